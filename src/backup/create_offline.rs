@@ -122,7 +122,6 @@ fn write(
     }
     let content = writer.content();
     writer.publish().map_err(io())?;
-    let ledgers = backup.removed().filter(|_| level >= RESTORED_LEDGERS);
-    entries.extend(ledgers.map(|ledger| backup_records::entry_of(&ledger)));
+    entries.extend(backup_records::entries_of_shard(&backup).filter(|_| level >= RESTORED_LEDGERS));
     ShardEntry::new(shard.0, content, applied, backup.next_incarnation).with_final_ledgers(dir, &entries)
 }

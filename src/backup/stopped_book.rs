@@ -58,7 +58,14 @@ pub(crate) fn describe(command: &[u8]) -> CommandInfo {
     let Ok(command) = Command::decode(command) else { return CommandInfo::default() };
     let client_ms = match &command.kind {
         None
-        | Some(Kind::Tick(_) | Kind::CloseExpired(_) | Kind::SetShardTime(_) | Kind::Recall(_) | Kind::Fence(_)) => {
+        | Some(
+            Kind::Tick(_)
+            | Kind::CloseExpired(_)
+            | Kind::SetShardTime(_)
+            | Kind::Recall(_)
+            | Kind::Fence(_)
+            | Kind::SetBars(_),
+        ) => {
             return CommandInfo { is_client_write: false, proposed_ms: time_of(&command) };
         }
         Some(Kind::Settle(settle)) => settle.now_ms,

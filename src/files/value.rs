@@ -103,20 +103,46 @@ pub fn doubtful_mark(text: &str) -> Option<char> {
     Number::read(text)?.doubt
 }
 
+/// A text for comparisons in which case, accents and apostrophes do not matter. `Björk’s` becomes `bjorks`.
+pub fn fold(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase().replace('\'', "");
+    }
+    let mut folded = String::with_capacity(text.len());
+    for c in text.nfkd().flat_map(char::to_lowercase).filter(|c| !is_combining_mark(*c)) {
+        match c {
+            '\'' | '’' => {}
+            'ß' => folded += "ss",
+            'æ' => folded += "ae",
+            'œ' => folded += "oe",
+            'ø' => folded.push('o'),
+            'ł' => folded.push('l'),
+            'đ' | 'ð' => folded.push('d'),
+            'ı' => folded.push('i'),
+            'ς' => folded.push('σ'),
+            _ => folded.push(c),
+        }
+    }
+    folded
+}
+
+/// The normal form of an ISRC, such as `SEABC2700001` for `isrc: se-abc-27-00001`. It is `None` for any other text.
+pub fn isrc(text: &str) -> Option<String> {
+    let is_separator = |c: char| c.is_whitespace() || is_mark(c) || matches!(c, '-' | '‐'..='—' | '.' | ':');
+    let code: String = text.chars().filter(|c| !is_separator(*c)).map(|c| c.to_ascii_uppercase()).collect();
+    // An Icelandic code can itself begin with these letters.
+    let code = code.strip_prefix("ISRC").filter(|rest| rest.len() == 12).unwrap_or(&code);
+    let fits = |(at, byte): (usize, u8)| byte.is_ascii_uppercase() && at < 5 || byte.is_ascii_digit() && at >= 2;
+    (code.len() == 12 && code.bytes().enumerate().all(fits)).then(|| code.to_owned())
+}
+
 /// A name for programs that resembles a text, such as `ete-2027` for `Été 2027`. It has only lowercase ASCII letters,
 /// digits and hyphens. The second result says whether letters or digits of the text are missing from it.
 pub fn slug(text: &str) -> (String, bool) {
     let (mut slug, mut is_lossy) = (String::new(), false);
-    for c in text.to_lowercase().nfkd().filter(|c| !is_combining_mark(*c) && !matches!(c, '\'' | '’')) {
+    for c in fold(text).chars() {
         match c {
             'a'..='z' | '0'..='9' => slug.push(c),
-            'ß' => slug += "ss",
-            'æ' => slug += "ae",
-            'œ' => slug += "oe",
-            'ø' => slug.push('o'),
-            'ł' => slug.push('l'),
-            'đ' | 'ð' => slug.push('d'),
-            'ı' => slug.push('i'),
             _ => {
                 is_lossy |= c.is_alphanumeric();
                 slug.extend((!slug.is_empty() && !slug.ends_with('-')).then_some('-'));

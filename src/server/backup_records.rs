@@ -7,6 +7,7 @@
 //! Programs of level 4 verify each final ledger. The records therefore follow a placeholder that is a valid one.
 
 use andante_campaign::{
+    book::ShardBackup,
     proto::{Campaign, Kind, Spec},
     token::campaign_key,
 };
@@ -53,8 +54,17 @@ pub fn holds_records(entry: &[u8]) -> bool {
     BackupEnvelope::decode(entry).is_ok_and(|envelope| envelope.records.is_some())
 }
 
+/// The entries for all that a shard holds beside its campaigns. Each is built when the iterator reaches it.
+pub fn entries_of_shard(backup: &ShardBackup) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+    let tracks = backup.register.clone().into_iter().map(|page| {
+        let tracks = page.tracks().map(|track| track.to_track().encode_to_vec()).collect();
+        pack(&BackupRecords { tracks, ..BackupRecords::default() })
+    });
+    backup.removed().map(|removed| entry_of(&removed)).chain(tracks)
+}
+
 /// The entry for a final ledger or for a part of a shard's journal.
-pub fn entry_of(removed: &Campaign) -> Vec<u8> {
+fn entry_of(removed: &Campaign) -> Vec<u8> {
     let encoded = removed.encode_to_vec();
     if removed.journal.is_none() {
         return encoded;

@@ -10,6 +10,7 @@
 //! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
 //! | [`weeks`], [`clock`], [`calendar`] | The learned weekly traffic of each market, the node's time, and days. |
 //! | [`owners`], [`blocked`], `surface_list` | The directory's lists of owners, blocked tracks and surfaces. |
+//! | [`register`] | The rules of the track register. |
 //! | [`backup_records`] | The data that a backup carries beside the campaigns. |
 //! | [`work`] | Admission: classes of work, fair shares, and the yielding of bulk work to scores. |
 //! | [`cell`] | What the score path reads about one campaign. |
@@ -48,6 +49,7 @@ pub mod operation;
 pub mod owners;
 pub mod peer;
 mod records;
+pub mod register;
 pub mod router;
 pub mod rpc;
 pub mod settings;

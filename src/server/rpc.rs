@@ -164,6 +164,9 @@ impl Method {
                 | UnblockTrack
                 | ListBlockedTracks
                 | GetOwner
+                | GetTracks
+                | ListTracks
+                | CheckTracks
                 | GetServerInfo
         )
     }
@@ -206,6 +209,13 @@ rpcs! {
         SetCreditLimit: Some(Role::Operator), WRITES, Calls;
         RecordPayment: Some(Role::Operator), WRITES, Calls;
         SetSuspension: Some(Role::Operator), WRITES, Calls;
+    }
+    TrackService {
+        PutTracks: Some(Role::Campaign), WRITES, Imports;
+        RemoveTracks: Some(Role::Campaign), WRITES, Imports;
+        GetTracks: Some(Role::Reader), READS, Calls;
+        ListTracks: Some(Role::Reader), READS, Queries;
+        CheckTracks: Some(Role::Reader), READS, Calls;
     }
     FeedService {
         CreateFeedReader: Some(Role::Feed), WRITES, Calls;

@@ -103,6 +103,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "surface_list",
             "feature",
             "owners",
+            "register",
             "blocked",
             "calendar",
             "documented",

@@ -38,6 +38,7 @@ const MODULES: &[Module] = &[
             "andante/v1/report.proto",
             "andante/v1/score.proto",
             "andante/v1/server.proto",
+            "andante/v1/track.proto",
         ],
         // Messages with secrets write their own Debug.
         settings: |builder| {
@@ -122,6 +123,7 @@ const MODULES: &[Module] = &[
 /// Messages of `andante.v1` that can be printed as JSON.
 const PRINTED: &[&str] = &[
     // Campaigns.
+    "BarredTrack",
     "BlockTrackResponse",
     "BlockedTrack",
     "Campaign",
@@ -156,6 +158,10 @@ const PRINTED: &[&str] = &[
     "SetCreditLimitResponse",
     "SetSuspensionResponse",
     "SetTermsResponse",
+    // The track register.
+    "GetTracksResponse",
+    "RemoveTracksResponse",
+    "Track",
     // Scores.
     "CampaignDecision",
     "CandidateScore",
@@ -274,6 +280,10 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
 const FIELDS: &[(&str, &str)] = &[
     ("Campaign.spec", r#"serialize_with = "crate::json::message""#),
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
+    ("Campaign.barred_tracks", r#"skip_serializing_if = "Vec::is_empty""#),
+    // The command line prints them among its own warnings.
+    ("ImportCampaignsResponse.warned", "skip"),
+    ("ImportCampaignsResponse.warnings", "skip"),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),

@@ -79,6 +79,8 @@ impl Book {
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
             Some(Kind::Adjust(adjustment)) => self.adjust(adjustment),
+            Some(Kind::Register(change)) => self.change_register(change),
+            Some(Kind::SetBars(bars)) => self.set_bars(bars),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
             Some(Kind::Delete(delete)) => self.delete(delete, PLAIN, false),
@@ -160,6 +162,7 @@ impl Book {
             closed: BTreeMap::new(),
             heard: Heard::default(),
             tracks: Vec::new(),
+            bars: Arc::default(),
             token_terms: Vec::new(),
             earliest_day: 0,
             cut_reserves: Vec::new(),
@@ -264,6 +267,7 @@ impl Book {
             }
         });
         self.list_owners(&spec.name, [spec.owner.as_str()]);
+        self.drop_outdated_bars(at, changes_hands);
         self.mark(at, Part::Settings);
         Ok(())
     }

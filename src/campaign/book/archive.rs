@@ -1,5 +1,5 @@
 //! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories, their tails,
-//! the older rows of the feed, and the journal.
+//! the older rows of the feed, the journal, and the track register.
 //!
 //! The records stay outside [`CampaignState`](super::CampaignState), so that an idle campaign remains small and a
 //! history can outlive its campaign. The recent history of the campaigns with the latest outcomes is also kept decoded.
@@ -19,7 +19,7 @@ use crate::{
     book::{
         history::recent::Recent,
         key_hash::KeyState,
-        records::{FEED, HISTORY, JOURNAL, TAIL},
+        records::{FEED, HISTORY, JOURNAL, REGISTER, TAIL},
     },
     proto::{ArchiveRecord, RecentHistory},
 };
@@ -60,6 +60,8 @@ pub(super) enum Key {
     Feed(u64),
     /// An entry of the journal.
     Journal(u64),
+    /// A page of the track register.
+    Register(u32),
 }
 
 /// The value of a record. Cloning it copies only a reference.
@@ -152,6 +154,11 @@ impl Archive {
     /// The records with these keys, which must not be those of recent histories.
     pub(super) fn range(&self, keys: impl RangeBounds<Key>) -> impl DoubleEndedIterator<Item = (Key, &Arc<[u8]>)> {
         self.encoded.range(keys).map(|(key, bytes)| (*key, bytes))
+    }
+
+    /// The record with this key, which must not be that of a recent history.
+    pub(super) fn get(&self, key: Key) -> Option<&Arc<[u8]>> {
+        self.encoded.get(&key)
     }
 
     /// Writes a record. A recent history that exists must be changed with [`Archive::recent_mut`] instead.
@@ -296,6 +303,7 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
         }
         (FEED, _) if rest.is_empty() => Key::Feed(first),
         (JOURNAL, _) if rest.is_empty() => Key::Journal(first),
+        (REGISTER, _) if rest.is_empty() => Key::Register(first.try_into().ok()?),
         _ => return None,
     };
     Some((key, record.value[..].into()))
@@ -311,5 +319,6 @@ fn record_key(key: Key) -> Vec<u8> {
         }
         Key::Feed(position) => [&[FEED], &position.to_be_bytes()[..]].concat(),
         Key::Journal(hash) => [&[JOURNAL], &hash.to_be_bytes()[..]].concat(),
+        Key::Register(page) => [&[REGISTER], &u64::from(page).to_be_bytes()[..]].concat(),
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, Loss, StoredCampaign,
+        Book, CampaignState, Effect, Loss, RegisterPage, StoredCampaign,
         allowance::{Allowance, Note},
         apply::refused,
         archive::{Archive, Records},
@@ -48,6 +48,8 @@ pub struct ShardBackup {
     /// The removed campaigns with a final ledger or a history, by key and incarnation.
     removed: BTreeMap<(u64, u32), Option<Arc<proto::Campaign>>>,
     archive: Arc<Archive>,
+    /// The pages of the track register, in the order of their ids.
+    pub register: Vec<RegisterPage>,
     /// The incarnation that the next campaign would get.
     pub next_incarnation: u32,
     /// The backup from which the book itself is being restored, or was restored.
@@ -158,6 +160,7 @@ impl Book {
             campaigns: self.slots.iter().flatten().map(|slot| slot.stored()).collect(),
             removed: histories.chain(final_ledgers).collect(),
             archive: Arc::new(self.archive.clone()),
+            register: self.register_pages_from("").collect(),
             next_incarnation: self.next_incarnation,
             restoration: self.restoration.clone(),
         }
@@ -213,6 +216,9 @@ impl Book {
         if !restore.final_ledgers.iter().all(|removed| is_final_ledger(removed) && is_older(removed)) {
             return refused(Refusal::Invalid, "the final ledger of a deleted campaign is invalid");
         }
+        if !restore.tracks.iter().all(proto::Track::is_valid) {
+            return refused(Refusal::Invalid, "a track of the register is invalid");
+        }
         let mut states = BTreeMap::new();
         let mut keys = BTreeSet::new();
         for backup in &restore.campaigns {
@@ -238,6 +244,7 @@ impl Book {
             return refused(Refusal::ShardFull, detail);
         }
         restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, restore.splits_owners));
+        self.restore_tracks(&restore.tracks);
         let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
         self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
         for (mut state, history) in states.into_values() {

@@ -13,7 +13,9 @@ use crate::{
         limits::{RECALL_MS, REQUESTS_REMEMBERED},
         request::{Asked, Known},
     },
-    proto::{self, Author, Control, Counters, CutReserve, Operation, Request, Spec, State, TokenTerms, TrackPlays},
+    proto::{
+        self, Author, Bar, Control, Counters, CutReserve, Operation, Request, Spec, State, TokenTerms, TrackPlays,
+    },
 };
 
 /// A campaign with its ledger and allowances. Only the book changes it.
@@ -70,6 +72,8 @@ pub struct CampaignState {
     pub heard: Heard,
     /// The recent plays of its tracks, sorted by track.
     pub tracks: Vec<TrackPlays>,
+    /// Its tracks that it must not promote, sorted by track. See [`CampaignState::promotable_tracks`].
+    pub bars: Arc<[Bar]>,
     /// The owner and the daily cap of its allowances, oldest first.
     pub(super) token_terms: Vec<TokenTerms>,
     /// The day that it had reached when its time zone last changed.
@@ -271,6 +275,7 @@ impl CampaignState {
             journal: None,
             cut_reserves: self.cut_reserves.clone(),
             spares_ledger: self.spares_ledger,
+            bars: self.bars.to_vec(),
         }
     }
 }

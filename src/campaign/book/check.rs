@@ -73,6 +73,8 @@ impl Book {
         }
         self.check_tails()?;
         self.check_journal()?;
+        self.check_register()?;
+        self.check_bars()?;
         self.check_owners()?;
         self.check_deleted()
     }
@@ -192,6 +194,7 @@ impl CampaignState {
             (self.open.values().all(|allowance| allowance.is_open()), "open allowances are open"),
             (!self.closed.values().any(|allowance| allowance.is_open()), "closed allowances are closed"),
             (self.ledger.holds(), "settled + open <= budget"),
+            (self.has_sound_bars(), "bars are sorted and belong to its tracks"),
             (counters.credited_micros <= self.ledger.settled_micros(), "only billed money is credited"),
             (counters.reversed.max(counters.billed_late) <= counters.billed, "late and reversed plays are billed"),
             (self.ledger.open_micros() == open_micros, "the reserved money equals that of the open allowances"),

@@ -68,6 +68,10 @@ pub const TOKEN_TERMS_MAX: usize = 256;
 pub const ADJUSTMENTS_MAX: usize = 4_096;
 /// Bytes of each text of an adjustment.
 pub const ADJUSTMENT_TEXT_BYTES_MAX: usize = 200;
+/// Bytes of each text of a track in the register.
+pub const REGISTER_TEXT_BYTES_MAX: usize = 1_024;
+/// A page of the track register is split when it has more bytes than this. A change rewrites the whole page.
+pub const REGISTER_PAGE_BYTES: usize = 4_096;
 /// Readers of the feed.
 pub const FEED_READERS_MAX: usize = 8;
 /// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.

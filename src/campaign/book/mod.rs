@@ -20,7 +20,9 @@
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
-//! | `archive` | The map of encoded records that holds the histories, the tails, the feed and the journal. |
+//! | `archive` | The map of encoded records that holds the histories, the tails, the feed, the journal and the register. |
+//! | `register` | Keeps the shard's part of the track register. |
+//! | `bars` | Records the tracks that a campaign must not promote. |
 //! | `by_owner` | Finds the campaigns and the histories of an owner. |
 //! | `plays` | Counts the recent plays of each track. |
 //! | `heard` | Records plays for frequency caps. |
@@ -59,6 +61,7 @@ pub mod allowance;
 mod apply;
 mod archive;
 mod backup;
+mod bars;
 mod billing;
 mod bitmap;
 mod by_owner;
@@ -85,6 +88,7 @@ pub(crate) mod limits;
 pub(crate) mod plan;
 pub mod plays;
 mod records;
+mod register;
 mod removed;
 pub mod request;
 mod restore;
@@ -104,6 +108,7 @@ pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use journal::Journal;
 pub use late::LateReserve;
+pub use register::{RegisterPage, TrackRef};
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
 
@@ -141,6 +146,7 @@ pub struct Book {
     feed: feed::Feed,
     /// How many plays come late.
     late: LateCounts,
+    register: register::Register,
 
     // ---- derived from it
     free_slots: Vec<u32>,
@@ -149,6 +155,8 @@ pub struct Book {
     /// The position of each campaign by name, in the order in which campaigns are listed.
     by_name: BTreeMap<Arc<str>, u32>,
     by_owner: by_owner::ByOwner,
+    /// The key of each barred track with the key of its campaign.
+    barred: BTreeSet<(u64, u64)>,
     /// Open allowances by the time at which their last token expires.
     closings: BTreeSet<Due>,
     /// Closed allowances by the time from which their retry window counts.
@@ -200,6 +208,8 @@ impl Book {
             archive: archive::Archive::default(),
             feed: feed::Feed::default(),
             late: LateCounts::default(),
+            register: register::Register::default(),
+            barred: BTreeSet::new(),
             tails: tails::Tails::default(),
             longest_late_window_ms: 0,
             removed: removed::RemovedHistories::default(),
@@ -361,6 +371,7 @@ impl Book {
         let payers = state.token_terms.iter().map(|terms| terms.owner.as_str());
         self.by_owner.add(&name, payers.chain([state.spec.owner.as_str()]));
         self.totals.add(state.money());
+        self.list_bars(&state);
         self.longest_late_window_ms = self.longest_late_window_ms.max(state.longest_late_window_ms);
         let slot = Some(Slot::new(Arc::new(state)));
         let at = match self.free_slots.pop() {
@@ -408,6 +419,7 @@ impl Book {
         let state = &self.state(at).clone();
         self.slots[at as usize] = None;
         self.totals.remove(state.money());
+        self.unlist_bars(state);
         assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "a removed campaign has no reserved money");
         for allowance in state.closed.values() {
             self.closed_expiries.remove(&Due::forgetting(state.key, allowance));

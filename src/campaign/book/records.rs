@@ -15,6 +15,7 @@
 //! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
 //! | 12, position | `FeedChunk`, from feature level 4 on |
 //! | 13, hash | `JournalEntry`, from feature level 5 on |
+//! | 14, number | A page of the track register, from feature level 5 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -61,6 +62,7 @@ pub(super) const HISTORY: u8 = 10;
 pub(super) const TAIL: u8 = 11;
 pub(super) const FEED: u8 = 12;
 pub(super) const JOURNAL: u8 = 13;
+pub(super) const REGISTER: u8 = 14;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -342,6 +344,7 @@ impl Book {
             shard_time_ms: self.shard_time_ms,
             next_incarnation: self.next_incarnation,
             fence: self.fence,
+            rights_stamp: self.register.stamp,
             format: FORMAT,
             restoration: self.restoration.clone(),
             feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),

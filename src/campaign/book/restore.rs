@@ -24,8 +24,9 @@ use crate::{
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         records::{
             ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, JOURNAL,
-            LEDGER, META, SETTINGS, TAIL, allowance_record_key, deletion_record_key,
+            LEDGER, META, REGISTER, SETTINGS, TAIL, allowance_record_key, deletion_record_key,
         },
+        register::Register,
         safe::check_safe,
         tails::Tails,
     },
@@ -113,7 +114,9 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
-            HISTORY | TAIL | FEED | JOURNAL => self.archived.push(archive::stored(record).ok_or("its key is invalid")?),
+            HISTORY | TAIL | FEED | JOURNAL | REGISTER => {
+                self.archived.push(archive::stored(record).ok_or("its key is invalid")?)
+            }
             _ => return Err("its kind is unknown".into()),
         }
         Ok(())
@@ -129,6 +132,7 @@ impl Reader {
         let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
         let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
         book.fence = meta.fence;
+        book.register = Register::load(meta.rights_stamp, &book.archive)?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }
@@ -272,6 +276,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         closed: BTreeMap::new(),
         heard: Heard::default(),
         tracks: record.tracks,
+        bars: if record.bars.is_empty() { Arc::default() } else { record.bars.into() },
         token_terms: record.token_terms,
         earliest_day: record.earliest_day,
         cut_reserves: record.cut_reserves,

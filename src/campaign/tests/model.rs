@@ -241,6 +241,7 @@ impl Model {
             Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Adjust(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Recall(_) | command::Kind::Fence(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::Register(_) | command::Kind::SetBars(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),
         };

@@ -114,6 +114,8 @@ fn name_of(command: &Command) -> &'static str {
         Kind::CreateMany(_) => "create many",
         Kind::Recall(_) => "recall",
         Kind::Fence(_) => "fence",
+        Kind::Register(_) => "register",
+        Kind::SetBars(_) => "set bars",
         Kind::Reverse(_) => "reverse",
         Kind::Adjust(_) => "adjust",
         Kind::Restore(restore) => match restore.step {

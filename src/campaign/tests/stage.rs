@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_campaign::{
-    book::{Book, CampaignState},
+    book::{Book, CampaignState, RegisterPage, TrackRef},
     day::DAY_MS,
     history::{Dimension, History},
     proto::{
@@ -202,6 +202,7 @@ impl Stage {
         let campaigns = RestoreCampaigns {
             campaigns: backup.campaigns().collect(),
             final_ledgers: backup.removed().collect(),
+            tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
             splits_owners: false,
         };
         let finish = RestoreFinish { campaigns: campaigns.campaigns.len() as u64, digest: vec![0; 16] };

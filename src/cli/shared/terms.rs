@@ -78,6 +78,13 @@ pub(crate) const TERMS: &[Term] = &[
         value::whole,
         "The most campaigns, with ended ones. 0 means no limit."
     ),
+    term!(
+        own_tracks_only,
+        "own-tracks-only",
+        plain,
+        switch,
+        "Whether the owner may promote only its own eligible tracks: true or false."
+    ),
 ];
 
 fn plain(value: impl std::fmt::Display) -> String {
@@ -155,8 +162,22 @@ mod tests {
 
     #[test]
     fn what_is_shown_can_be_typed_again() {
-        let typed =
-            ["0.015", "none", "Impression", "1500ms", "90s", "36h", "0.5", "0.1", "1", "3", "7d", "true", "5000"];
+        let typed = [
+            "0.015",
+            "none",
+            "Impression",
+            "1500ms",
+            "90s",
+            "36h",
+            "0.5",
+            "0.1",
+            "1",
+            "3",
+            "7d",
+            "true",
+            "5000",
+            "true",
+        ];
         let (mut terms, mut again) = (OwnerTerms::default(), OwnerTerms::default());
         for (term, text) in TERMS.iter().zip(typed) {
             assert_eq!((term.text)(&terms), None, "{}", term.name);

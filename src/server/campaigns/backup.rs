@@ -24,7 +24,7 @@ use crate::{
 use andante_campaign::{
     backup::LedgersDigest,
     book::ShardBackup,
-    proto::{Campaign, CampaignBackup, Restore, command::Kind, restore::Step},
+    proto::{CampaignBackup, Restore, command::Kind, restore::Step},
 };
 
 /// Bytes of campaigns in one part, unless a single one has more. Small enough that encoding it blocks no other task.
@@ -169,7 +169,7 @@ impl Campaigns {
 /// A shard's campaigns while they are being sent.
 struct Reading {
     campaigns: Box<dyn Iterator<Item = CampaignBackup> + Send>,
-    final_ledgers: Box<dyn Iterator<Item = Campaign> + Send>,
+    final_ledgers: Box<dyn Iterator<Item = Vec<u8>> + Send>,
     summary: ShardSummary,
     digest: LedgersDigest,
     _place: Place,
@@ -177,7 +177,8 @@ struct Reading {
 
 impl Reading {
     fn new(index: Option<u64>, backup: ShardBackup, place: Place) -> Self {
-        let (campaigns, final_ledgers) = (Box::new(backup.campaigns()), Box::new(backup.removed()));
+        let (campaigns, final_ledgers) =
+            (Box::new(backup.campaigns()), Box::new(backup_records::entries_of_shard(&backup)));
         let ShardBackup { next_incarnation, restoration, .. } = backup;
         let summary = ShardSummary {
             applied_index: index.unwrap_or(0),
@@ -208,10 +209,9 @@ impl Reading {
     async fn next_ledgers(&mut self) -> Vec<Vec<u8>> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
-            && let Some(ledger) = self.final_ledgers.next()
+            && let Some(entry) = self.final_ledgers.next()
         {
             checkpoint().await;
-            let entry = backup_records::entry_of(&ledger);
             bytes += entry.len();
             part.push(entry);
         }

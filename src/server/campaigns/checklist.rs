@@ -7,7 +7,7 @@ use andante_campaign::{
     book::CampaignState,
     day::DAY_MS,
     explain::NO_TRAFFIC_MS,
-    proto::Spec,
+    proto::{Bar, Spec},
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
@@ -33,11 +33,11 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
 
 impl Campaigns {
-    /// Checks whether blocks or a suspension stop a campaign. Only the operator reads the reasons that the operator gave.
-    pub(crate) fn check_blocks(&self, spec: &Spec, is_operator: bool) -> v1::DeliveryCheck {
+    /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
+    pub(crate) fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
         let blocked = &self.topology.blocked;
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
-        checks::of_blocked_tracks(&blocks, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
+        checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
     }
 
     /// The checklist of a campaign. It is `None` only if no campaign has this name.
@@ -89,7 +89,7 @@ impl Campaigns {
             HolderState::Running | HolderState::Dormant => None,
         };
         let today = crate::calendar::today(&shard.book(), &campaign, now_ms);
-        let tracks_allowed = self.check_blocks(&campaign.spec, true);
+        let tracks_allowed = self.check_blocks(&campaign.spec, &campaign.bars, true);
         let checks = checks::all(&Facts {
             campaign: &campaign,
             pacing: &pacing,

@@ -7,9 +7,11 @@
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `counts` reads what an owner has booked.
+//! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
+mod bars;
 mod checklist;
 mod counts;
 mod daily_cap;
@@ -18,6 +20,7 @@ mod feed;
 mod histories;
 mod list;
 mod reads;
+mod register;
 mod report;
 mod scan;
 mod writes;
@@ -27,11 +30,13 @@ use std::sync::Arc;
 pub use self::{
     backup::ShardParts,
     list::{ListPage, ListQuery, Position},
+    register::TrackPage,
 };
 pub(crate) use self::{
     feed::{FeedShard, reader_id},
     histories::ReportError,
     reads::{Named, Read},
+    register::OPTIONAL_WAIT,
 };
 use crate::{
     settings::{Settings, SettingsInForce},

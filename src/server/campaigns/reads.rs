@@ -63,6 +63,7 @@ pub(crate) enum Read {
     Changes(v1::ReadChanges),
     Report(v1::ReadReport),
     Feed(v1::ReadFeed),
+    Register(v1::ReadRegister),
     Decisions(v1::TakeDecisions),
 }
 
@@ -77,6 +78,7 @@ impl Read {
             Wire::Changes(changes) => Read::Changes(changes),
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
+            Wire::Register(tracks) => Read::Register(tracks),
             Wire::Decisions(take) => Read::Decisions(take),
             Wire::List(list) => Read::List(List::from_wire(list)),
         })
@@ -84,7 +86,11 @@ impl Read {
 
     /// The pool in which the read takes its place when another node asks for it.
     pub(crate) fn pool(&self) -> Pool {
-        if matches!(self, Read::List(_) | Read::Report(_)) { Pool::PeerScans } else { Pool::PeerReads }
+        if matches!(self, Read::List(_) | Read::Report(_) | Read::Register(v1::ReadRegister { list: Some(_), .. })) {
+            Pool::PeerScans
+        } else {
+            Pool::PeerReads
+        }
     }
 
     pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
@@ -97,6 +103,7 @@ impl Read {
             Read::Changes(changes) => Wire::Changes(changes.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
+            Read::Register(tracks) => Wire::Register(tracks.clone()),
             Read::Decisions(take) => Wire::Decisions(take.clone()),
             Read::List(list) => Wire::List(list.to_wire()),
         };
@@ -237,6 +244,7 @@ impl Campaigns {
             Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
+            Read::Register(tracks) => &[ShardId(tracks.shard)][..],
             Read::Decisions(take) => {
                 response.decisions = self.topology.decisions.take(take).map(|taken| taken.encode_to_vec());
                 return response;
@@ -284,6 +292,10 @@ impl Campaigns {
             }
             Read::Feed(feed) => {
                 response.feed = self.feed_here(feed).map(super::FeedShard::into_wire);
+                Vec::new()
+            }
+            Read::Register(tracks) => {
+                response.register = self.register_here(tracks).await;
                 Vec::new()
             }
             Read::Decisions(_) => Vec::new(),
@@ -370,7 +382,7 @@ impl Campaigns {
         let open_allowances = shard.map_or(0, open);
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let shard = shard.map(|shard| &**shard);
-        let blocked = campaign.spec.as_ref().and_then(|spec| explanation::why_blocked(spec, &self.topology.blocked));
+        let blocked = explanation::why_blocked(&campaign, &self.topology.blocked);
         let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))

@@ -15,7 +15,7 @@ pub struct CellSettings {
     pub revision: u64,
     /// Allowances with a lower number are recalled.
     pub recalled_below: u32,
-    /// Hashes of its tracks, sorted.
+    /// Hashes of the tracks that it may promote, sorted.
     pub tracks: Box<[u64]>,
     /// Hashes of its surfaces; empty: all.
     pub surfaces: Box<[u64]>,
@@ -41,7 +41,7 @@ impl CellSettings {
     /// From the campaign's state in the book.
     pub fn new(campaign: &CampaignState) -> Self {
         let spec = &campaign.spec;
-        let mut tracks: Vec<u64> = spec.tracks.iter().map(token::track_key).collect();
+        let mut tracks: Vec<u64> = campaign.promotable_tracks().map(token::track_key).collect();
         tracks.sort_unstable();
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();

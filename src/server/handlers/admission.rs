@@ -1,6 +1,8 @@
 //! Admits the campaigns of one call to their owners' terms, credit and quota. Every path that creates or updates a
 //! campaign goes through [`Admission`].
 
+mod tracks;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{CampaignSpec, OwnerTerms};
@@ -111,6 +113,19 @@ impl<'a> Admission<'a> {
         let given = self.complete(given, None);
         check_owner("spec.owner", &given.owner, self.caller)?;
         new_spec(&given, now_ms, self.api.node.cluster_settings().late_window_ms)
+    }
+
+    /// Like [`Admission::new_spec`], with ids in place of ISRCs. The caller must still check the tracks.
+    pub(super) async fn new_spec_with_tracks(
+        &self,
+        given: &CampaignSpec,
+        now_ms: u64,
+        deadline: Instant,
+    ) -> Result<(Spec, tracks::Tracks), ApiError> {
+        let given = self.complete(given, None);
+        check_owner("spec.owner", &given.owner, self.caller)?;
+        let tracks = self.tracks_of(&given, None, deadline).await?;
+        Ok((self.new_spec(&tracks.resolved(given), now_ms)?, tracks))
     }
 
     /// Refuses to resume the campaign of a suspended owner for a bound token.

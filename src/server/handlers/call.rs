@@ -199,6 +199,7 @@ impl Deadline {
             Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms | Method::SetCreditLimit => {
                 (REPORT_DEADLINE_MS, DEADLINE_MAX)
             }
+            Method::PutTracks | Method::RemoveTracks | Method::ListTracks => (REPORT_DEADLINE_MS, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };
         let timeout = timeout(metadata)?.unwrap_or(Duration::from_millis(default_ms)).min(max);

@@ -60,14 +60,16 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
             let wire = validate::create(request).map_err(ApiError::Invalid)?;
             let admission = Admission::new(api, caller);
-            let spec = &admission.new_spec(wire, api.node.agreed_ms())?;
-            let warnings = [warnings(spec), blocked_tracks(api, spec, caller)].concat();
+            let (spec, tracks) = Box::pin(admission.new_spec_with_tracks(wire, api.node.agreed_ms(), deadline)).await?;
+            let spec = &spec;
+            let mut warnings = [warnings(spec), blocked_tracks(api, spec, caller)].concat();
+            warnings.extend(tracks.warning(&spec.tracks));
             let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
             let create = |stamp| async move {
                 let caller = Caller { stamp, ..caller.clone() };
                 api.node.campaigns().create(Asked { caller: Some(&caller), ..asked }, spec.clone(), deadline).await
             };
-            let admitted = match admission.check(None, spec) {
+            let admitted = match admission.check(None, spec).and_then(|()| tracks.check(spec)) {
                 Ok(()) => match admission.book(admission.booking(None, spec), deadline, create).await {
                     Err(error @ WriteError::Limited { .. }) => Err(error.into()),
                     created => Ok(created?),
@@ -256,7 +258,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             let (mut checklist, spec) = checklist.zip(spec).ok_or_else(|| missing(name, found.deleted.as_ref()))?;
             if !caller.owners.is_empty() {
                 // The leader's finding has the operator's reason for a block.
-                let own = api.node.campaigns().check_blocks(spec, false);
+                let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
+                let own = api.node.campaigns().check_blocks(spec, bars, false);
                 let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
                 blocks.into_iter().for_each(|check| check.finding.clone_from(&own.finding));
             }
@@ -455,7 +458,9 @@ async fn update(
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
         let now_ms = api.node.agreed_ms();
         let old_wire = spec::to_wire(old);
-        let mut given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
+        let given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
+        let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline)).await?;
+        let mut given = tracks.resolved(given);
         given.late_window_ms.get_or_insert(api.node.cluster_settings().late_window_ms);
         let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
         let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
@@ -466,6 +471,7 @@ async fn update(
             [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec, &caller)]
                 .concat();
         warnings.extend(super::warnings::postponed(old, &spec, now_ms));
+        warnings.extend(tracks.warning(&spec.tracks));
         warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
             let title = settings::named(&kept.field)?.title();
             Some(format!("the {title} changed after the file was exported, and the newer value stays"))
@@ -478,6 +484,7 @@ async fn update(
             same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
         let (from, booking) = if expected.admits(read) && !is_retry {
             admission.check(Some(old), &spec)?;
+            tracks.check(&spec)?;
             (read, admission.booking(Some(&view.campaign), &spec))
         } else {
             // Nothing was admitted, so the book may only answer that the request is repeated or stale.

@@ -33,7 +33,7 @@ pub(super) async fn list(
 fn shown(campaign: proto::Campaign, log: Vec<Change>, caller: &Caller) -> v1::ListCampaignChangesResponse {
     let entry = |at_ms, author: Option<Author>| {
         let Author { name, token_id, imports } = author.unwrap_or_default();
-        let token_id = if name.is_empty() { String::new() } else { show_id(token_id) };
+        let token_id = if name.is_empty() || token_id == 0 { String::new() } else { show_id(token_id) };
         v1::CampaignChange { at_ms, author: name, token_id, imported: imports, ..Default::default() }
     };
     let field = |proto::FieldChange { field, before, after, .. }| v1::FieldChange { field, before, after };

@@ -79,8 +79,16 @@ enum Imported {
     Updated(Vec<FieldChange>, Option<String>),
     /// This result, for a campaign that kept a setting which is newer than the record.
     KeptNewer(Box<Imported>),
+    /// This result, with a warning about tracks that the register lacks.
+    Warned(Box<Imported>, String),
     /// The failure does not have the record's position and name yet.
     Failed(v1::ImportFailure),
+}
+
+impl Imported {
+    fn with_warning(self, warning: Option<String>) -> Self {
+        warning.into_iter().fold(self, |result, warning| Self::Warned(Box::new(result), warning))
+    }
 }
 
 /// What applies to all records of an import.
@@ -183,6 +191,7 @@ async fn answer(
     }
     response.failures.sort_by_key(|failure| failure.index);
     response.changes.sort_by_key(|change| change.index);
+    response.warnings.sort_by_key(|warning| warning.index);
     Ok(response)
 }
 
@@ -228,13 +237,13 @@ async fn import_part(
 }
 
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
-/// else created meanwhile have none, and neither have those that need a reservation.
+/// else created meanwhile have none, and neither have those that need a reservation or name a track by its ISRC.
 async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
     let Job { api, caller, ref admission, deadline, .. } = *job;
     let now_ms = api.node.agreed_ms();
     // Each campaign remembers its own requests: one id serves all.
     let request_id = api.node.new_request_id();
-    let (mut positions, mut campaigns) = (Vec::new(), Vec::new());
+    let mut new = Vec::new();
     for (position, (record, there)) in records.iter().zip(there).enumerate() {
         checkpoint().await;
         if record.earlier == Earlier::Nothing
@@ -244,6 +253,19 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
             && admission.check(None, &spec).is_ok()
             && admission.booking(None, &spec).is_none()
         {
+            new.push((position, spec));
+        }
+    }
+    let specs: Vec<&proto::Spec> = new.iter().map(|(_, spec)| spec).collect();
+    let Ok(tracks) = Box::pin(admission.tracks_of_many(&specs, deadline.min(Instant::now() + try_for(api)))).await
+    else {
+        return HashMap::new();
+    };
+    let (mut positions, mut campaigns, mut warnings) = (Vec::new(), Vec::new(), HashMap::new());
+    for ((position, spec), tracks) in new.into_iter().zip(tracks) {
+        checkpoint().await;
+        if tracks.admits_unchanged(&spec) {
+            warnings.extend(tracks.warning(&spec.tracks).map(|warning| (position, warning)));
             positions.push(position);
             campaigns.push((request_id.clone(), spec));
         }
@@ -257,7 +279,7 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         let mut again = (Vec::new(), Vec::new());
         for ((position, campaign), created) in positions.into_iter().zip(campaigns).zip(created) {
             match created {
-                Ok(()) => drop(results.insert(position, Imported::Created)),
+                Ok(()) => drop(results.insert(position, Imported::Created.with_warning(warnings.remove(&position)))),
                 Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists, .. }) => {}
                 Err(error) => match wait_to_write_ms(&error) {
                     Some(this_ms) if may_repeat => {
@@ -316,6 +338,13 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
             response.kept_newer += 1;
             count(response, index, name, *result);
         }
+        Imported::Warned(result, text) => {
+            response.warned += 1;
+            if response.warnings.len() < LISTED_MAX {
+                response.warnings.push(v1::ImportWarning { index, name: name.clone(), text });
+            }
+            count(response, index, name, *result);
+        }
         Imported::Failed(failure) => {
             response.failed += 1;
             if response.failures.len() < LISTED_MAX {
@@ -336,7 +365,9 @@ async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut the
     for _ in 0..TRIES {
         match try_import(job, request, there.take()).await {
             // The earlier record would have done it.
-            Ok(Some(Imported::Created | Imported::Updated(..))) if *earlier == Earlier::Same && !job.writes => {
+            Ok(Some(Imported::Created | Imported::Updated(..) | Imported::Warned(..)))
+                if *earlier == Earlier::Same && !job.writes =>
+            {
                 return Imported::Unchanged;
             }
             Ok(Some(imported)) => return imported,
@@ -371,11 +402,15 @@ async fn try_import(
     };
     changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
     let Some(there) = there.campaign else {
-        let spec = &admission.new_spec(wire, now_ms)?;
+        let (spec, tracks) =
+            Box::pin(admission.new_spec_with_tracks(wire, now_ms, deadline.min(Instant::now() + try_for))).await?;
+        let spec = &spec;
         admission.check(None, spec)?;
+        tracks.check(spec)?;
+        let created = Imported::Created.with_warning(tracks.warning(&spec.tracks));
         let booking = admission.booking(None, spec);
         if !writes {
-            return admission.foresee(booking, deadline).await.map(|()| Some(Imported::Created));
+            return admission.foresee(booking, deadline).await.map(|()| Some(created));
         }
         let create = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
@@ -383,7 +418,7 @@ async fn try_import(
             repeat(|until| campaigns.create(asked, spec.clone(), until), wait_to_write_ms, try_for, deadline).await
         };
         return match admission.book(booking, deadline, create).await {
-            Ok(_) => Ok(Some(Imported::Created)),
+            Ok(_) => Ok(Some(created)),
             Err(WriteError::Refused { refusal: AlreadyExists, .. }) => Ok(None),
             Err(error) => Err(error.into()),
         };
@@ -403,6 +438,9 @@ async fn try_import(
     }
     let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
     let given = given_settings(request, &admission.complete(wire, Some(old)), &there, now_ms)?;
+    let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline.min(Instant::now() + try_for))).await?;
+    let mut given = tracks.resolved(given);
+    given.track_ids.sort_unstable();
     let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
     let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
     let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
@@ -411,6 +449,7 @@ async fn try_import(
         Compared::Changed(new, changes) => (new, changes),
     };
     admission.check(Some(old), &new)?;
+    tracks.check(&new)?;
     let booking = admission.booking(Some(&there.campaign), &new);
     if writes {
         let (from, new) = (Version::of(&there.campaign), &*new);
@@ -429,7 +468,9 @@ async fn try_import(
         Box::pin(foresee_cut(job, &there.campaign, &new)).await?;
         admission.foresee(booking, deadline).await?;
     }
-    Ok(result(Imported::Updated(changes, warnings::postponed(old, &new, now_ms))))
+    Ok(result(
+        Imported::Updated(changes, warnings::postponed(old, &new, now_ms)).with_warning(tracks.warning(&new.tracks)),
+    ))
 }
 
 /// Refuses a budget that the book would surely refuse, because placements from it may still bill.

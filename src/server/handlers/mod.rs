@@ -10,8 +10,8 @@
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`,
-//!   `owner`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
-//! - `admission`: holds the writes of campaigns to their owners' terms and credit.
+//!   `owner`, `track`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
+//! - `admission`: holds the writes of campaigns to their owners' terms and credit, and to the track register.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
 
@@ -51,6 +51,7 @@ mod score;
 mod serve;
 mod server;
 mod spec;
+mod track;
 mod validate;
 mod warnings;
 mod watch;

@@ -8,11 +8,13 @@ use std::{
 use andante_api::v1::{self, BlockedTrack, CampaignPhase};
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX},
+    proto::Spec,
     spec::is_text,
 };
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+use tonic_types::FieldViolation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -26,10 +28,11 @@ use super::{
 };
 use crate::{
     blocked::{BlockError, SUSPENSION, suspensions_of},
-    campaigns::{CampaignView, WriteError},
+    campaigns::{ListFilter, ListQuery, WriteError},
     feature,
     owners::{self, DEFAULTS, RecordError, terms},
     records::{OwnerRecord, Payment},
+    register::{self, Lookup},
     rpc::{Method, Pool},
     words,
     work::checkpoint,
@@ -37,6 +40,8 @@ use crate::{
 
 /// The campaigns that a response lists as not fitting. The others are only counted.
 const MISFITS_LISTED: usize = 1_000;
+/// The campaigns that are compared with new terms at once.
+const PAGE_CAMPAIGNS: usize = 500;
 /// The payments of an owner that are recognised when they are repeated.
 const PAYMENTS_REMEMBERED: usize = 16;
 
@@ -243,29 +248,58 @@ async fn review_terms(
         }
     }
     let concerned: BTreeSet<String> = match name {
-        DEFAULTS => api.node.access().list().iter().flat_map(|token| token.owners.clone()).collect(),
+        DEFAULTS => {
+            let bound = api.node.access().list().into_iter().flat_map(|token| token.owners.clone());
+            bound.map(|owner| owners::normal(&owner).into_owned()).collect()
+        }
         name => [name.to_owned()].into(),
     };
     let owner = Some(v1::Owner { terms: in_force(name), own_terms: new, ..shown(api, name) });
     let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, api.node.agreed_ms());
-    let visit = |view: &CampaignView| {
+    // This one term also binds the owners that have no token.
+    let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
+    let owners = concerned.iter().filter(|_| !concerns_all).cloned().collect();
+    let filter = ListFilter { owners, any_spelling: !concerns_all, ..ListFilter::default() };
+    let first = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
+    let mut next = (concerns_all || !concerned.is_empty()).then_some(first);
+    while let Some(query) = next {
         use CampaignPhase::{Deleting, Ended, Finished};
-        let spec = view.campaign.spec.as_ref().filter(|_| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
-        let Some((spec, terms)) = spec.and_then(|spec| Some((spec, in_force(&spec.owner)?))) else { return };
-        let violations = terms::violations(&terms, &to_wire(spec), None).into_iter();
-        let violations: Vec<_> =
-            violations.map(|one| v1::InvalidField { field: one.field, description: one.description }).collect();
-        response.misfit_count += u64::from(!violations.is_empty());
-        if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
-            response.misfits.push(v1::MisfitCampaign {
-                name: spec.name.clone(),
-                owner: spec.owner.clone(),
-                violations,
-            });
+        let page = api.node.campaigns().list(&query, deadline).await?;
+        let open = page.views.iter().filter(|view| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
+        let specs = open.filter_map(|view| view.campaign.spec.as_ref());
+        let specs: Vec<_> = specs.filter_map(|spec| Some((spec, in_force(&spec.owner)?))).collect();
+        let restricted = specs.iter().filter(|(_, terms)| terms.own_tracks_only());
+        let ids: Vec<&str> = restricted.flat_map(|(spec, _)| &spec.tracks).map(String::as_str).collect();
+        let lookup =
+            if ids.is_empty() { Lookup::default() } else { api.node.campaigns().look_up_ids(&ids, deadline).await? };
+        for (spec, terms) in specs {
+            checkpoint().await;
+            let mut violations = terms::violations(&terms, &to_wire(spec), None);
+            violations.retain(|_| concerned.contains(&*owners::normal(&spec.owner)));
+            violations.extend(barred_tracks(&terms, spec, &lookup));
+            response.misfit_count += u64::from(!violations.is_empty());
+            if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
+                let field = |one: FieldViolation| v1::InvalidField { field: one.field, description: one.description };
+                let (name, owner, violations) =
+                    (spec.name.clone(), spec.owner.clone(), violations.into_iter().map(field));
+                response.misfits.push(v1::MisfitCampaign { name, owner, violations: violations.collect() });
+            }
         }
-    };
-    api.node.campaigns().for_each_of(concerned.into_iter().collect(), deadline, visit).await?;
+        next = page.next.map(|after| ListQuery { after, ..query });
+    }
     Ok(response)
+}
+
+/// Says how many tracks of a campaign these terms would bar.
+fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
+    let mut bars =
+        spec.tracks.iter().filter_map(|id| register::forbids(Some(terms), &spec.owner, id, lookup.track(id)));
+    let (first, count) = (bars.next()?, 1 + bars.count());
+    let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
+    Some(FieldViolation::new(
+        "spec.track_ids",
+        format!("must be its owner's eligible tracks, so the terms bar {barred}"),
+    ))
 }
 
 /// Raises the credit limit by a payment. Returns whether the payment had been recorded before.

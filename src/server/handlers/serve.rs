@@ -33,6 +33,7 @@ use super::{
     pages::{self, Pages},
     score::ScoreLayer,
     server::ServerHandler,
+    track::TrackHandler,
 };
 use crate::{access::ServerTls, node::Node};
 use andante_api::{
@@ -41,7 +42,7 @@ use andante_api::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
         outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
-        server_service_server::ServerServiceServer,
+        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
     },
 };
 
@@ -173,6 +174,7 @@ pub async fn serve<'a>(
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(service!(TrackServiceServer::new(TrackHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(FeedHandler(Arc::clone(&api)))
         .add_service(service!(ClusterServiceServer::new(ClusterHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(AccessServiceServer::new(AccessHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))

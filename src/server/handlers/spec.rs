@@ -95,9 +95,14 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         phase: view.phase(now_ms) as i32,
         deleted_ms: view.campaign.deleted_ms,
         pause_locked: view.campaign.pause_locked,
+        barred_tracks: view.campaign.bars.iter().map(barred).collect(),
         planned_micros: view.planned_micros.map(in_money),
         planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }
+}
+
+fn barred(bar: &proto::Bar) -> v1::BarredTrack {
+    v1::BarredTrack { track_id: bar.track.clone(), reason: bar.why(), since_ms: bar.since_ms }
 }
 
 /// The part of a budget that grants leave, for the usual late plays or for those from before a cut.

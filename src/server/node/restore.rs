@@ -30,8 +30,8 @@ use crate::{
 use andante_api::v1;
 use andante_campaign::{
     backup::LedgersDigest,
-    proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
-    token::campaign_key,
+    proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track, restore::Step},
+    token::{campaign_key, track_key},
 };
 
 /// Shards that are read at once. A node serves as many reads for backups.
@@ -229,11 +229,12 @@ impl Node {
         let mut ledgers: Vec<&Vec<u8>> = Vec::new();
         for entry in final_ledgers {
             match backup_records::unpack(entry).map_err(undecodable)? {
-                Some(BackupRecords { settings, blocks, owners, journal }) => {
+                Some(BackupRecords { settings, blocks, owners, journal, tracks }) => {
                     records.settings = settings.or(records.settings);
                     records.blocks.extend(blocks);
                     records.owners.extend(owners);
                     records.journal.extend(journal);
+                    records.tracks.extend(tracks);
                 }
                 None => ledgers.push(entry),
             }
@@ -244,6 +245,13 @@ impl Node {
         for bytes in ledgers.into_iter().chain(&records.journal) {
             let ledger = Campaign::decode(&bytes[..]).map_err(undecodable)?;
             shards.entry(self.host.shard_of(ledger.key)).or_default().final_ledgers.push(ledger);
+        }
+        for bytes in &records.tracks {
+            let track = Track::decode(&bytes[..]).map_err(undecodable)?;
+            shards.entry(self.host.shard_of(track_key(&track.id))).or_default().tracks.push(track);
+        }
+        if !records.tracks.is_empty() {
+            self.campaigns.announce_register(deadline).await?;
         }
         self.restore_records(backup_id, &records, deadline).await?;
         shards.values_mut().for_each(|batch| batch.splits_owners = level >= feature::KEPT_TERMS);
@@ -259,7 +267,7 @@ impl Node {
         records: &BackupRecords,
         deadline: Instant,
     ) -> Result<(), RestoreError> {
-        let BackupRecords { settings, blocks, owners, journal: _ } = records;
+        let BackupRecords { settings, blocks, owners, journal: _, tracks: _ } = records;
         if settings.is_none() && blocks.is_empty() && owners.is_empty() {
             return Ok(());
         }

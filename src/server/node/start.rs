@@ -148,6 +148,7 @@ impl Node {
         let lives = move || KeyLives::of(&settings, &in_force);
         self.tasks.extend([
             self.week_recorder.clone().start(),
+            self.campaigns.enforce_register(),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
             sampler::start(Sampled {
                 host: self.host.clone(),

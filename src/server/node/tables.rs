@@ -8,11 +8,11 @@ use andante_campaign::{
 };
 use andante_cluster::directory::MAX_NODES;
 
-use crate::{access::Access, blocked, owners, surface_list, topology::Topology};
+use crate::{access::Access, blocked, owners, register, surface_list, topology::Topology};
 
 /// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
 /// on this node counts.
-pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 12] {
+pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 13] {
     let (directory, now_ms) = (topology.host.directory().borrow().clone(), topology.clock.agreed_ms());
     let share = |count: usize, max: usize| count as f64 / max as f64;
     let fullest = |count: fn(&Book) -> usize, max| {
@@ -34,6 +34,7 @@ pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) ->
         ("shard_campaigns", fullest(Book::len, CAMPAIGNS_PER_SHARD_MAX)),
         ("surfaces", share(surfaces, surface_list::SLOTS)),
         ("suspensions", suspensions),
+        ("tracks", fullest(Book::registered_tracks, register::shard_tracks_max(topology.shards.count()) as usize)),
     ]
 }
 

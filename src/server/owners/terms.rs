@@ -129,6 +129,7 @@ pub(crate) fn in_force(
         min_frequency_window_ms: FREQUENCY_WINDOW_DEFAULT_MS,
         allows_goals: false,
         max_campaigns: MAX_CAMPAIGNS,
+        own_tracks_only: false,
     })
 }
 

@@ -68,6 +68,9 @@ impl Machine for BookMachine {
                             if let Some(campaign) = book.campaign(*key) {
                                 shard.publish(campaign, book.shard_time_ms());
                             }
+                            if shard.hosts_actors() {
+                                shard.changed.lock().insert(*key);
+                            }
                         }
                         Effect::Removed { key, .. } => shard.remove(*key),
                         // Allowances may now end earlier than their cells assume. Their money stays reserved, but no

@@ -126,6 +126,8 @@ pub struct Shard {
     pub(crate) digests: Digests,
     /// Campaigns with a new checkpoint from another node. Their cells may have older weights.
     checkpointed: Mutex<BTreeSet<u64>>,
+    /// Campaigns that have changed while this node hosted the actors. Their bars may be out of date.
+    changed: Mutex<BTreeSet<u64>>,
     /// A copy of `roles` that the score path reads without a lock.
     role: AtomicU8,
     roles: watch::Sender<Role>,
@@ -171,6 +173,7 @@ impl Shard {
             upcoming: Upcoming::default(),
             digests: Digests::new(id),
             checkpointed: Mutex::default(),
+            changed: Mutex::default(),
             role: AtomicU8::new(Role::Following as u8),
             roles: watch::Sender::new(Role::Following),
             weeks,
@@ -213,6 +216,11 @@ impl Shard {
                 cell.publish_weights(self.pacer(&campaign.state()).weights());
             }
         }
+    }
+
+    /// The keys of the campaigns that have changed since the previous call, while this node hosted the actors.
+    pub(crate) fn take_changed_campaigns(&self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.changed.lock())
     }
 
     pub(crate) fn has_stale_weights(&self) -> bool {

@@ -22,6 +22,8 @@ const SECRET: &str = "secret";
 const NAMES: [&str; 3] = ["name-1", "name-2", "name-3"];
 /// A track that both the operator and the rival have blocked.
 const BLOCKED: &str = "blocked";
+/// The ISRC of the rival's tracks in the register.
+const ISRC: &str = "SEABC2700001";
 
 struct Caller<'a> {
     served: &'a Served,
@@ -187,6 +189,26 @@ impl<'a> Caller<'a> {
                 )
                 .await
             }
+            GetTracks => {
+                let request = v1::GetTracksRequest { names: vec![name, ISRC.into()] };
+                self.sees::<v1::GetTracksResponse>(method, request).await
+            }
+            ListTracks => {
+                let list = |owner: &str, search: &str| {
+                    let (owner, search) = (owner.into(), search.into());
+                    let request = v1::ListTracksRequest { owner, search, page_size: 1, ..Default::default() };
+                    self.sees::<v1::ListTracksResponse>(method, request)
+                };
+                list("", "").await + &list(SECRET, "").await + &list("", &name).await
+            }
+            CheckTracks => {
+                let check = |owner: &str| {
+                    let (owner, track_ids) = (owner.into(), vec![ISRC.into()]);
+                    let request = v1::CheckTracksRequest { owner, track_ids, ..Default::default() };
+                    self.sees::<v1::CheckTracksResponse>(method, request)
+                };
+                check("label").await + &check(SECRET).await
+            }
             GetServerInfo => {
                 let info: v1::GetServerInfoResponse = self.call(method, ()).await.expect("every token may ask");
                 format!("{:?}", v1::GetServerInfoResponse { now_ms: 0, ..info })
@@ -203,6 +225,8 @@ impl<'a> Caller<'a> {
             | AcknowledgeFeed
             | ReserveFeedBatch
             | WatchDecisions
+            | PutTracks
+            | RemoveTracks
             | ListOwners
             | SetTerms
             | SetCreditLimit
@@ -252,6 +276,12 @@ async fn with_rival() -> Served {
         let block = v1::BlockTrackRequest { track_id: BLOCKED.into(), reason: SECRET.into(), owner: owner.into() };
         operator.call::<_, ()>(Method::BlockTrack, block).await.expect("blocks");
     }
+    let track = |id: &str| {
+        let [title, owner, isrc] = [SECRET, SECRET, ISRC].map(|text| Some(text.into()));
+        v1::TrackUpdate { track_id: id.into(), title, owner, isrc, ..Default::default() }
+    };
+    let tracks = v1::PutTracksRequest { tracks: [SECRET, NAMES[0]].map(track).into(), dry_run: false };
+    operator.call::<_, ()>(Method::PutTracks, tracks).await.expect("puts");
     let placement = loop {
         assert!(Instant::now() < deadline, "there was no placement");
         if let Some(placement) = router.score(&score_request(SECRET, 1), deadline).await.placements.pop() {

@@ -1,13 +1,14 @@
 //! Draws logs in which a few campaigns meet all commands, with retries, wrong clocks and mistakes.
 
 use andante_campaign::{
-    book::Book,
+    book::{Book, RegisterPage, TrackRef},
     day::DAY_MS,
     proto::{
-        Adjustment, Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete,
-        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome, OwnerCommand, Recall, Restore,
-        RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State,
-        Tick, Update, command::Kind, feed_command::Action, owner_command, restore::Step,
+        Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, Checkpoint, Command, Content, Control,
+        Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome,
+        OwnerCommand, Recall, RegisterChange, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, SetBars,
+        SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, TrackChange, Update, command::Kind,
+        feed_command::Action, owner_command, restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
@@ -42,6 +43,7 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     let campaigns = RestoreCampaigns {
         campaigns: backup.campaigns().collect(),
         final_ledgers: backup.removed().collect(),
+        tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
         splits_owners: true,
     };
     let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
@@ -108,6 +110,8 @@ impl Draw {
                 57..62 if level >= 4 => self.feed(),
                 62 if level >= 4 => self.recall(),
                 63 if level >= 5 => self.adjust(),
+                96 | 97 if level >= 5 => self.register(),
+                98 if level >= 5 => self.bars(),
                 99 if level >= 5 => drop(self.recorder.apply(Kind::Fence(Fence { stamp: self.recorder.now_ms }))),
                 _ => {
                     let settle = self.settle();
@@ -115,6 +119,32 @@ impl Draw {
                 }
             }
         }
+    }
+
+    fn register(&mut self) {
+        let change = |_| TrackChange {
+            id: format!("t{}", self.rng.random_range(0..60)),
+            title: self.pick(&[None, Some(0), Some(200), Some(2_000)]).map(|bytes| "x".repeat(bytes)),
+            artist: self.pick(&[None, Some("Åsa")]).map(Into::into),
+            isrc: self.pick(&[None, Some(""), Some("SEABC2700001")]).map(Into::into),
+            owner: self.one_in(2).then(|| self.pick(&OWNERS).into()),
+            eligible: self.pick(&[None, Some(true), Some(false)]),
+            reason: self.pick(&[None, Some("explicit")]).map(Into::into),
+            removes: self.one_in(5),
+        };
+        let changes = (0..20).map(change).collect();
+        self.recorder.apply(Kind::Register(RegisterChange { changes, tracks_max: 40 }));
+    }
+
+    fn bars(&mut self) {
+        let name = self.pick(&NAMES);
+        let Some(state) = self.recorder.book.campaign_by_name(name).cloned() else { return };
+        let cause = self.pick(&[BarCause::Unknown, BarCause::OtherOwner, BarCause::Ineligible]).into();
+        let bar = |track: &&str| Bar { track: (*track).into(), cause, ..Bar::default() };
+        let bars = TRACKS.iter().filter(|_| self.one_in(2)).map(bar).collect();
+        let revision = state.revision + u64::from(self.one_in(8));
+        let campaigns = vec![CampaignBars { campaign: state.key, incarnation: state.incarnation, revision, bars }];
+        self.recorder.apply(Kind::SetBars(SetBars { campaigns, now_ms: self.recorder.now_ms }));
     }
 
     fn repeat(&mut self) {

@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
 
 fn describe(imported: &Imported, file_lines: &[u64], wording: &Wording) -> String {
     let Imported { result, skipped, kept, dry_run, .. } = imported;
-    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = result;
+    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer, .. } = result;
     let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
     let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
     let mut lines = vec![format!("{created} created{updated}, {unchanged} unchanged, {failed} failed{skipped_count}")];
@@ -102,7 +102,7 @@ mod tests {
             failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into(), ..Default::default() }],
             updated: 1,
             changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change], warnings: Vec::new() }],
-            kept_newer: 0,
+            ..Default::default()
         };
         let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "it was skipped".into() }];
         let describe = |imported: &Imported, lines: &[u64]| describe(imported, lines, &Wording::default());

@@ -135,6 +135,14 @@ pub(crate) async fn carry_out(
     if imported.result.created + imported.result.updated > 0 {
         imported.warnings.extend(doubts);
     }
+    let ImportCampaignsResponse { warned, warnings, .. } = &imported.result;
+    for v1::ImportWarning { index, name, text } in warnings.iter().take(WARNINGS_MAX) {
+        let line = lines.get(*index as usize).copied().unwrap_or_default();
+        imported.warnings.push(format!("line {line}, {name}: {text}"));
+    }
+    if let more @ 1.. = warned.saturating_sub(WARNINGS_MAX as u64) {
+        imported.warnings.push(format!("the track register also lacks tracks of {}", counted(more, "other campaign")));
+    }
     Ok(imported)
 }
 
@@ -258,7 +266,20 @@ pub(crate) async fn check(
 
 /// Adds an answer about some campaigns to the whole. `index`: from a position in what was sent to one in the file.
 fn merge(whole: &mut ImportCampaignsResponse, part: ImportCampaignsResponse, index: impl Fn(u64) -> u64) {
-    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = part;
+    let ImportCampaignsResponse {
+        created,
+        unchanged,
+        failed,
+        failures,
+        updated,
+        changes,
+        kept_newer,
+        warned,
+        warnings,
+    } = part;
+    whole.warned += warned;
+    let warnings = warnings.into_iter().map(|warning| v1::ImportWarning { index: index(warning.index), ..warning });
+    whole.warnings.extend(warnings.take(TOLD_MAX.saturating_sub(whole.warnings.len())));
     whole.kept_newer += kept_newer;
     whole.created += created;
     whole.unchanged += unchanged;

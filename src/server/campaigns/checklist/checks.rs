@@ -5,7 +5,7 @@ use andante_campaign::{
     book::CampaignState,
     day::Today,
     explain::{Diagnosis, LostReason},
-    proto::{Counters, Kind, State},
+    proto::{Bar, Counters, Kind, State},
 };
 use andante_files::value::{money_text, percent};
 
@@ -14,6 +14,9 @@ use crate::{
     cell::OffTarget,
     words,
 };
+
+/// The barred tracks that a finding names.
+const BARS_NAMED: usize = 3;
 
 /// What a node knows about a campaign.
 pub(super) struct Facts<'a> {
@@ -147,6 +150,7 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
 
 pub(super) fn of_blocked_tracks(
     blocks: &[andante_api::v1::BlockedTrack],
+    bars: &[Bar],
     tracks: usize,
     is_suspended: bool,
     is_operator: bool,
@@ -164,6 +168,17 @@ pub(super) fn of_blocked_tracks(
         }
         format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
     });
+    if !bars.is_empty() {
+        let named: Vec<String> =
+            bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
+        let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
+        let (count, named) = (bars.len(), named.join(", "));
+        let of_bars = format!("Its owner's terms bar {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
+        let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
+        let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
+        let advice = "Promote other tracks, or ask the operator to correct the track register.";
+        return check(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice);
+    }
     check(
         Condition::TracksAllowed,
         blocked == tracks,

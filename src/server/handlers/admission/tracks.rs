@@ -1,0 +1,158 @@
+//! Admits the tracks of a campaign. The register replaces ISRCs by ids, and the term `own_tracks_only` refuses tracks.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use andante_api::v1::{CampaignSpec, OwnerTerms};
+use andante_campaign::proto::Spec;
+use andante_files::value;
+use tokio::time::Instant;
+use tonic_types::FieldViolation;
+
+use super::{Admission, record, terms_of};
+use crate::{
+    campaigns::{OPTIONAL_WAIT, ReadError},
+    handlers::error::ApiError,
+    register::{Lookup, READ_MAX},
+    work::checkpoint,
+};
+
+/// The forbidden tracks that a refusal names.
+const NAMED_MAX: usize = 10;
+
+/// What the register and the terms say about the tracks of one campaign.
+pub(in crate::handlers) struct Tracks {
+    lookup: Arc<Lookup>,
+    owner: String,
+    /// The owner's terms. Unlike the other terms, `own_tracks_only` binds every caller.
+    terms: Option<OwnerTerms>,
+    is_bound: bool,
+    /// The tracks that the campaign already has under this owner. They stay as they are, and bars govern them.
+    kept: BTreeSet<String>,
+}
+
+impl Admission<'_> {
+    /// Looks up the tracks of settings that [`Admission::complete`] has returned.
+    pub(in crate::handlers) async fn tracks_of(
+        &self,
+        given: &CampaignSpec,
+        old: Option<&Spec>,
+        deadline: Instant,
+    ) -> Result<Tracks, ReadError> {
+        match old {
+            Some(old) if old.owner == given.owner => {
+                self.tracks(&given.owner, &given.track_ids, &old.tracks, deadline).await
+            }
+            // A newer list of tracks may replace the given one.
+            Some(old) => self.tracks(&given.owner, &[&given.track_ids[..], &old.tracks].concat(), &[], deadline).await,
+            None => self.tracks(&given.owner, &given.track_ids, &[], deadline).await,
+        }
+    }
+
+    /// Looks up the names that are not among the `kept` tracks.
+    pub(in crate::handlers) async fn tracks(
+        &self,
+        owner: &str,
+        names: &[String],
+        kept: &[String],
+        deadline: Instant,
+    ) -> Result<Tracks, ReadError> {
+        let mut tracks = Tracks { kept: kept.iter().cloned().collect(), ..self.without_lookup(owner) };
+        // A longer list is refused anyway.
+        let new: Vec<&str> = tracks.new_ones(names).take(READ_MAX).map(String::as_str).collect();
+        tracks.lookup = self.look_up(&new, tracks.is_restricted(), deadline).await?;
+        Ok(tracks)
+    }
+
+    /// Looks up the tracks of many new campaigns together.
+    pub(in crate::handlers) async fn tracks_of_many(
+        &self,
+        specs: &[&Spec],
+        deadline: Instant,
+    ) -> Result<Vec<Tracks>, ReadError> {
+        let mut all = Vec::new();
+        for spec in specs {
+            checkpoint().await;
+            all.push(self.without_lookup(&spec.owner));
+        }
+        let names: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();
+        let lookup = self.look_up(&names, all.iter().any(Tracks::is_restricted), deadline).await?;
+        Ok(all.into_iter().map(|tracks| Tracks { lookup: lookup.clone(), ..tracks }).collect())
+    }
+
+    fn without_lookup(&self, owner: &str) -> Tracks {
+        let (terms, is_bound) = (terms_of(self.api, &record(self.api, owner)), !self.caller.owners.is_empty());
+        Tracks { lookup: Arc::default(), owner: owner.to_owned(), terms, is_bound, kept: BTreeSet::new() }
+    }
+
+    /// A write does not fail for a lookup that could only lead to a warning.
+    async fn look_up(&self, names: &[&str], is_restricted: bool, deadline: Instant) -> Result<Arc<Lookup>, ReadError> {
+        let campaigns = self.api.node.campaigns();
+        if names.is_empty() || !is_restricted && !campaigns.may_have_register() {
+            return Ok(Arc::default());
+        }
+        if is_restricted || names.iter().any(|name| value::isrc(name).is_some()) {
+            return Box::pin(campaigns.look_up_tracks(names, deadline)).await.map(Arc::new);
+        }
+        let wait = OPTIONAL_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 4);
+        Ok(Arc::new(Box::pin(campaigns.look_up_ids(names, Instant::now() + wait)).await.unwrap_or_default()))
+    }
+}
+
+impl Tracks {
+    fn is_restricted(&self) -> bool {
+        self.terms.is_some_and(|terms| terms.own_tracks_only())
+    }
+
+    fn new_ones<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a String> {
+        names.iter().filter(|name| !self.kept.contains(*name))
+    }
+
+    /// The list with ids in place of ISRCs. An ISRC adds no track that the list already has.
+    pub(in crate::handlers) fn resolve(&self, names: &[String]) -> Vec<String> {
+        if !self.lookup.has_register {
+            return names.to_vec();
+        }
+        let (mut ids, mut seen) = (Vec::new(), BTreeSet::from_iter(names.iter().cloned()));
+        for name in names {
+            let found = self.lookup.resolve(name, &self.owner, self.terms.as_ref(), self.is_bound);
+            if self.kept.contains(name) || found.contains(name) {
+                ids.push(name.clone());
+            } else {
+                ids.extend(found.into_iter().filter(|id| seen.insert(id.clone())));
+            }
+        }
+        ids
+    }
+
+    /// The same settings with ids in place of ISRCs.
+    pub(in crate::handlers) fn resolved(&self, given: CampaignSpec) -> CampaignSpec {
+        CampaignSpec { track_ids: self.resolve(&given.track_ids), ..given }
+    }
+
+    /// The new tracks among these ids that the owner's terms forbid.
+    pub(in crate::handlers) fn violations(&self, ids: &[String]) -> Vec<FieldViolation> {
+        let bars = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.terms.as_ref(), &self.owner, id));
+        let mut named: Vec<String> = bars.map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
+        let more = named.split_off(named.len().min(NAMED_MAX)).len();
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let rule = "must be the owner's own eligible tracks under its terms. Remove";
+        let violation = || FieldViolation::new("spec.track_ids", format!("{rule} {}{more}", named.join(", ")));
+        Vec::from_iter((!named.is_empty()).then(violation))
+    }
+
+    /// Refuses settings with a new track that the owner's terms forbid.
+    pub(in crate::handlers) fn check(&self, new: &Spec) -> Result<(), ApiError> {
+        let violations = self.violations(&new.tracks);
+        if violations.is_empty() { Ok(()) } else { Err(ApiError::Invalid(violations)) }
+    }
+
+    /// Whether the settings have neither an ISRC to replace nor a forbidden track.
+    pub(in crate::handlers) fn admits_unchanged(&self, new: &Spec) -> bool {
+        (!self.lookup.has_register || self.resolve(&new.tracks) == new.tracks) && self.check(new).is_ok()
+    }
+
+    /// The warning about the new tracks among these ids that the register lacks.
+    pub(in crate::handlers) fn warning(&self, ids: &[String]) -> Option<String> {
+        self.lookup.warning(self.new_ones(ids))
+    }
+}
