@@ -10,6 +10,7 @@
 #[cfg(feature = "serde")]
 pub mod json;
 pub mod minor_unit;
+pub mod placement_id;
 pub mod reason;
 pub mod settings;
 pub mod v1;
@@ -33,6 +34,8 @@ pub const STREAM_MAX_MS: u64 = 86_400_000;
 pub const EVENTS_MAX: usize = 1_000;
 /// The bytes of a reversal's reason.
 pub const REVERSAL_REASON_BYTES_MAX: usize = 200;
+/// Listeners per LookUpListeners.
+pub const LOOK_UP_LISTENERS_MAX: usize = 1_000;
 /// Campaigns per page of a list.
 pub const PAGE_SIZE_MAX: u32 = 1_000;
 /// Campaigns per page without a request for a number.

@@ -19,3 +19,11 @@ impl std::fmt::Debug for CreateJoinTokenResponse {
         f.debug_struct("CreateJoinTokenResponse").field("expires_ms", &self.expires_ms).finish_non_exhaustive()
     }
 }
+
+impl WatchDecisionsResponse {
+    /// Empties the field `listener` of every record.
+    pub fn omit_listeners(&mut self) {
+        self.decisions.iter_mut().for_each(|decision| decision.listener.clear());
+        self.claims.iter_mut().for_each(|claim| claim.listener.clear());
+    }
+}

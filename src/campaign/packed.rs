@@ -40,9 +40,4 @@ impl<'a> Reader<'a> {
         self.0 = rest;
         field.iter().fold(0, |value, byte| (value << 8) | u64::from(*byte))
     }
-
-    /// The bytes that were not read yet.
-    pub(crate) fn rest(self) -> &'a [u8] {
-        self.0
-    }
 }

@@ -1,53 +1,67 @@
 //! Delivery tokens. A token proves that money was reserved for one placement.
 //!
-//! Numbers are big-endian, and the layout of a version never changes. Nodes mint version 2 from feature level 4 on.
-//! Version 1 stays valid.
+//! Numbers are big-endian, and the layout of a version never changes. Nodes mint version 2 at feature level 4, and
+//! version 3 from level 5 on. Earlier versions stay valid.
 //!
-//! | field | bytes in version 1 | bytes in version 2 |
-//! |---|---|---|
-//! | version | 1 | 1 |
-//! | key id | 1 | 1 |
-//! | incarnation of the cluster | 4 | 4 |
-//! | campaign: hash of its name | 8 | 8 |
-//! | incarnation of the campaign | 4 | 4 |
-//! | allowance | 4 | 4 |
-//! | sequence number within the allowance | 4 | 2 |
-//! | listener: hash of the id | 8 | 8 |
-//! | surface: low bits of its hash in version 1, its number in version 2 | 2 | 2 |
-//! | expiry, UTC milliseconds | 6 | |
-//! | market: two letters | | 2 |
-//! | arm | | 2 |
-//! | track: low bits of its hash | | 5 |
-//! | time of issue, UTC seconds | | 4 |
-//! | flags: 1 for a hold-out, 2 if the request set its own hold time, 4 if it counts for lift, and 8 times its [`Method`] | | 1 |
-//! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 16 | 16 |
-//! | total | 58 | 64 |
+//! | field | bytes in version 1 | bytes in version 2 | bytes in version 3 |
+//! |---|---|---|---|
+//! | version | 1 | 1 | 1 |
+//! | key id | 1 | 1 | 1 |
+//! | incarnation of the cluster | 4 | 4 | 4 |
+//! | campaign: hash of its name | 8 | 8 | 8 |
+//! | incarnation of the campaign | 4 | 4 | 4 |
+//! | allowance | 4 | 4 | 4 |
+//! | sequence number within the allowance | 4 | 2 | 2 |
+//! | listener: hash of the id, encrypted in version 3 | 8 | 8 | 8 |
+//! | surface: low bits of its hash in version 1, its number later | 2 | 2 | 2 |
+//! | expiry, UTC milliseconds | 6 | | |
+//! | market: two letters | | 2 | 2 |
+//! | arm | | 2 | 2 |
+//! | track: low bits of its hash | | 5 | 5 |
+//! | time of issue, UTC seconds | | 4 | 4 |
+//! | flags: 1 for a hold-out, 2 if the request set its own hold time, 4 if it counts for lift, and 8 times its [`Method`] | | 1 | 1 |
+//! | MAC of the placement id | | | 6 |
+//! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 16 | 16 | 10 |
+//! | total | 58 | 64 | 64 |
 //!
-//! The MAC shows that this cluster minted the token. The ledger decides whether it bills.
+//! The MAC shows that this cluster minted the token. The ledger decides whether it bills. In version 3, one more keyed
+//! hash of the fields without the listener gives both the MAC of the placement id and the mask that encrypts the listener.
 
-use std::{cmp::Ordering, fmt};
+mod id;
 
-use std::ops::Deref;
+use std::{
+    cmp::Ordering,
+    fmt,
+    ops::{Deref, Range},
+};
 
 use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::id::{IdError, id_in_feed, seal_of};
 pub use crate::book::keys::{TRACK_MASK, campaign_key, track_key};
 use crate::{
     lift::Method,
     limits::ALLOWANCE_TOKENS_MAX,
     packed::{Reader, Writer},
-    quote::QUOTE_VERSION,
+    quote::{PRIVATE_QUOTE_VERSION, QUOTE_VERSION},
 };
 
 /// The length of a token of version 1.
 pub const TOKEN_V1_BYTES: usize = 58;
-/// The length of a token of version 2.
+/// The length of a token of version 2 or 3.
 pub const TOKEN_V2_BYTES: usize = 64;
 /// The most keys that are valid at once. A late window keeps several retired keys in use.
 pub const TOKEN_KEYS_MAX: usize = 16;
 
 const MAC_BYTES: usize = 16;
+/// In version 3, the MAC of the placement id takes this many of the MAC's bytes. Whoever knows only an id must still guess
+/// 80 bits to bill it, with one report for each guess.
+const ID_MAC_BYTES: usize = 6;
+/// Where versions 2 and 3 have the fields from the campaign to the sequence number, the listener, and the [`Origin`].
+const POSITION: Range<usize> = 6..24;
+const LISTENER: Range<usize> = 24..32;
+const ORIGIN_BYTES: Range<usize> = 32..48;
 /// The expiry has 48 bits: enough until the year 10889.
 const EXPIRY_MAX_MS: u64 = (1 << 48) - 1;
 const HOLD_OUT: u64 = 1;
@@ -111,6 +125,8 @@ pub enum TokenDetails {
     },
     /// Version 2.
     V2(Origin),
+    /// Version 3, which encrypts the listener and seals the placement id.
+    V3(Origin),
 }
 
 /// Where and how a placement was made.
@@ -136,10 +152,31 @@ pub struct Origin {
     pub method: Method,
 }
 
+impl Origin {
+    #[inline]
+    fn write(self, token: &mut Writer) -> &mut Writer {
+        let Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method } = self;
+        let flags = (u64::from(hold_out) * HOLD_OUT)
+            | (u64::from(own_hold) * OWN_HOLD)
+            | (u64::from(measured) * MEASURED)
+            | (method.to_bits() << METHOD_SHIFT);
+        token.put(2, surface).bytes(&market).put(2, arm).put(5, track).put(4, issued_s).put(1, flags)
+    }
+
+    #[inline]
+    fn read(read: &mut Reader<'_>) -> Self {
+        let (surface, market, arm) = (read.take(2) as u16, (read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
+        let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
+        let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
+        let method = Method::from_bits(flags >> METHOD_SHIFT);
+        Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method }
+    }
+}
+
 impl TokenFields {
     /// Whether the token is a hold-out.
     pub fn is_hold_out(&self) -> bool {
-        matches!(self.details, TokenDetails::V2(Origin { hold_out: true, .. }))
+        matches!(self.details, TokenDetails::V2(origin) | TokenDetails::V3(origin) if origin.hold_out)
     }
 }
 
@@ -224,33 +261,27 @@ impl TokenKeys {
 
     /// Creates a token with the current key. Its version follows from `fields.details`.
     pub fn mint(&self, fields: &TokenFields) -> Vec<u8> {
-        let (version, sequence_bytes) =
-            if matches!(fields.details, TokenDetails::V1 { .. }) { (1u8, 4) } else { (2, 2) };
+        let (version, sequence_bytes) = match fields.details {
+            TokenDetails::V1 { .. } => (1u8, 4),
+            TokenDetails::V2(_) => (2, 2),
+            TokenDetails::V3(_) => (3, 2),
+        };
         let mut token = Writer::with_capacity(TOKEN_V2_BYTES);
         token.put(1, version).put(1, self.current_id()).put(4, self.cluster_incarnation);
         token.put(8, fields.campaign).put(4, fields.incarnation);
         token.put(4, fields.number).put(sequence_bytes, fields.sequence).put(8, fields.listener);
         match fields.details {
             TokenDetails::V1 { surface, expiry_ms } => token.put(2, surface).put(6, expiry_ms.min(EXPIRY_MAX_MS)),
-            TokenDetails::V2(Origin {
-                surface,
-                market,
-                arm,
-                track,
-                issued_s,
-                hold_out,
-                own_hold,
-                measured,
-                method,
-            }) => {
-                let flags = (u64::from(hold_out) * HOLD_OUT)
-                    | (u64::from(own_hold) * OWN_HOLD)
-                    | (u64::from(measured) * MEASURED)
-                    | (method.to_bits() << METHOD_SHIFT);
-                token.put(2, surface).bytes(&market).put(2, arm).put(5, track).put(4, issued_s).put(1, flags)
-            }
+            TokenDetails::V2(origin) | TokenDetails::V3(origin) => origin.write(&mut token),
         };
-        self.sign(token.finish(), MAC_BYTES)
+        let mut token = token.finish();
+        if version < 3 {
+            return self.sign(token, MAC_BYTES);
+        }
+        let derived = self.derive(self.current_key(), &token[POSITION], &token[ORIGIN_BYTES]);
+        token[LISTENER].copy_from_slice(&(fields.listener ^ derived.listener_mask).to_be_bytes());
+        token.extend_from_slice(&derived.mac);
+        self.sign(token, MAC_BYTES - ID_MAC_BYTES)
     }
 
     /// The content of an authentic token.
@@ -258,16 +289,16 @@ impl TokenKeys {
     /// # Errors
     /// When the bytes are not a token of this cluster and incarnation.
     pub fn open(&self, token: &[u8]) -> Result<TokenFields, TokenError> {
-        let is_v1 = match (token.first(), token.len()) {
-            (Some(1), TOKEN_V1_BYTES) => true,
-            (Some(2), TOKEN_V2_BYTES) => false,
-            (Some(&QUOTE_VERSION), _) => return Err(TokenError::Quote),
-            (Some(0 | 3..), TOKEN_V1_BYTES | TOKEN_V2_BYTES) => return Err(TokenError::Version),
+        let version = match (token.first(), token.len()) {
+            (Some(&version @ 1), TOKEN_V1_BYTES) | (Some(&version @ (2 | 3)), TOKEN_V2_BYTES) => version,
+            (Some(&(QUOTE_VERSION | PRIVATE_QUOTE_VERSION)), _) => return Err(TokenError::Quote),
+            (Some(0 | 4..), TOKEN_V1_BYTES | TOKEN_V2_BYTES) => return Err(TokenError::Version),
             _ => return Err(TokenError::Length),
         };
         let mut read = Reader::new(&token[1..]);
         let (key_id, incarnation) = (read.take(1) as u8, read.take(4) as u32);
-        match (self.verify(key_id, token, MAC_BYTES), incarnation.cmp(&self.cluster_incarnation)) {
+        let mac_bytes = if version == 3 { MAC_BYTES - ID_MAC_BYTES } else { MAC_BYTES };
+        match (self.verify(key_id, token, mac_bytes), incarnation.cmp(&self.cluster_incarnation)) {
             (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => {
                 return Err(TokenError::ClusterIncarnation);
             }
@@ -276,18 +307,30 @@ impl TokenKeys {
             (Ok(()), Ordering::Equal) => {}
         }
         let (campaign, incarnation, number) = (read.take(8), read.take(4) as u32, read.take(4) as u32);
-        let (sequence, listener) = (read.take(if is_v1 { 4 } else { 2 }) as u32, read.take(8));
-        let surface = read.take(2) as u16;
-        let details = if is_v1 {
-            TokenDetails::V1 { surface, expiry_ms: read.take(6) }
-        } else {
-            let (market, arm) = ((read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
-            let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
-            let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
-            let method = Method::from_bits(flags >> METHOD_SHIFT);
-            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method })
+        let (sequence, mut listener) = (read.take(if version == 1 { 4 } else { 2 }) as u32, read.take(8));
+        let details = match version {
+            1 => TokenDetails::V1 { surface: read.take(2) as u16, expiry_ms: read.take(6) },
+            2 => TokenDetails::V2(Origin::read(&mut read)),
+            _ => {
+                listener ^= self.derive(self.key(key_id)?, &token[POSITION], &token[ORIGIN_BYTES]).listener_mask;
+                TokenDetails::V3(Origin::read(&mut read))
+            }
         };
         Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })
+    }
+
+    /// The key with this id. The error is `Key` or `KeyAhead`.
+    pub(crate) fn key(&self, key_id: u8) -> Result<&[u8; 32], TokenError> {
+        self.keys.iter().find(|(id, _)| *id == key_id).map(|(_, key)| key).ok_or_else(|| {
+            // Keys are in the order of their creation.
+            let is_ahead = self.keys.last().is_some_and(|(newest, _)| key_id == Self::id_after(*newest));
+            if is_ahead { TokenError::KeyAhead } else { TokenError::Key }
+        })
+    }
+
+    /// The key that signs.
+    pub(crate) fn current_key(&self) -> &[u8; 32] {
+        &self.keys[self.current].1
     }
 
     /// The id of the key that signs.
@@ -297,18 +340,14 @@ impl TokenKeys {
 
     /// Appends the first `mac_bytes` of the body's MAC under the current key.
     pub(crate) fn sign(&self, mut body: Vec<u8>, mac_bytes: usize) -> Vec<u8> {
-        let mac = blake3::keyed_hash(&self.keys[self.current].1, &body);
+        let mac = blake3::keyed_hash(self.current_key(), &body);
         body.extend_from_slice(&mac.as_bytes()[..mac_bytes]);
         body
     }
 
     /// Checks that the last `mac_bytes` of `signed` are the MAC of the rest. The error is `Key`, `KeyAhead` or `Mac`.
     pub(crate) fn verify(&self, key_id: u8, signed: &[u8], mac_bytes: usize) -> Result<(), TokenError> {
-        let Some((_, key)) = self.keys.iter().find(|(id, _)| *id == key_id) else {
-            // Keys are in the order of their creation.
-            let is_ahead = self.keys.last().is_some_and(|(newest, _)| key_id == Self::id_after(*newest));
-            return Err(if is_ahead { TokenError::KeyAhead } else { TokenError::Key });
-        };
+        let key = self.key(key_id)?;
         let (body, mac) = signed.split_at(signed.len() - mac_bytes);
         let is_authentic = constant_time_eq(&blake3::keyed_hash(key, body).as_bytes()[..mac_bytes], mac);
         if is_authentic { Ok(()) } else { Err(TokenError::Mac) }

@@ -15,8 +15,12 @@ use super::{
     channel::Service,
     error::CallError,
     retry::{Failure, Kind},
+    unsupported,
 };
-use andante_api::v1::{self, feed_service_client::FeedServiceClient};
+use andante_api::{
+    LOOK_UP_LISTENERS_MAX,
+    v1::{self, feed_service_client::FeedServiceClient},
+};
 
 /// The waits before a broken stream is opened again.
 const REOPEN: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -38,7 +42,26 @@ impl Client {
         request: &v1::CreateFeedReaderRequest,
     ) -> Result<v1::CreateFeedReaderResponse, CallError> {
         let send = |service, request| async move { feed(service).create_feed_reader(request).await };
-        self.call(Kind::Write, self.deadlines.campaigns, request, send).await
+        let reply = self.call(Kind::Write, self.deadlines.campaigns, request, send).await?;
+        unsupported::reject_kept_listeners(request, &reply).map(|()| reply)
+    }
+
+    /// Returns the hashes under which these listeners appear in the feed and the decision log, in order. The caller needs
+    /// the role `privacy`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn look_up_listeners(&self, listener_ids: &[String]) -> Result<Vec<v1::ListenerHashes>, CallError> {
+        let mut listeners = Vec::with_capacity(listener_ids.len());
+        for batch in listener_ids.chunks(LOOK_UP_LISTENERS_MAX) {
+            let request = v1::LookUpListenersRequest { listener_ids: batch.to_vec() };
+            let send = |service, request| async move { feed(service).look_up_listeners(request).await };
+            let reply = self.call(Kind::Read, self.deadlines.campaigns, &request, send).await;
+            listeners
+                .extend(reply.map_err(|error| unsupported::explain_method(error, "look-ups of listeners"))?.listeners);
+        }
+        Ok(listeners)
     }
 
     /// Deletes a reader, and drops the rows that only it has not acknowledged.

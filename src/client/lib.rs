@@ -97,7 +97,7 @@ use andante_env::CallerEnv;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-pub use andante_api::v1;
+pub use andante_api::{placement_id::of_token as placement_id, v1};
 pub use authority::Authority;
 pub use batch::{BatcherConfig, Closed, OutcomeBatcher, Receipt, TrySendError};
 pub use claim::ClaimOptions;

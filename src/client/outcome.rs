@@ -23,6 +23,8 @@ pub struct Reported {
     /// Whether the event came in its campaign's late window. With BILLED, it billed from free money. With
     /// REFUSED_CLOSED, no money was free, and the play was counted as unfunded.
     pub late: bool,
+    /// The id of the event's placement. It is empty if no node has answered, the node is older, or the token is invalid.
+    pub placement_id: String,
     /// Number of attempts.
     pub tries: u32,
 }
@@ -31,7 +33,15 @@ impl Reported {
     /// The result of an event that no node has answered yet.
     pub(super) fn unanswered(maybe_applied: bool) -> Self {
         let status = open_status(maybe_applied);
-        Self { status, detail: String::new(), maybe_applied, billed_micros: 0, late: false, tries: 0 }
+        Self {
+            status,
+            detail: String::new(),
+            maybe_applied,
+            billed_micros: 0,
+            late: false,
+            placement_id: String::new(),
+            tries: 0,
+        }
     }
 
     /// Whether the ledger has the event, from this call or an earlier one: nothing is left to do.
@@ -86,6 +96,7 @@ impl ItemResult for Reported {
         self.detail = answer.detail;
         self.billed_micros = answer.billed_micros;
         self.late = answer.late;
+        self.placement_id = answer.placement_id;
         if self.open() {
             self.status = open_status(self.maybe_applied);
         }

@@ -51,14 +51,34 @@ impl Client {
     /// calls of a split list may have been applied. If no node can be reached, the results say so.
     #[boxed]
     pub async fn reverse(&self, tokens: Vec<Vec<u8>>, reason: &str) -> Result<Vec<Reversed>, CallError> {
-        let mut results = Vec::with_capacity(tokens.len());
-        for batch in tokens.chunks(EVENTS_MAX) {
-            let request = |tokens| v1::ReverseRequest { tokens, reason: reason.to_owned() };
+        let request = |tokens| v1::ReverseRequest { tokens, reason: reason.to_owned(), placement_ids: Vec::new() };
+        self.reverse_each(&tokens, request).await
+    }
+
+    /// Like [`Client::reverse`], for plays that are named by their placement ids. The id of a placement from before
+    /// feature level 5 gets INVALID_TOKEN, because it cannot be verified.
+    ///
+    /// # Errors
+    /// As for [`Client::reverse`].
+    #[boxed]
+    pub async fn reverse_by_id(&self, placement_ids: Vec<String>, reason: &str) -> Result<Vec<Reversed>, CallError> {
+        let request =
+            |placement_ids| v1::ReverseRequest { tokens: Vec::new(), reason: reason.to_owned(), placement_ids };
+        self.reverse_each(&placement_ids, request).await.map_err(unsupported::explain_ids)
+    }
+
+    async fn reverse_each<Play: Clone>(
+        &self,
+        plays: &[Play],
+        request: impl Fn(Vec<Play>) -> v1::ReverseRequest,
+    ) -> Result<Vec<Reversed>, CallError> {
+        let mut results = Vec::with_capacity(plays.len());
+        for batch in plays.chunks(EVENTS_MAX) {
             let send = |service, request| async move {
                 let response = OutcomeServiceClient::new(service).reverse(request).await?;
                 Ok(response.map(|response| response.results))
             };
-            let reversed: Result<Vec<Reversed>, _> = self.call_itemized(batch, request, send).await;
+            let reversed: Result<Vec<Reversed>, _> = self.call_itemized(batch, &request, send).await;
             results.extend(reversed.map_err(|error| unsupported::explain_method(error, "reversals"))?);
         }
         Ok(results)

@@ -23,16 +23,36 @@ pub(super) fn reject_preview(request: &v1::ScoreRequest, reply: &v1::ScoreRespon
 /// Replaces the complaint that a request with packed lists has no candidates.
 pub(super) fn explain_score(request: &v1::ScoreRequest, error: CallError) -> CallError {
     let is_packed = request.candidates.is_empty() && (1..=CANDIDATES_MAX).contains(&request.track_ids.len());
-    let misses_candidates = |status: &Status| {
-        let violations = status.get_details_bad_request().map(|bad| bad.field_violations).unwrap_or_default();
-        violations.iter().any(|violation| violation.field == "candidates")
-    };
     match &error {
-        CallError::Refused(status) if is_packed && misses_candidates(status) => {
+        CallError::Refused(status) if is_packed && blames(status, "candidates") => {
             too_old(if request.offers { "offers" } else { "packed lists" })
         }
         _ => error,
     }
+}
+
+/// Replaces the complaint that a reversal with placement ids has no tokens.
+pub(super) fn explain_ids(error: CallError) -> CallError {
+    match &error {
+        CallError::Refused(status) if blames(status, "tokens") => too_old("reversals by placement id"),
+        _ => error,
+    }
+}
+
+fn blames(status: &Status, field: &str) -> bool {
+    let violations = status.get_details_bad_request().map(|bad| bad.field_violations).unwrap_or_default();
+    violations.iter().any(|violation| violation.field == field)
+}
+
+/// Refuses a reader that was to omit listeners and does not.
+pub(super) fn reject_kept_listeners(
+    request: &v1::CreateFeedReaderRequest,
+    reply: &v1::CreateFeedReaderResponse,
+) -> Result<(), CallError> {
+    if request.omits_listeners && !reply.reader.as_ref().is_some_and(|reader| reader.omits_listeners) {
+        return Err(too_old("readers that omit listeners. The reader exists now, and its rows have listeners"));
+    }
+    Ok(())
 }
 
 /// Refuses an ordinary rotation that came in place of dropping the old keys, because a leaked key would stay valid.

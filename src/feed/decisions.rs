@@ -110,7 +110,10 @@ impl Exporter {
                 () = &mut drained => break,
                 () = sleep_until(due) => {}
                 message = stream.next() => match message.map_err(ExportError::from) {
-                    Ok(message) => {
+                    Ok(mut message) => {
+                        if self.reader.omits_listeners {
+                            message.omit_listeners();
+                        }
                         if !std::mem::replace(&mut is_recording, true) {
                             (self.notify)(ExportEvent::Recording);
                         }

@@ -37,6 +37,8 @@ pub struct ExportOptions {
     pub reader: String,
     /// Whether a new reader also gets the outcomes that do not bill.
     pub all_outcomes: bool,
+    /// Whether the reader omits listeners from now on.
+    pub omits_listeners: bool,
     /// Whether an existing reader may continue in a target that has none of its files.
     pub adopt: bool,
     /// The longest time for which rows wait. A shorter one makes more and smaller files.

@@ -64,7 +64,12 @@ pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptio
         return Err(other_name(target, &other));
     }
     // A listed reader may still lack some shards, if its creation was interrupted. This call completes it.
-    let request = CreateFeedReaderRequest { name: name.clone(), all_outcomes: options.all_outcomes, exported: true };
+    let request = CreateFeedReaderRequest {
+        name: name.clone(),
+        all_outcomes: options.all_outcomes,
+        exported: true,
+        omits_listeners: options.omits_listeners,
+    };
     let response = client.create_feed_reader(&request).await?;
     let (reader, is_new) = (response.reader.unwrap_or_default(), response.created);
     if keep(target, ID_FILE, &reader.id).await?.is_some() {

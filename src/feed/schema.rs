@@ -47,6 +47,7 @@ pub(crate) static FEED: Table<FeedRow> = Table {
         ("author", Text(|row| text(&row.author))),
         ("changes", Json(|row| Some(serde_json::to_string(&of(row, &[Kind::Change])?.changes).ok()?.into()))),
         ("until_position", Integer(|row| number(of(row, &[Kind::Gap])?.until_position))),
+        ("placement_id", Text(|row| text(&row.placement_id))),
     ],
 };
 
@@ -76,6 +77,7 @@ pub(crate) static DECISIONS: Table<DecisionRow> = Table {
         ("offer_id", Text(|row| text(&row.bid()?.offer_id))),
         ("allowance", Integer(|row| unless_zero(row.bid()?.allowance.into()))),
         ("sequence", Integer(|row| number(row.bid().filter(|bid| bid.allowance != 0)?.sequence))),
+        ("placement_id", Text(|row| text(&row.bid()?.placement_id))),
     ],
 };
 
@@ -92,6 +94,9 @@ pub(crate) static CLAIMS: Table<ClaimRecord> = Table {
         ("hold_out", Boolean(|row| Some(row.hold_out))),
         ("allowance", Integer(|row| unless_zero(row.allowance.into()))),
         ("sequence", Integer(|row| number(row.sequence).filter(|_| row.allowance != 0))),
+        ("placement_id", Text(|row| text(&row.placement_id))),
+        ("measures_lift", Boolean(|row| Some(row.measures_lift))),
+        ("hold_out_share", Double(|row| Some(row.hold_out_share).filter(|share| *share > 0.0))),
     ],
 };
 

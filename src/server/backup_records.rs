@@ -15,7 +15,7 @@ use prost::{DecodeError, Message as _};
 
 use crate::{
     blocked::blocked_tracks_of,
-    owners,
+    feature, listener_keys, owners,
     records::{BackupEnvelope, BackupRecords},
     settings::ClusterSettings,
 };
@@ -80,7 +80,10 @@ pub fn entries_of(directory: &Directory, settings: ClusterSettings) -> Vec<Vec<u
     let owners = owners
         .chunks(RECORDS_PER_ENTRY)
         .map(|part| BackupRecords { owners: part.to_vec(), ..BackupRecords::default() });
-    settings.into_iter().chain(blocks).chain(owners).map(|records| pack(&records)).collect()
+    let keys = Some(listener_keys::all(directory).concat())
+        .filter(|keys| !keys.is_empty() && feature::level(directory) >= feature::PRIVACY)
+        .map(|listener_keys| BackupRecords { listener_keys, ..BackupRecords::default() });
+    settings.into_iter().chain(keys).chain(blocks).chain(owners).map(|records| pack(&records)).collect()
 }
 
 #[cfg(test)]

@@ -58,6 +58,9 @@
 //!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
 //!     and the feed's opening rows are split by owner.
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
+//!   - Privacy ([`PRIVACY`]): tokens of version 3 and private quotes, reversals by placement id, and readers of the feed
+//!     that omit listeners. An outcome's seal needs no check of its own, because only a token of version 3 has one. The
+//!     directory holds access tokens with the role `privacy`, and the listener keys of a backup.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
 //!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
@@ -182,6 +185,9 @@ pub const JOURNAL: u32 = 5;
 
 /// From this level on the book keeps the plays of frequency caps in pages, and forgets each when its window ends.
 pub const PAGED_PLAYS: u32 = 5;
+
+/// From this level on tokens and quotes encrypt their listener, and a placement id can be verified.
+pub const PRIVACY: u32 = 5;
 
 /// From this level on unused surfaces give way to new ones, and every node reads all settings with access tokens.
 pub const ROOM: u32 = 5;

@@ -42,6 +42,7 @@ pub mod feature;
 pub mod handlers;
 mod learner;
 mod listener_cost;
+mod listener_keys;
 pub mod metrics;
 pub mod node;
 pub mod operation;

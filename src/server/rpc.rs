@@ -216,6 +216,7 @@ rpcs! {
         AcknowledgeFeed: Some(Role::Feed), WRITES, Calls;
         ReserveFeedBatch: Some(Role::Feed), WRITES, Calls;
         WatchDecisions: Some(Role::Feed), READS, Feed;
+        LookUpListeners: Some(Role::Privacy), READS, Calls;
     }
     ServerService {
         GetServerInfo: ANY, READS, Calls;

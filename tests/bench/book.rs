@@ -142,7 +142,7 @@ fn token(c: &mut Criterion) {
         number: 1,
         sequence: 1,
         listener: 1,
-        details: TokenDetails::V2(Origin::default()),
+        details: TokenDetails::V3(Origin::default()),
     };
     let token = keys.mint(&fields);
     c.bench_function("token/mint", |b| b.iter(|| keys.mint(black_box(&fields))));

@@ -1,6 +1,7 @@
 import andante.client.ClaimOptions;
 import andante.client.Events;
 import andante.client.HoldOut;
+import andante.client.PlacementIds;
 import andante.client.RankRequest;
 import andante.client.Ranking;
 import andante.v1.CandidateScore;
@@ -49,6 +50,7 @@ final class Offers {
         aListenerIsHeldOutByEveryShareAboveTheirPoint(Path.of(args[0]));
         bothGroupsMakeTheSameClaimAndOnlyOneGetsTheLift();
         onlyTokensWithoutAFinalStatusAreReversedAgain();
+        theIdOfATokenIsDerivedAndReversesItsPlay();
         System.out.println("passed");
     }
 
@@ -185,6 +187,26 @@ final class Offers {
             Retries.check(results, reversals("REVERSED", "REVERSED", "DUPLICATE", "NOT_BILLED").getResultsList());
             ReverseRequest.Builder again = ReverseRequest.newBuilder().addAllTokens(tokens("bc"));
             Retries.check(node.reversals.get(2), again.setReason("stream farm").build());
+        }
+    }
+
+    private static void theIdOfATokenIsDerivedAndReversesItsPlay() throws Exception {
+        List<String> ids = List.of(
+            "p060708090a0b0c0d0e0f1011121314151819",
+            "p060708090a0b0c0d0e0f1011121314151617202122232425262728292a2b2c2d2e",
+            "p060708090a0b0c0d0e0f1011121314151617202122232425262728292a2b2c2d2e2f30313233343501");
+        for (int version = 1; version <= 3; version++) {
+            byte[] token = new byte[version == 1 ? 58 : 64];
+            for (int i = 0; i < token.length; i++) {
+                token[i] = (byte) (i == 0 ? version : i);
+            }
+            Retries.check(PlacementIds.of(ByteString.copyFrom(token)), ids.get(version - 1));
+        }
+        try (Prepared node = new Prepared(reversals("REVERSED", "UNKNOWN", "REVERSED"), reversals("DUPLICATE"))) {
+            List<ReversalResult> results = node.client.reverseById(ids, "stream farm", DEADLINE);
+            Retries.check(results, reversals("REVERSED", "DUPLICATE", "REVERSED").getResultsList());
+            ReverseRequest.Builder again = ReverseRequest.newBuilder().addPlacementIds(ids.get(1));
+            Retries.check(node.reversals.get(1), again.setReason("stream farm").build());
         }
     }
 

@@ -116,6 +116,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::ListBlockedTracks,
         ) => vec![Role::Campaign, Role::Reader],
         (_, Method::Reverse) => vec![Role::Reversal],
+        (_, Method::LookUpListeners) => vec![Role::Privacy],
         (_, Method::SetFeedLimit | Method::BookAdjustment) => vec![],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],

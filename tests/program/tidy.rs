@@ -100,6 +100,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "words",
             "records",
             "directory_setting",
+            "listener_keys",
             "surface_list",
             "feature",
             "owners",

@@ -22,11 +22,11 @@ pub struct TokenId {
 pub(super) type AllowanceId = (u64, u32, u32);
 
 impl TokenId {
-    /// Reads a token of either version. Returns `None` if the bytes have the version or length of neither.
+    /// Reads a token of any version. Returns `None` if the bytes have the version or length of none.
     pub fn read(token: &[u8]) -> Option<Self> {
         let sequence = match (token.first(), token.len()) {
             (Some(1), TOKEN_V1_BYTES) => &token[22..26],
-            (Some(2), TOKEN_V2_BYTES) => &token[22..24],
+            (Some(2 | 3), TOKEN_V2_BYTES) => &token[22..24],
             _ => return None,
         };
         Some(Self {
@@ -62,10 +62,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_reads_what_was_minted_in_both_versions() {
+    fn it_reads_what_was_minted_in_every_version() {
         let id = TokenId { campaign: 0x0102_0304_0506_0708, incarnation: 9, number: 10, sequence: 0x0b0c };
         let TokenId { campaign, incarnation, number, sequence } = id;
-        for details in [TokenDetails::V1 { surface: 13, expiry_ms: 14 }, TokenDetails::V2(Origin::default())] {
+        for details in [
+            TokenDetails::V1 { surface: 13, expiry_ms: 14 },
+            TokenDetails::V2(Origin::default()),
+            TokenDetails::V3(Origin::default()),
+        ] {
             let fields = TokenFields { campaign, incarnation, number, sequence, listener: u64::MAX, details };
             let token = TokenKeys::new(1, vec![(1, [7; 32])], 1).expect("keys").mint(&fields);
             assert_eq!(TokenId::read(&token), Some(id));

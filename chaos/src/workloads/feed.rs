@@ -112,7 +112,7 @@ impl Reader<'_> {
         let request = v1::SetFeedLimitRequest { limit_bytes: client.plan.load.feed_limit_bytes };
         client.call(DEADLINE, request, async |request| service.set_feed_limit(request).await).await?;
         let Habits { name, all_outcomes, .. } = *self.habits;
-        let request = v1::CreateFeedReaderRequest { name: name.to_owned(), all_outcomes, exported: false };
+        let request = v1::CreateFeedReaderRequest { name: name.to_owned(), all_outcomes, ..Default::default() };
         client.call(DEADLINE, request, async |request| service.create_feed_reader(request).await).await.map(drop)
     }
 

@@ -37,7 +37,7 @@ pub(super) async fn forge(client: Arc<Client>) {
         let details = if dice.one_in(2) {
             TokenDetails::V1 { surface: 1, expiry_ms: client.now_ms() + 60_000 }
         } else {
-            TokenDetails::V2(Origin { surface: 1, market: *b"SE", ..Origin::default() })
+            TokenDetails::V3(Origin { surface: 1, market: *b"SE", ..Origin::default() })
         };
         let fields = TokenFields {
             campaign: campaign_key(&campaigns::name(dice.within(0..=u64::from(client.plan.load.campaigns) - 1) as u32)),
@@ -52,7 +52,7 @@ pub(super) async fn forge(client: Arc<Client>) {
         match dice.within(0..=3) {
             0 => token.truncate(dice.below(token.len())),
             1 => change_one_bit(dice, &mut token),
-            2 => token[0] = dice.within(3..=255) as u8,
+            2 => token[0] = dice.within(4..=255) as u8,
             _ => {}
         }
         report_once(&client, &long_stream(&token)).await;

@@ -34,7 +34,8 @@ async fn until_answered(client: &Client, token: &[u8]) {
     for _ in 0..TRIES_MAX {
         client.witness.client_event(&ClientEvent::Reversing(token));
         let mut service = OutcomeServiceClient::new(client.channel(client.any_node()));
-        let request = v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "fraud".to_owned() };
+        let request =
+            v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "fraud".to_owned(), placement_ids: Vec::new() };
         let answer = client.call(DEADLINE, request, async |request| service.reverse(request).await).await;
         let is_final = |result: &v1::ReversalResult| {
             !matches!(result.status(), ReversalStatus::Unknown | ReversalStatus::Unavailable)

@@ -175,6 +175,8 @@ const PRINTED: &[&str] = &[
     "GetLiftResponse",
     "LiftEstimate",
     "LiftGroup",
+    "ListenerHashes",
+    "LookUpListenersResponse",
     "ReversalResult",
     // Recent activity.
     "ClusterEvent",

@@ -40,6 +40,13 @@ struct Rules<'a> {
     reversal: Option<&'a Reverse>,
 }
 
+impl Outcome {
+    /// Whether it comes from a placement id, which does not name the listener.
+    pub fn lacks_listener(&self) -> bool {
+        self.seal != 0 && self.listener == 0
+    }
+}
+
 impl Book {
     pub(super) fn settle(&mut self, settle: &Settle) -> Reply {
         if settle.outcomes.len() > OUTCOMES_PER_COMMAND_MAX {

@@ -136,6 +136,7 @@ fn name_of(command: &Command) -> &'static str {
             Some(Action::Reserve(_)) => "reserve batch",
             Some(Action::LimitBytes(_)) => "limit feed",
             Some(Action::MarkExported(_)) => "mark exported",
+            Some(Action::OmitListeners(_)) => "omit listeners",
             None => "unknown",
         },
     }

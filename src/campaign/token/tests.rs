@@ -26,6 +26,7 @@ const ORIGIN: Origin = Origin {
 };
 
 const FIELDS_V2: TokenFields = TokenFields { sequence: 0x3132, details: TokenDetails::V2(ORIGIN), ..FIELDS };
+const FIELDS_V3: TokenFields = TokenFields { details: TokenDetails::V3(ORIGIN), ..FIELDS_V2 };
 
 fn keys() -> TokenKeys {
     TokenKeys::new(0x7172_7374, vec![(3, [3; 32]), (4, [4; 32])], 4).unwrap()
@@ -65,6 +66,44 @@ fn the_layout_of_version_2_is_fixed_for_ever() {
     assert_eq!(hex(&keys().mint(&FIELDS_V2)), fields.concat() + &details.concat());
 }
 
+/// The keyed bytes were computed by another implementation of BLAKE3.
+#[test]
+fn the_layout_of_version_3_is_fixed_for_ever() {
+    let fields = ["03", "04", "71727374", "0102030405060708", "11121314", "21222324", "3132", "6ecc6b2f9c9a1f70"];
+    let details = ["5152", "5345", "8182", "9192939495", "61626364", "01", "a20e0d25fc49", "dc22c1308c1d24439cc8"];
+    assert_eq!(hex(&keys().mint(&FIELDS_V3)), fields.concat() + &details.concat());
+}
+
+#[test]
+fn the_tokens_of_one_listener_have_nothing_in_common_in_version_3() {
+    let listener = |sequence| keys().mint(&TokenFields { sequence, ..FIELDS_V3 })[LISTENER].to_vec();
+    let mut seen: std::collections::BTreeSet<_> = (0..1_000).map(listener).collect();
+    seen.insert(FIELDS.listener.to_be_bytes().to_vec());
+    assert_eq!(seen.len(), 1_001);
+}
+
+#[test]
+fn an_id_opens_only_unchanged_and_in_its_cluster() {
+    let token = keys().mint(&FIELDS_V3);
+    let id = [&token[POSITION], &token[32..54], &token[1..2]].concat();
+    assert_eq!(keys().open_id(&id), Ok((TokenFields { listener: 0, ..FIELDS_V3 }, seal_of(&token))));
+    for bit in 0..id.len() * 8 {
+        let mut flipped = id.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(keys().open_id(&flipped).is_err(), "bit {bit}");
+    }
+    for (incarnation, key, error) in [
+        (0x7172_7375, (4, [4; 32]), IdError::Mac),
+        (0x7172_7374, (4, [5; 32]), IdError::Mac),
+        (0x7172_7374, (5, [4; 32]), IdError::Key),
+        (0x7172_7374, (3, [4; 32]), IdError::KeyAhead),
+    ] {
+        assert_eq!(TokenKeys::new(incarnation, vec![key], key.0).unwrap().open_id(&id), Err(error));
+    }
+    assert_eq!(keys().open_id(&id[..33]), Err(IdError::Unsealed));
+    assert_eq!(seal_of(&keys().mint(&FIELDS_V2)), 0);
+}
+
 #[test]
 fn surfaces_that_share_the_low_bits_of_their_hashes_are_told_apart() {
     let (one, other) = (surface_hash("kids_search"), surface_hash("autoplay_feed"));
@@ -77,16 +116,18 @@ fn surfaces_that_share_the_low_bits_of_their_hashes_are_told_apart() {
 
 proptest! {
     #[test]
-    fn every_field_of_version_2_comes_back(
+    fn every_field_of_versions_2_and_3_comes_back(
         (campaign, incarnation, number, sequence, listener) in any::<(u64, u32, u32, u16, u64)>(),
         (surface, market, arm, track, issued_s, [hold_out, own_hold, measured]) in any::<(u16, [u8; 2], u16, u64, u32, [bool; 3])>(),
         method in (0..32_u64).prop_map(Method::from_bits),
     ) {
         let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method };
-        let details = TokenDetails::V2(origin);
-        let fields = TokenFields { campaign, incarnation, number, sequence: sequence.into(), listener, details };
-        let details = TokenDetails::V2(Origin { track: track & TRACK_MASK, ..origin });
-        prop_assert_eq!(keys().open(&keys().mint(&fields)), Ok(TokenFields { details, ..fields }));
+        for version in [TokenDetails::V2, TokenDetails::V3] {
+            let details = version(origin);
+            let fields = TokenFields { campaign, incarnation, number, sequence: sequence.into(), listener, details };
+            let details = version(Origin { track: track & TRACK_MASK, ..origin });
+            prop_assert_eq!(keys().open(&keys().mint(&fields)), Ok(TokenFields { details, ..fields }));
+        }
     }
 }
 
@@ -109,7 +150,7 @@ fn what_was_minted_opens() {
 
 #[test]
 fn every_single_bit_flip_is_refused() {
-    for token in [keys().mint(&FIELDS), keys().mint(&FIELDS_V2)] {
+    for token in [FIELDS, FIELDS_V2, FIELDS_V3].map(|fields| keys().mint(&fields)) {
         for bit in 0..token.len() * 8 {
             let mut flipped = token.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -133,7 +174,7 @@ fn each_error_names_what_is_wrong() {
     assert_eq!(keys().open(&token[..57]), Err(TokenError::Length));
     assert_eq!(keys().open(&[token.as_slice(), &[0]].concat()), Err(TokenError::Length));
     let mut other = token.clone();
-    for (version, error) in [(3, TokenError::Version), (2, TokenError::Length), (QUOTE_VERSION, TokenError::Quote)] {
+    for (version, error) in [(4, TokenError::Version), (2, TokenError::Length), (QUOTE_VERSION, TokenError::Quote)] {
         other[0] = version;
         assert_eq!(keys().open(&other), Err(error), "version {version}");
     }

@@ -2,6 +2,7 @@
 
 mod decisions;
 mod export;
+mod listener;
 mod read;
 mod readers;
 mod values;
@@ -43,6 +44,12 @@ enum Command {
     /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),
+    /// Look up the hashes under which listeners appear in the feed and the decision log.
+    ///
+    /// Use it to answer a request for access or erasure. It needs the role `privacy`. Every id has a hash, so a mistyped
+    /// id simply matches no rows. A listener can have several hashes after a restore.
+    #[command(after_help = listener::HELP)]
+    Listener(listener::Args),
     /// Show the readers, their lag and the size of the backlog.
     #[command(after_help = readers::STATUS_HELP)]
     Status(Common),
@@ -62,6 +69,7 @@ impl Args {
             Command::Run(args) => args.common.json,
             Command::Read(args) => args.common.json,
             Command::Decisions(args) => args.common.json,
+            Command::Listener(args) => args.common.json,
             Command::Status(common) => common.json,
             Command::Delete(args) => args.common.json,
             Command::Limit(args) => args.common.json,
@@ -74,6 +82,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Run(args) => export::run(args).await,
         Command::Read(args) => read::run(args).await,
         Command::Decisions(args) => decisions::run(args).await,
+        Command::Listener(args) => listener::run(args).await,
         Command::Status(common) => readers::status(&common).await,
         Command::Delete(args) => readers::delete(args).await,
         Command::Limit(args) => readers::limit(args).await,

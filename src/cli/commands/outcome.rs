@@ -71,6 +71,7 @@ struct Answer {
     detail: String,
     billed_micros: u64,
     late: bool,
+    placement_id: String,
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -89,7 +90,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .map(|status| reported.iter().filter(|result| result.late && result.status == status).count() as u64);
     let results = reported
         .into_iter()
-        .map(|r| Answer { status: r.status, detail: r.detail, billed_micros: r.billed_micros, late: r.late })
+        .map(|r| Answer {
+            status: r.status,
+            detail: r.detail,
+            billed_micros: r.billed_micros,
+            late: r.late,
+            placement_id: r.placement_id,
+        })
         .collect();
     output.result(&Reported { results }, |reported| {
         let line = |result: &Answer| json::status_line(result.status, &result.detail);

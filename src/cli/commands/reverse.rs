@@ -2,11 +2,11 @@
 
 mod tokens;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{mem::discriminant, path::PathBuf, process::ExitCode};
 
 use serde::Serialize;
 
-use self::tokens::Token;
+use self::tokens::{Play, Token};
 use crate::shared::{
     connect::Common,
     exit_code::{self, PARTLY_DONE},
@@ -31,14 +31,14 @@ const PLACES_SHOWN: usize = 5;
   andante reverse TOKEN --reason \"streaming farm\"
   andante reverse --file fraud.csv --reason \"streaming farm\"")]
 pub(crate) struct Args {
-    /// The tokens of the plays, as printed by `andante claim`. Required unless --file is given.
+    /// The tokens or the placement ids of the plays, as printed by `andante claim`. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// Why the plays are reversed, in up to 200 bytes. The feed shows it. Required.
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: String,
-    /// Read the tokens from a file with one token on each line, or from a CSV or JSON file with the field token. Other
-    /// fields are ignored. Use `-` for standard input.
+    /// Read the plays from a file with one token or placement id on each line, or from a CSV or JSON file with the field
+    /// token or placement_id. Other fields are ignored. Use `-` for standard input.
     #[arg(long, short, conflicts_with = "tokens")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -97,8 +97,18 @@ async fn send(client: &Client, tokens: &[Token], reason: &str, output: Output) -
     let bar = bar(output.is_json(), Some(tokens.len() as u64), "{bar:40} {pos}/{len} tokens {per_sec} {eta}");
     let bar = bar.with_finish(indicatif::ProgressFinish::AndClear);
     let mut answers: Vec<Reversed> = Vec::with_capacity(tokens.len());
-    for batch in tokens.chunks(EVENTS_MAX) {
-        let sent = client.reverse(batch.iter().map(|token| token.bytes.clone()).collect(), reason).await;
+    // A call has either tokens or placement ids.
+    let runs = tokens.chunk_by(|a, b| discriminant(&a.play) == discriminant(&b.play));
+    for batch in runs.flat_map(|run| run.chunks(EVENTS_MAX)) {
+        let (mut bytes, mut ids) = (Vec::new(), Vec::new());
+        for token in batch {
+            match &token.play {
+                Play::Token(token) => bytes.push(token.clone()),
+                Play::Id(id) => ids.push(id.clone()),
+            }
+        }
+        let sent =
+            if ids.is_empty() { client.reverse(bytes, reason).await } else { client.reverse_by_id(ids, reason).await };
         let answered = sent.map_err(|error| match Failure::from(error) {
             failure if answers.iter().any(may_have_changed) => {
                 let done = counted(answers.len() as u64, "token");
@@ -173,6 +183,8 @@ fn describe(Results { reversed, credited_micros, results }: &Results, tokens: &[
         (_, 0) => format!("Reversed {}.", counted(*reversed, "play")),
         _ => format!("Reversed {} and credited {}.", counted(*reversed, "play"), money(*credited_micros)),
     });
+    let invalid = results.iter().find(|answer| answer.status == ReversalStatus::InvalidToken);
+    lines.extend(invalid.map(|answer| format!("The first invalid entry: {}", in_line(&answer.detail))));
     let is_open = |answer: &&Answer| matches!(answer.status, ReversalStatus::Unavailable | ReversalStatus::Unknown);
     let cause = results.iter().filter(is_open).find(|answer| !answer.detail.is_empty());
     lines.extend(cause.map(|answer| format!("The cluster did not answer: {}", in_line(&answer.detail))));

@@ -19,12 +19,22 @@ pub enum Role {
     Feed = 6,
     /// Reverse billed plays.
     Reversal = 7,
+    /// Look up the hashes of listeners.
+    Privacy = 8,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Role; 7] =
-        [Role::Score, Role::Outcome, Role::Campaign, Role::Operator, Role::Reader, Role::Feed, Role::Reversal];
+    pub const ALL: [Role; 8] = [
+        Role::Score,
+        Role::Outcome,
+        Role::Campaign,
+        Role::Operator,
+        Role::Reader,
+        Role::Feed,
+        Role::Reversal,
+        Role::Privacy,
+    ];
 
     /// Its name for people.
     pub fn name(self) -> &'static str {
@@ -36,6 +46,7 @@ impl Role {
             Role::Reader => "reader",
             Role::Feed => "feed",
             Role::Reversal => "reversal",
+            Role::Privacy => "privacy",
         }
     }
 
@@ -58,7 +69,7 @@ impl fmt::Display for Role {
 
 /// A set of roles.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub struct Roles(u8);
+pub struct Roles(u16);
 
 impl Roles {
     /// Whether a call that needs `role` is allowed. Operators may do everything, and who may change campaigns may
@@ -136,6 +147,6 @@ mod tests {
     fn roles_survive_their_record_and_unknown_ones_allow_nothing() {
         let roles = Roles::from_iter([Role::Campaign, Role::Score]);
         assert_eq!(Roles::from_record(&roles.to_record()), roles);
-        assert!(Roles::from_record(&[0, 8, -1]).is_empty());
+        assert!(Roles::from_record(&[0, 15, -1]).is_empty());
     }
 }

@@ -152,6 +152,7 @@ fn status(shard: u32, backlog: Backlog, now_ms: u64) -> v1::GetFeedStatusRespons
     let reader = |(reader, lag_rows, oldest_ms): (proto::FeedReader, u64, Option<u64>)| v1::FeedReader {
         all_outcomes: reader.all_outcomes,
         exported: reader.exported,
+        omits_listeners: reader.omits_listeners,
         created_ms: reader.created_ms,
         lag_rows,
         lag_ms: oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms)),

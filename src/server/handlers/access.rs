@@ -41,6 +41,9 @@ impl v1::access_service_server::AccessService for AccessHandler {
             if roles.has(Role::Feed) || roles.has(Role::Reversal) {
                 api.require_level(crate::feature::FEED, "the roles feed and reversal")?;
             }
+            if roles.has(Role::Privacy) {
+                api.require_level(crate::feature::PRIVACY, "tokens with the role privacy")?;
+            }
             let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
             let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;

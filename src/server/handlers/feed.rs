@@ -1,10 +1,11 @@
-//! `FeedService`: the readers of the feed. `rows` streams the feed, `decisions` streams the decision log, and
-//! `routes` passes each call to its method.
+//! `FeedService`: the readers of the feed. `rows` streams the feed, `decisions` streams the decision log,
+//! `listeners` looks up hashes, and `routes` passes each call to its method.
 //!
 //! Each shard keeps its own copy of a reader. Shard 0 decides a new reader's id and is the first to delete a reader, so
 //! repeating a call that failed halfway completes it.
 
 mod decisions;
+mod listeners;
 mod routes;
 mod rows;
 
@@ -136,6 +137,20 @@ impl FeedHandler {
         api.answer(Method::ReserveFeedBatch, &metadata, "", |deadline| reserve(api, request, deadline)).await
     }
 
+    async fn look_up_listeners(
+        &self,
+        request: Request<v1::LookUpListenersRequest>,
+    ) -> Result<Response<v1::LookUpListenersResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::LookUpListeners, &metadata, "", |deadline| async move {
+            let response = listeners::look_up(api, request.listener_ids, deadline).await?;
+            // The log must not say who was looked up.
+            tracing::info!(listeners = response.listeners.len(), by = caller(&extensions), "listeners looked up");
+            Ok(response)
+        })
+        .await
+    }
+
     async fn watch_decisions(
         &self,
         request: Request<v1::WatchDecisionsRequest>,
@@ -156,9 +171,12 @@ async fn create(
 ) -> Result<v1::CreateFeedReaderResponse, ApiError> {
     let name = &request.name;
     check_name(api, "name", name)?;
+    if request.omits_listeners {
+        api.require_level(feature::PRIVACY, "readers that omit listeners")?;
+    }
     api.node.listener_key(deadline).await?;
     let new_id = api.node.random_id();
-    let proto::FeedReader { id, all_outcomes, exported, .. } =
+    let proto::FeedReader { id, all_outcomes, exported, omits_listeners, .. } =
         apply(api, 0, (name, new_id), Action::Create(request.all_outcomes), deadline).await?;
     if request.exported && !exported {
         apply(api, 0, (name, id), Action::MarkExported(true), deadline).await?;
@@ -173,6 +191,12 @@ async fn create(
         Ok(())
     })
     .await?;
+    if request.omits_listeners || omits_listeners {
+        // Shard 0 comes first, so that any later call completes a change that has failed halfway.
+        let omit = |shard| apply(api, shard, (name, id), Action::OmitListeners(true), deadline);
+        omit(0).await?;
+        each(1..api.node.info().shards, omit).await?;
+    }
     Ok(v1::CreateFeedReaderResponse { reader: Some(find(api, name, deadline).await?), created: id == new_id })
 }
 

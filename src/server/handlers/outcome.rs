@@ -30,12 +30,13 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::Reverse, &metadata, "", |deadline| async move {
-            let count = request.tokens.len();
+            let (field, count) = match (request.tokens.len(), request.placement_ids.len()) {
+                (tokens, 0) => ("tokens", tokens),
+                (0, ids) => ("placement_ids", ids),
+                _ => return Err(ApiError::invalid("placement_ids", "must be empty if `tokens` is set")),
+            };
             if !(1..=EVENTS_MAX).contains(&count) {
-                return Err(ApiError::invalid(
-                    "tokens",
-                    format!("must have 1 to {EVENTS_MAX} entries, but has {count}"),
-                ));
+                return Err(ApiError::invalid(field, format!("must have 1 to {EVENTS_MAX} entries, but has {count}")));
             }
             if !is_text(&request.reason, REVERSAL_REASON_BYTES_MAX) || request.reason.trim().is_empty() {
                 let rule =

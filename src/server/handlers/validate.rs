@@ -14,7 +14,7 @@ use andante_campaign::{
 };
 
 /// Bytes of a listener's id.
-const LISTENER_BYTES_MAX: usize = 128;
+pub(super) const LISTENER_BYTES_MAX: usize = 128;
 /// Bytes of a model's name.
 const MODEL_BYTES_MAX: usize = 64;
 /// Shortest hold time of a request; a campaign's own limit is higher.

@@ -11,7 +11,6 @@ mod cluster_settings;
 mod condition;
 mod config;
 mod keys;
-mod listener_key;
 mod market_weeks;
 mod operations;
 mod peer_service;
@@ -37,7 +36,7 @@ use std::{
 use andante_cluster::{
     ShardId,
     env::{Env, Rng},
-    host::{FatalReason, Host, Leadership, Standing},
+    host::{FatalReason, Host, Leadership, SettingError, Standing},
 };
 use parking_lot::Mutex;
 use prost::Message;
@@ -254,6 +253,11 @@ impl Node {
         let replaced = keys::drop_all(&self.host, &*self.rng, self.now_ms(), deadline).await?;
         keys::use_now(&self.host, &self.router);
         Ok(replaced)
+    }
+
+    /// The key that hashes listeners for the feed and the decision log. It is created if there is none.
+    pub(crate) async fn listener_key(&self, deadline: Instant) -> Result<[u8; 32], SettingError> {
+        crate::listener_keys::current(&self.host, &*self.rng, deadline).await
     }
 
     /// A random number for an id that must not repeat.

@@ -21,7 +21,7 @@ use crate::{
     backup_records,
     blocked::BlockError,
     campaigns::{ReadError, WriteError},
-    feature,
+    feature, listener_keys,
     owners::{self, RecordError},
     peer::v1::ShardSummary,
     records::BackupRecords,
@@ -229,11 +229,12 @@ impl Node {
         let mut ledgers: Vec<&Vec<u8>> = Vec::new();
         for entry in final_ledgers {
             match backup_records::unpack(entry).map_err(undecodable)? {
-                Some(BackupRecords { settings, blocks, owners, journal }) => {
+                Some(BackupRecords { settings, blocks, owners, journal, listener_keys }) => {
                     records.settings = settings.or(records.settings);
                     records.blocks.extend(blocks);
                     records.owners.extend(owners);
                     records.journal.extend(journal);
+                    records.listener_keys.extend(listener_keys);
                 }
                 None => ledgers.push(entry),
             }
@@ -259,8 +260,8 @@ impl Node {
         records: &BackupRecords,
         deadline: Instant,
     ) -> Result<(), RestoreError> {
-        let BackupRecords { settings, blocks, owners, journal: _ } = records;
-        if settings.is_none() && blocks.is_empty() && owners.is_empty() {
+        let BackupRecords { settings, blocks, owners, journal: _, listener_keys } = records;
+        if settings.is_none() && blocks.is_empty() && owners.is_empty() && listener_keys.is_empty() {
             return Ok(());
         }
         match self.campaigns.summary(ShardId(0), deadline).await?.restoration {
@@ -272,6 +273,7 @@ impl Node {
             let settings = v1::ClusterSettings::decode(&settings[..]).map_err(undecodable)?;
             self.restore_settings(&settings.into(), deadline).await?;
         }
+        listener_keys::restore(&self.host, listener_keys, deadline).await?;
         let blocks: Result<Vec<_>, _> = blocks.iter().map(|block| v1::BlockedTrack::decode(&block[..])).collect();
         self.restore_blocks(&blocks.map_err(undecodable)?, deadline).await?;
         owners::restore(&self.host, owners, deadline).await.map_err(|error| match error {

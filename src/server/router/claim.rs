@@ -10,7 +10,7 @@ use andante_cluster::{NodeId, env::Backoff};
 use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
-use super::{Router, mint::Token};
+use super::{Router, mint::Token, sampling::measures_lift};
 use crate::{
     cell::{Cell, ClaimRefused, WaitingClaim, track_key},
     exchange::Carried,
@@ -58,7 +58,7 @@ impl Router {
     pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
         let terms = Terms {
             hold_out: request.hold_out,
-            measured: request.hold_out || request.measures_lift || request.hold_out_share > 0.0,
+            measured: measures_lift(request),
             hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
             for_peer: false,
@@ -129,7 +129,7 @@ impl Router {
         for (quote, position) in first_positions {
             self.topology.metrics.claim(results[position].status());
             if self.topology.decisions.is_read() {
-                self.log_claim(quote, request.hold_out, &results[position]);
+                self.log_claim(quote, request, &results[position]);
             }
         }
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
@@ -302,6 +302,7 @@ fn decided(quote: &Quote, terms: Terms, attempt: Result<Claimed, ClaimRefused>) 
         track_id: quote.track_id.into(),
         campaign,
         score: quote.score.into(),
+        placement_id: token.placement_id(),
         token: token.bytes,
         expires_ms: token.expires_ms,
         price_micros: token.price_micros,

@@ -6,6 +6,7 @@ use crate::{
     feature,
     peer::v1 as peer,
 };
+use andante_api::placement_id;
 use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
 /// A token with its terms.
@@ -17,6 +18,11 @@ pub(super) struct Token {
 }
 
 impl Token {
+    /// The id of its placement.
+    pub(super) fn placement_id(&self) -> String {
+        placement_id::of_token(&self.bytes).unwrap_or_default()
+    }
+
     /// The token in another node's answer, if it has one.
     pub(super) fn from_peer(taken: peer::Taken) -> Option<Self> {
         let peer::Taken { token, expires_ms, price_micros, .. } = taken;
@@ -34,11 +40,13 @@ impl Router {
     /// request's own hold time, or 0.
     pub(super) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
         let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
-        // Version 1 has no hold-out flag, so a hold-out always gets version 2. That is safe, because a hold-out comes
+        // Version 1 has no hold-out flag, so a hold-out gets at least version 2. That is safe, because a hold-out comes
         // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
-        let details = if origin.hold_out || self.feature_level() >= feature::OFFERS {
+        let level = self.feature_level();
+        let details = if origin.hold_out || level >= feature::OFFERS {
             let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
-            TokenDetails::V2(Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin })
+            let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin };
+            if level >= feature::PRIVACY { TokenDetails::V3(origin) } else { TokenDetails::V2(origin) }
         } else {
             TokenDetails::V1 { surface: query.surface as u16, expiry_ms: expires_ms }
         };

@@ -42,6 +42,7 @@ use std::sync::{
 use andante_cluster::ShardId;
 use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::call::ScoreCall;
 use self::{
@@ -59,6 +60,7 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::{
+    merge::chance,
     score::Intent,
     token::{TokenKeys, surface_hash},
 };
@@ -74,6 +76,8 @@ pub struct Router {
     settings: SettingsInForce,
     demand: Demand,
     sources: Sources,
+    /// Gives each start of each node its own random choices.
+    seed_salt: u64,
     /// The proposer of each shard's outcomes, with its task.
     proposers: Vec<(Proposer, JoinHandle<()>)>,
 }
@@ -92,10 +96,13 @@ impl Router {
             Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
         };
         let proposers = shards.iter().cloned().map(start).collect();
+        let identity = host.identity();
+        let seed_salt = xxh3_64_with_seed(&identity.cluster_id, chance(identity.node_id, identity.boot_id));
         let router = Arc::new(Self {
-            cluster_id: host.identity().cluster_id,
+            cluster_id: identity.cluster_id,
             keys: ArcSwap::from_pointee(keys),
             level: AtomicU32::new(0),
+            seed_salt,
             surfaces: Surfaces::start(host.clone(), clock.clone()),
             topology,
             settings,

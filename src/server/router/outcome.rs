@@ -14,12 +14,12 @@ use crate::{
     shard::{SettleResult, Settled},
 };
 use andante_api::{
-    STREAM_MAX_MS,
+    STREAM_MAX_MS, placement_id,
     v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
 };
 use andante_campaign::{
     proto::{self, Kind},
-    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields},
+    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields, seal_of},
 };
 
 /// The events of one request for one shard: their positions, and the outcomes to settle.
@@ -52,7 +52,7 @@ impl Router {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
                     let (kind, stream_ms, last) = (kind.into(), event.stream_ms, event.last);
-                    let outcome = proto::Outcome { kind, stream_ms, last, ..outcome_of(&token) };
+                    let outcome = proto::Outcome { kind, stream_ms, last, ..outcome_of(&token, seal_of(&event.token)) };
                     group.outcomes.push(feature::outcome(level, outcome));
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.
@@ -85,20 +85,23 @@ impl Router {
                 }
             }
         }
-        for result in &results {
+        for (result, event) in results.iter_mut().zip(&request.events) {
+            if result.status() != OutcomeStatus::InvalidToken {
+                result.placement_id = placement_id::of_token(&event.token).unwrap_or_default();
+            }
             self.topology.metrics.outcome(result);
         }
         results
     }
 }
 
-/// The fields of an outcome that come from its token.
+/// The fields of an outcome that come from its token, or from its placement id.
 #[inline]
-pub(super) fn outcome_of(token: &TokenFields) -> proto::Outcome {
+pub(super) fn outcome_of(token: &TokenFields, seal: u64) -> proto::Outcome {
     let origin = match token.details {
         // Version 1 does not say whether its request has set a hold time.
         TokenDetails::V1 { .. } => Origin { own_hold: true, ..Origin::default() },
-        TokenDetails::V2(origin) => origin,
+        TokenDetails::V2(origin) | TokenDetails::V3(origin) => origin,
     };
     proto::Outcome {
         campaign: token.campaign,
@@ -116,12 +119,13 @@ pub(super) fn outcome_of(token: &TokenFields) -> proto::Outcome {
         measured: origin.measured,
         measures_late: origin.method.measures_late(),
         hold_out_ppm: origin.method.hold_out_ppm(),
+        seal,
         ..proto::Outcome::default()
     }
 }
 
 fn result(status: OutcomeStatus, detail: impl Into<String>) -> OutcomeResult {
-    OutcomeResult { status: status.into(), detail: detail.into(), retried: false, billed_micros: 0, late: false }
+    OutcomeResult { status: status.into(), detail: detail.into(), ..OutcomeResult::default() }
 }
 
 /// `apply` decides whether a stream is a short one: only the book knows the minimum length for its token.

@@ -7,7 +7,7 @@ use super::{
     place::Placing,
     score::Scoring,
 };
-use crate::topology::Entry;
+use crate::{feature, topology::Entry};
 use andante_api::v1;
 use andante_campaign::{
     merge::Offer,
@@ -40,6 +40,7 @@ impl Router {
             track_id: scoring.candidates.track_id(offer.candidate as usize).into(),
             campaign: scoring.entry(&offer).map(Entry::name).unwrap_or_default(),
             score: offer.score,
+            placement_id: token.placement_id(),
             token: token.bytes,
             expires_ms: token.expires_ms,
             price_micros: token.price_micros,
@@ -74,6 +75,7 @@ impl Router {
     fn offers<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, winners: &mut Vec<Offer>) -> Vec<v1::Offer> {
         let (keys, query) = (self.keys.load(), &scoring.query);
         let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
+        let is_private = self.feature_level() >= feature::PRIVACY;
         let mut offers = Vec::with_capacity(winners.len());
         winners.retain_mut(|winner| {
             let Some(Entry { cell }) = scoring.entry(winner) else { return false };
@@ -102,7 +104,7 @@ impl Router {
                 campaign: String::from(&*settings.name),
                 owner: String::from(&*settings.owner),
                 price_micros: settings.money(winner.price_micros),
-                quote: quote.sign(&keys, cluster),
+                quote: if is_private { quote.sign_privately(&keys, cluster) } else { quote.sign(&keys, cluster) },
                 protects: false,
             });
             true

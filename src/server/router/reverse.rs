@@ -1,12 +1,15 @@
-//! Reversals: authenticates each token, and writes one command to the log of each shard. They are rare, so they are not
-//! batched with other calls.
+//! Reversals: authenticates each token or placement id, and writes one command to the log of each shard. They are rare,
+//! so they are not batched with other calls.
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{self, ReversalResult, ReversalStatus};
+use andante_api::{
+    placement_id,
+    v1::{self, ReversalResult, ReversalStatus},
+};
 use andante_campaign::{
     proto::{self, OutcomeStatus},
-    token::TokenError,
+    token::{IdError, TokenError, seal_of},
 };
 use andante_cluster::{ShardId, host::ProposeError};
 use futures::future::join_all;
@@ -20,19 +23,19 @@ use super::{
 use crate::{feature, shard::Settled, surface_list};
 
 impl Router {
-    /// Reverses the plays of a valid request. Returns one result for each token, in order.
+    /// Reverses the plays of a valid request. Returns one result for each token or placement id, in order.
     pub async fn reverse(&self, request: &v1::ReverseRequest, author: &str, deadline: Instant) -> Vec<ReversalResult> {
-        let mut results = vec![ReversalResult::default(); request.tokens.len()];
+        let mut results = vec![ReversalResult::default(); request.tokens.len() + request.placement_ids.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
-        for (position, token) in request.tokens.iter().enumerate() {
-            match self.keys.load().open(token) {
-                Ok(token) => {
-                    let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
+        let tokens = request.tokens.iter().map(|token| self.play_of_token(token));
+        for (position, play) in tokens.chain(request.placement_ids.iter().map(|id| self.play_of_id(id))).enumerate() {
+            match play {
+                Ok(play) => {
+                    let group = groups.entry(self.topology.host.shard_of(play.campaign)).or_default();
                     group.positions.push(position);
-                    group.outcomes.push(outcome_of(&token));
+                    group.outcomes.push(play);
                 }
-                Err(error @ TokenError::KeyAhead) => results[position] = result(ReversalStatus::Unavailable, error),
-                Err(error) => results[position] = result(ReversalStatus::InvalidToken, error),
+                Err(refusal) => results[position] = refusal,
             }
         }
         let surfaces = surface_list::names(&self.topology.host.directory().borrow());
@@ -48,6 +51,23 @@ impl Router {
             self.topology.metrics.reversal(result.status());
         }
         results
+    }
+
+    fn play_of_token(&self, token: &[u8]) -> Result<proto::Outcome, ReversalResult> {
+        match self.keys.load().open(token) {
+            Ok(fields) => Ok(outcome_of(&fields, seal_of(token))),
+            Err(error @ TokenError::KeyAhead) => Err(result(ReversalStatus::Unavailable, error)),
+            Err(error) => Err(result(ReversalStatus::InvalidToken, error)),
+        }
+    }
+
+    fn play_of_id(&self, id: &str) -> Result<proto::Outcome, ReversalResult> {
+        let malformed = || result(ReversalStatus::InvalidToken, "this is not a placement id, or it is incomplete");
+        match self.keys.load().open_id(&placement_id::parse(id).ok_or_else(malformed)?) {
+            Ok((fields, seal)) => Ok(outcome_of(&fields, seal)),
+            Err(error @ IdError::KeyAhead) => Err(result(ReversalStatus::Unavailable, error)),
+            Err(error) => Err(result(ReversalStatus::InvalidToken, error)),
+        }
     }
 
     async fn reverse_in(

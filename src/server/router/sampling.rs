@@ -1,7 +1,7 @@
 //! Makes the records of the decision log.
 
 use andante_api::v1::{self, BidRecord, ClaimRecord, DecisionReason, DecisionRecord};
-use andante_campaign::{merge::chance, score::Intent};
+use andante_campaign::score::Intent;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Router, decisions::Decided, score::Scoring};
@@ -39,6 +39,7 @@ impl Router {
                 offer_id: offer.map(|offer| offer_id(&offer.quote)).unwrap_or_default(),
                 allowance,
                 sequence,
+                placement_id: placement_id(placement),
             }
         };
         let mode = match query.intent {
@@ -47,7 +48,7 @@ impl Router {
             Intent::Preview => "preview",
         };
         let record = DecisionRecord {
-            decision_id: self.decision_id(query.seed),
+            decision_id: format!("{:016x}", query.seed),
             at_ms: query.now_ms,
             request_id: request.request_id.clone(),
             listener: String::new(),
@@ -65,7 +66,7 @@ impl Router {
     }
 
     /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record.
-    pub(super) fn log_claim(&self, signed: &[u8], hold_out: bool, result: &v1::ClaimResult) {
+    pub(super) fn log_claim(&self, signed: &[u8], request: &v1::ClaimRequest, result: &v1::ClaimResult) {
         let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.topology.decisions.samples(quote.listener))
         else {
             return;
@@ -79,18 +80,14 @@ impl Router {
             incarnation: quote.incarnation,
             track_id: quote.track_id.into(),
             status: result.status,
-            hold_out,
+            hold_out: request.hold_out,
             allowance,
             sequence,
+            placement_id: placement_id(result.placement.as_ref()),
+            measures_lift: measures_lift(request),
+            hold_out_share: request.hold_out_share,
         };
         self.topology.decisions.add(quote.listener, Record::Claim(record));
-    }
-
-    /// Returns a request's id for the decision log. The seed comes from the listener and from a counter that every node
-    /// starts at 0, so two requests can share it. The node's id and boot id are mixed in to tell such requests apart.
-    fn decision_id(&self, seed: u64) -> String {
-        let identity = self.topology.host.identity();
-        format!("{:016x}", chance(chance(seed, identity.node_id), identity.boot_id))
     }
 
     /// The allowance and the sequence number of a placement's token, or zeros.
@@ -98,6 +95,15 @@ impl Router {
         let token = placement.and_then(|placement| self.keys.load().open(&placement.token).ok());
         token.map_or((0, 0), |token| (token.number, token.sequence))
     }
+}
+
+/// Whether the placements of a claim count for lift.
+pub(super) fn measures_lift(request: &v1::ClaimRequest) -> bool {
+    request.hold_out || request.measures_lift || request.hold_out_share > 0.0
+}
+
+fn placement_id(placement: Option<&v1::Placement>) -> String {
+    placement.map(|placement| placement.placement_id.clone()).unwrap_or_default()
 }
 
 fn offer_id(quote: &[u8]) -> String {

@@ -210,7 +210,7 @@ impl Router {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
             skip_margin: settings.skip_margin,
-            seed: self.sources.seed(listener),
+            seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
         let explains = request.explain || self.topology.decisions.samples(listener);

@@ -60,9 +60,10 @@ impl Sources {
         scale.unwrap_or_default().learn(relevances)
     }
 
-    /// A number that differs from request to request.
-    pub(super) fn seed(&self, listener: u64) -> u64 {
-        chance(self.requests.fetch_add(1, Ordering::Relaxed), listener)
+    /// A number that differs from request to request. It must not depend on the listener, because a score and the id of
+    /// a decision reveal it.
+    pub(super) fn seed(&self, salt: u64) -> u64 {
+        chance(self.requests.fetch_add(1, Ordering::Relaxed), salt)
     }
 }
 

@@ -72,7 +72,8 @@ async fn report(served: &Served, token: &[u8]) -> (OutcomeStatus, bool, u64) {
 }
 
 async fn reverse(served: &Served, token: &[u8]) -> (ReversalStatus, u64) {
-    let request = v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "a farm of bots".into() };
+    let request =
+        v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "a farm of bots".into(), ..Default::default() };
     let result = served.outcome().reverse(request).await.expect("reverses").into_inner().results.remove(0);
     (result.status(), result.credited_micros)
 }
@@ -245,7 +246,7 @@ async fn mistakes_with_readers_and_cursors_are_named() {
         let request = v1::WatchDecisionsRequest { reader: "r".into(), sample_share };
         assert_eq!(fields(feed.watch_decisions(request).await), ["sample_share"]);
     }
-    let no_reason = v1::ReverseRequest { tokens: vec![vec![1]], reason: " ".into() };
+    let no_reason = v1::ReverseRequest { tokens: vec![vec![1]], reason: " ".into(), ..Default::default() };
     assert_eq!(fields(served.outcome().reverse(no_reason).await), ["reason"]);
     // A later reader of the same name has opening rows again, so an old cursor must not continue with it.
     client.delete_feed_reader("r").await.expect("deletes");

@@ -267,9 +267,9 @@ async fn twenty_offers_for_five_hundred_candidates_take_three_kilobytes_and_resp
     served.stop().await;
 }
 
-/// The surface's number, the market, the arm and the track in a token of version 2.
+/// The surface's number, the market, the arm and the track in a token of version 3.
 fn origin(token: &[u8]) -> (u64, &[u8], u64, u64) {
-    assert_eq!((token.len(), token[0]), (TOKEN_V2_BYTES, 2));
+    assert_eq!((token.len(), token[0]), (TOKEN_V2_BYTES, 3));
     let number = |from: usize, to: usize| token[from..to].iter().fold(0, |value, byte| (value << 8) | u64::from(*byte));
     (number(32, 34), &token[34..36], number(36, 38), number(38, 43))
 }

@@ -202,6 +202,7 @@ impl<'a> Caller<'a> {
             | ReadFeed
             | AcknowledgeFeed
             | ReserveFeedBatch
+            | LookUpListeners
             | WatchDecisions
             | ListOwners
             | SetTerms

@@ -126,7 +126,15 @@ mod tests {
     use super::*;
 
     fn answer(status: OutcomeStatus, billed_micros: u64) -> Reported {
-        Reported { status, billed_micros, detail: String::new(), maybe_applied: false, late: false, tries: 1 }
+        Reported {
+            status,
+            billed_micros,
+            detail: String::new(),
+            maybe_applied: false,
+            late: false,
+            placement_id: String::new(),
+            tries: 1,
+        }
     }
 
     #[test]

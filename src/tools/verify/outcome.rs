@@ -139,8 +139,15 @@ mod tests {
             (stream, S::InvalidToken, false, Wrong(S::InvalidToken)),
         ];
         for (event, status, maybe_applied, expected) in table {
-            let reported =
-                Reported { status, billed_micros: 0, detail: String::new(), maybe_applied, late: false, tries: 1 };
+            let reported = Reported {
+                status,
+                billed_micros: 0,
+                detail: String::new(),
+                maybe_applied,
+                late: false,
+                placement_id: String::new(),
+                tries: 1,
+            };
             assert_eq!(event.result(&reported), expected, "{event:?} {reported:?}");
         }
     }

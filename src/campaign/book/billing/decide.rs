@@ -194,7 +194,7 @@ fn play(marks: Marks, note: Note) -> Option<plays::Change> {
 /// A frequency cap counts a play at its first outcome, unless the token was not used.
 fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Option<CapCount> {
     let is_forgotten = outcome.last && outcome.stream_ms < token.min_stream_ms && mutant!(FinishedPlayForgotten);
-    if !token.has_frequency_cap {
+    if !token.has_frequency_cap || outcome.lacks_listener() {
         None
     } else if action == Action::Release || is_forgotten {
         Some(CapCount::NotHeard)

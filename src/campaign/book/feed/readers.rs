@@ -44,6 +44,10 @@ impl Book {
                 readers[at].exported = true;
                 Some(readers[at].clone())
             }
+            (Some(Action::OmitListeners(_)), Ok(at)) => {
+                readers[at].omits_listeners = true;
+                Some(readers[at].clone())
+            }
             (Some(Action::Acknowledge(position)), Ok(at)) if *position <= next_position => {
                 let reader = &mut readers[at];
                 if *position > reader.position {

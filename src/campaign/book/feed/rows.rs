@@ -64,6 +64,7 @@ impl Book {
             issued_s,
             market,
             arm,
+            seal: outcome.seal,
             ..Outcome::default()
         };
         let mut row = FeedRow { outcome: Some(outcome), price_micros, day, ..row(event, self.state(at), at_ms) };

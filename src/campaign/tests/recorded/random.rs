@@ -307,7 +307,8 @@ impl Draw {
             };
             let measures_late = detailed.measured && self.level >= 5 && !self.one_in(10);
             let hold_out_ppm = if measures_late { self.pick(&[0, 1, 100_000, 1_000_000, u32::MAX]) } else { 0 };
-            let detailed = Outcome { measures_late, hold_out_ppm, ..detailed };
+            let seal = self.since(5, u64::from(sequence) + 1);
+            let detailed = Outcome { measures_late, hold_out_ppm, seal, ..detailed };
             let is_version_2 = self.level >= 4 && !self.one_in(15);
             self.tokens.push(if is_version_2 { detailed } else { plain });
         }
@@ -351,7 +352,10 @@ impl Draw {
     }
 
     fn reverse(&mut self) {
-        let tokens = Some(self.settle()).filter(|_| !self.one_in(40));
+        let mut tokens = Some(self.settle()).filter(|_| !self.one_in(40));
+        // Some reversals name only the placement id.
+        let outcomes = tokens.iter_mut().flat_map(|tokens| &mut tokens.outcomes);
+        outcomes.filter(|outcome| outcome.seal % 2 == 1).for_each(|outcome| outcome.listener = 0);
         self.recorder.apply(Kind::Reverse(Reverse { tokens, reason: "fraud".into(), author: "auditor".into() }));
     }
 
@@ -382,6 +386,7 @@ impl Draw {
         let action = match self.rng.random_range(0..12) {
             0..3 => Action::Create(reader == "first"),
             3 => Action::Delete(true),
+            4 if self.level >= 5 && reader == "second" => Action::OmitListeners(true),
             4 => Action::MarkExported(true),
             5 => Action::LimitBytes(self.pick(&[16 << 10, 1 << 20])),
             6 | 7 => Action::Reserve(FeedBatch { from, until, name: "part".into() }),

@@ -26,25 +26,36 @@ pub(super) struct Args {
     /// Commands that use the same name divide the records among them. Use another name to get all of them.
     #[arg(long, value_name = "NAME", default_value = "command-line", value_parser = values::name)]
     reader: String,
+    /// Leave the field `listener` empty.
+    #[arg(long)]
+    omit_listeners: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
 
-pub(super) async fn run(Args { sample, reader, common }: Args) -> anyhow::Result<()> {
+pub(super) async fn run(Args { sample, reader, omit_listeners, common }: Args) -> anyhow::Result<()> {
     let stream = common.client()?.watch_decisions(WatchDecisionsRequest { reader, sample_share: sample });
     let stop = CancellationToken::new();
     tokio::select! {
         biased;
         () = until_forced_to_end(&stop, WRITE_GRACE) => Ok(()),
-        printed = print(stream, &stop, Output::new(common.json)) => printed,
+        printed = print(stream, omit_listeners, &stop, Output::new(common.json)) => printed,
     }
 }
 
-async fn print(mut stream: DecisionStream, stop: &CancellationToken, output: Output) -> anyhow::Result<()> {
+async fn print(
+    mut stream: DecisionStream,
+    omit_listeners: bool,
+    stop: &CancellationToken,
+    output: Output,
+) -> anyhow::Result<()> {
     let (mut has_begun, mut is_recording) = (false, false);
     while let Some(next) = stop.run_until_cancelled(stream.next()).await {
         match next {
-            Ok(message) => {
+            Ok(mut message) => {
+                if omit_listeners {
+                    message.omit_listeners();
+                }
                 if !is_recording {
                     output.note("The nodes are recording decisions.");
                 }
@@ -101,7 +112,7 @@ fn bid(bid: &BidRecord) -> Value {
         "candidate": bid.candidate, "campaign": bid.campaign, "incarnation": bid.incarnation, "owner": bid.owner,
         "reason": bid.reason(), "score": bid.score, "score_without_randomness": bid.score_without_randomness,
         "relevance_needed": bid.relevance_needed, "price_micros": bid.price_micros, "offer_id": bid.offer_id,
-        "allowance": bid.allowance, "sequence": bid.sequence,
+        "allowance": bid.allowance, "sequence": bid.sequence, "placement_id": bid.placement_id,
     })
 }
 
@@ -110,5 +121,7 @@ fn claim(claim: &ClaimRecord) -> Value {
         "type": "claim", "at_ms": claim.at_ms, "offer_id": claim.offer_id, "listener": claim.listener,
         "campaign": claim.campaign, "incarnation": claim.incarnation, "track_id": claim.track_id,
         "status": claim.status(), "hold_out": claim.hold_out, "allowance": claim.allowance, "sequence": claim.sequence,
+        "placement_id": claim.placement_id, "measures_lift": claim.measures_lift,
+        "hold_out_share": claim.hold_out_share,
     })
 }

@@ -55,6 +55,9 @@ pub(super) struct Args {
     /// Create the reader so that it also gets the outcomes that do not bill.
     #[arg(long)]
     all_outcomes: bool,
+    /// Leave the column `listener` empty in all tables. The reader keeps this setting until it is deleted.
+    #[arg(long)]
+    omit_listeners: bool,
     /// Also write the decision log for this share of listeners, such as 1%.
     #[arg(long, value_name = "SHARE", value_parser = values::share, conflicts_with = "once")]
     decisions: Option<f64>,
@@ -87,7 +90,7 @@ impl From<ExportError> for Failure {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
-    let Args { target_args, reader, every, once, all_outcomes, decisions, adopt, common } = args;
+    let Args { target_args, reader, every, once, all_outcomes, omit_listeners, decisions, adopt, common } = args;
     if target_args.is_directory_with_bucket_options() {
         let text = "--endpoint, --region, --addressing and --credentials are for a bucket, but the target is a directory. \
                     A bucket begins with s3:// or gs://";
@@ -95,7 +98,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     }
     let (target, client, output) = (target_args.target()?, common.client()?, Output::new(common.json));
     let place = target.to_string();
-    let options = ExportOptions { reader, all_outcomes, adopt, every, decision_share: decisions };
+    let options = ExportOptions {
+        reader,
+        all_outcomes,
+        omits_listeners: omit_listeners,
+        adopt,
+        every,
+        decision_share: decisions,
+    };
     let notify = Box::new(move |event: ExportEvent<'_>| report(&event, output));
     let exporter = Exporter::open(client, target, options, notify).await.map_err(Failure::from)?;
     if once {

@@ -48,14 +48,25 @@ pub(super) struct Args {
     /// Create the reader so that it also gets the outcomes that do not bill.
     #[arg(long, conflicts_with = "peek")]
     all_outcomes: bool,
+    /// Leave the field `listener` empty. The reader keeps this setting until it is deleted.
+    #[arg(long, conflicts_with = "peek")]
+    omit_listeners: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
 
-pub(super) async fn run(Args { reader, follow, peek, all_outcomes, common }: Args) -> anyhow::Result<()> {
+pub(super) async fn run(
+    Args { reader, follow, peek, all_outcomes, omit_listeners, common }: Args,
+) -> anyhow::Result<()> {
     let (client, output) = (common.client()?, Output::new(common.json));
     if !peek {
-        create(&client, &reader, all_outcomes, output).await?;
+        let mut request = CreateFeedReaderRequest { name: reader.clone(), all_outcomes, ..Default::default() };
+        // The setting cannot be undone, so it is made only once the reader is known not to be an exporter's.
+        create(&client, &request, output).await?;
+        if omit_listeners {
+            request.omits_listeners = true;
+            client.create_feed_reader(&request).await?;
+        }
     }
     let stream = client.read_feed(ReadFeedRequest { reader: reader.clone(), follow, ..ReadFeedRequest::default() });
     let (written, stop) = (watch::Sender::new(Vec::new()), CancellationToken::new());
@@ -75,9 +86,8 @@ pub(super) async fn run(Args { reader, follow, peek, all_outcomes, common }: Arg
     Ok(acknowledged?)
 }
 
-async fn create(client: &Client, name: &str, all_outcomes: bool, output: Output) -> anyhow::Result<()> {
-    let request = CreateFeedReaderRequest { name: name.to_owned(), all_outcomes, exported: false };
-    let response = client.create_feed_reader(&request).await?;
+async fn create(client: &Client, request: &CreateFeedReaderRequest, output: Output) -> anyhow::Result<()> {
+    let (name, response) = (&request.name, client.create_feed_reader(request).await?);
     let reader = response.reader.unwrap_or_default();
     if response.created {
         output.note(created(name));
@@ -87,7 +97,7 @@ async fn create(client: &Client, name: &str, all_outcomes: bool, output: Output)
              --peek to look at them, or choose another name"
         );
         return Err(Failure::new(REFUSED, why).into());
-    } else if all_outcomes && !reader.all_outcomes {
+    } else if request.all_outcomes && !reader.all_outcomes {
         let why = format!("the reader {name:?} was created without --all-outcomes. To get them, use a new reader");
         return Err(Failure::new(REFUSED, why).into());
     }

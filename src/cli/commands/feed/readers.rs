@@ -66,18 +66,19 @@ fn describe(status: &GetFeedStatusResponse) -> String {
              The limit of each shard's backlog is {limit}."
         );
     }
-    let mut table = table(["reader", "outcomes", "rows behind", "lag", "rows dropped", "created"]);
+    let mut table = table(["reader", "outcomes", "listeners", "rows behind", "lag", "rows dropped", "created"]);
     for reader in &status.readers {
         table.add_row([
             reader.name.clone(),
             if reader.all_outcomes { "all" } else { "billable" }.to_owned(),
+            if reader.omits_listeners { "omitted" } else { "hashed" }.to_owned(),
             reader.lag_rows.to_string(),
             if reader.lag_rows == 0 { String::new() } else { time::roughly(reader.lag_ms) },
             reader.dropped_rows.to_string(),
             time::show(reader.created_ms / 1_000 * 1_000),
         ]);
     }
-    align_right(&mut table, 2..5);
+    align_right(&mut table, 3..6);
     format!("{table}\nThe largest backlog of a shard is {}, and the limit is {limit}.", size(status.backlog_bytes))
 }
 

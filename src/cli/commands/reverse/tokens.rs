@@ -5,7 +5,7 @@
 use std::{io::Cursor, path::Path};
 
 use crate::shared::json;
-use andante_api::json::token_from_text;
+use andante_api::{json::token_from_text, placement_id};
 use andante_files::{
     json::{Document, Node},
     table::Table,
@@ -16,12 +16,19 @@ use andante_files::{
 const TOKEN_BYTES_MIN: usize = 32;
 /// A table's header is looked for among this many lines.
 const TITLE_LINES_MAX: usize = 30;
-/// The names of the column or key that holds the tokens.
-const FIELDS: [&str; 4] = ["token", "tokens", "delivery_token", "placement_token"];
+/// The names of the column or key that holds the plays.
+const FIELDS: [&str; 6] = ["token", "tokens", "delivery_token", "placement_token", "placement_id", "placement_ids"];
+
+/// What names a play.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Play {
+    Token(Vec<u8>),
+    Id(String),
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Token {
-    pub(super) bytes: Vec<u8>,
+    pub(super) play: Play,
     /// Its line in a file, or its position on the command line, from 1.
     pub(super) place: u64,
 }
@@ -33,7 +40,7 @@ pub(super) fn typed(typed: &[String]) -> Result<Vec<Token>, String> {
         return Err("the token is empty, so nothing was reversed".to_owned());
     }
     let token = |(text, place): (&String, u64)| match decode(text) {
-        Ok(bytes) => Ok(Token { bytes, place }),
+        Ok(play) => Ok(Token { play, place }),
         Err(why) if text.contains('.') || Path::new(text).is_file() => {
             Err(format!("{why}, or read a file with --file"))
         }
@@ -61,7 +68,9 @@ pub(super) fn of_file(text: &str) -> Result<Vec<Token>, String> {
         let listed =
             lines().zip(1..).flat_map(|(line, place)| entries(line).into_iter().map(move |text| (text, place)));
         return json::all(listed.map(|(text, place)| token(&text, place))).map_err(|why| {
-            format!("{why}\n  The file needs one token on each line, or a header with the column `token`")
+            format!(
+                "{why}\n  The file needs one token on each line, or a header with the column `token` or `placement_id`"
+            )
         });
     };
     json::all(
@@ -100,12 +109,16 @@ fn entries(text: &str) -> Vec<String> {
 }
 
 fn token(text: &str, line: u64) -> Result<Token, String> {
-    decode(text).map(|bytes| Token { bytes, place: line }).map_err(|why| format!("line {line}: {why}"))
+    decode(text).map(|play| Token { play, place: line }).map_err(|why| format!("line {line}: {why}"))
 }
 
-fn decode(text: &str) -> Result<Vec<u8>, String> {
+fn decode(text: &str) -> Result<Play, String> {
+    if text.trim().starts_with(['p', 'P']) && text.trim()[1..].bytes().all(|letter| letter.is_ascii_hexdigit()) {
+        let id = placement_id::parse(text.trim()).map(|_| Play::Id(text.trim().to_owned()));
+        return id.ok_or_else(|| format!("{text:?} is not a placement id. Copy the whole id"));
+    }
     let bytes = token_from_text(text.trim()).ok().filter(|bytes| bytes.len() >= TOKEN_BYTES_MIN);
-    bytes.ok_or_else(|| format!("{text:?} is not a token. Copy the whole token from the placement"))
+    bytes.map(Play::Token).ok_or_else(|| format!("{text:?} is not a token. Copy the whole token from the placement"))
 }
 
 #[cfg(test)]
@@ -115,7 +128,11 @@ mod tests {
     /// Reads a file in which `<1>` and `<2>` stand for two tokens.
     fn read(text: &str) -> Result<Vec<(u8, u64)>, String> {
         let tokens = of_file(&text.replace("<1>", &"AQEB".repeat(20)).replace("<2>", &"AgIC".repeat(20)))?;
-        Ok(tokens.iter().map(|token| (token.bytes[0], token.place)).collect())
+        let mark = |play: &Play| match play {
+            Play::Token(bytes) => bytes[0],
+            Play::Id(id) => id.len() as u8,
+        };
+        Ok(tokens.iter().map(|token| (mark(&token.play), token.place)).collect())
     }
 
     #[test]
@@ -133,6 +150,9 @@ mod tests {
             ("{\"events\": [\n{\"token\": \"<1>\"},\n{\"token\": \"<2>\"}]}", [2, 3]),
         ] {
             assert_eq!(read(text), Ok(vec![(1, lines[0]), (2, lines[1])]), "{text}");
+        }
+        for text in ["\n<id>", "kind,placement_id\nbilling,<id>", "\n{\"placement_id\": \"<id>\"}"] {
+            assert_eq!(read(&text.replace("<id>", &format!("p{}", "0a".repeat(41)))), Ok(vec![(83, 2)]), "{text}");
         }
         assert_eq!((read("\n"), read("token\n")), (Ok(vec![]), Ok(vec![])));
     }

@@ -8,6 +8,7 @@ use crate::shared::{
 };
 use andante_api::{
     json::token_to_text,
+    placement_id,
     v1::{CampaignDecision, Offer, Placement, ScoreRequest, ScoreResponse},
 };
 use andante_client::Ranking;
@@ -39,18 +40,20 @@ pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> Stri
     lines.join("\n")
 }
 
-/// A placement with its token on the second line.
+/// A placement with its token on the second line, and its id on the third.
 pub(crate) fn placement(placement: &Placement) -> String {
     let Placement { track_id, campaign, .. } = placement;
     let (track, token) = (in_line(track_id), token_to_text(&placement.token));
+    // An older node sends no id.
+    let id = placement_id::of_token(&placement.token).map(|id| format!("\n  id {id}")).unwrap_or_default();
     if placement.hold_out {
-        return format!("hold-out of {track} for campaign {campaign}, never billed\n  token {token}");
+        return format!("hold-out of {track} for campaign {campaign}, never billed\n  token {token}{id}");
     }
     // An older node sends no price.
     let price =
         if placement.price_micros == 0 { String::new() } else { format!(" at {}", money(placement.price_micros)) };
     let expiry = time::show(placement.expires_ms);
-    format!("placement of {track} for campaign {campaign}{price}, billable until {expiry}\n  token {token}")
+    format!("placement of {track} for campaign {campaign}{price}, billable until {expiry}\n  token {token}{id}")
 }
 
 fn offer(offer: &Offer) -> String {

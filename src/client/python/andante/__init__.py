@@ -22,7 +22,7 @@ from andante.errors import (
 )
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
-from andante.outcomes import impression, last_report, not_used, saved, status_name
+from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
 from andante.owner import Owner, Terms
 from andante.ranking import Ranking, Slate, apply_offers
 from andante.units import from_micros
@@ -60,6 +60,7 @@ __all__ = [
     "is_held_out",
     "last_report",
     "not_used",
+    "placement_id",
     "saved",
     "status_name",
 ]

@@ -88,6 +88,7 @@ class Client:
     score = _blocking(ScoreCalls.score)
     report = _blocking(ScoreCalls.report)
     reverse = _blocking(ScoreCalls.reverse)
+    reverse_by_id = _blocking(ScoreCalls.reverse_by_id)
 
     create_campaign = _blocking(CampaignCalls.create_campaign)
     get_campaign = _blocking(CampaignCalls.get_campaign)
@@ -121,6 +122,7 @@ class Client:
     get_feed_status = _blocking(FeedCalls.get_feed_status)
     read_feed = _iterating(FeedCalls.read_feed)
     acknowledge_feed = _blocking(FeedCalls.acknowledge_feed)
+    look_up_listener = _blocking(FeedCalls.look_up_listener)
 
     @overload
     def call(

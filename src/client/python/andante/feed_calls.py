@@ -9,7 +9,7 @@ from copy import copy
 from typing import Any, cast
 
 from andante.campaign_calls import DEADLINE_S
-from andante.errors import AccessDeniedError, TransientError
+from andante.errors import AccessDeniedError, TransientError, too_old
 from andante.nodes import Nodes
 from andante.retry import Deadline, Effect, final, repeat
 from andante.v1 import feed_pb2 as messages
@@ -29,14 +29,19 @@ class FeedCalls:
         self._nodes = nodes
 
     async def create_feed_reader(
-        self, name: str, *, all_outcomes: bool = False, deadline_s: float = DEADLINE_S
+        self, name: str, *, all_outcomes: bool = False, omits_listeners: bool = False, deadline_s: float = DEADLINE_S
     ) -> FeedReader:
         """Creates a reader. An existing reader keeps its position and its options.
 
-        With `all_outcomes`, the reader also gets a row for every outcome that does not bill.
+        With `all_outcomes`, the reader also gets a row for every outcome that does not bill. With
+        `omits_listeners`, its rows have no listeners from now on, even if the reader exists.
         """
-        request = messages.CreateFeedReaderRequest(name=name, all_outcomes=all_outcomes)
+        request = messages.CreateFeedReaderRequest(
+            name=name, all_outcomes=all_outcomes, omits_listeners=omits_listeners
+        )
         reply = await self._call_feed("CreateFeedReader", request, Effect.IDEMPOTENT, deadline_s)
+        if omits_listeners and not reply.reader.omits_listeners:
+            raise too_old("readers that omit listeners")
         return cast("FeedReader", reply.reader)
 
     async def delete_feed_reader(self, name: str, *, deadline_s: float = DEADLINE_S) -> None:
@@ -111,6 +116,12 @@ class FeedCalls:
         if latest := _latest(cursors):
             request = messages.AcknowledgeFeedRequest(reader=reader, cursors=latest.values())
             await self._call_feed("AcknowledgeFeed", request, Effect.IDEMPOTENT, deadline_s)
+
+    async def look_up_listener(self, listener_id: str, *, deadline_s: float = DEADLINE_S) -> list[str]:
+        """Returns the hashes of a listener in the feed and the decision log. The call needs the role `privacy`."""
+        request = messages.LookUpListenersRequest(listener_ids=[listener_id])
+        reply = await self._call_feed("LookUpListeners", request, Effect.NONE, deadline_s)
+        return list(reply.listeners[0].hashes)
 
     async def _call_feed(self, method: str, request: Any, effect: Effect, deadline_s: float) -> Any:
         return await repeat(self._nodes, lambda n: getattr(FeedServiceStub(n), method), request, effect, deadline_s)

@@ -49,6 +49,19 @@ def status_name(result: OutcomeResult | ClaimResult | ReversalResult) -> str:
     return value.name.partition("_STATUS_")[2] if value else str(result.status)
 
 
+def placement_id(placement: Placement | bytes) -> str:
+    """Returns the id under which a placement appears in the feed and the decision log. It makes no call."""
+    token = token_of(placement)
+    match token[:1], len(token):
+        case b"\x01", 58:
+            return "p" + (token[6:22] + token[24:26]).hex()
+        case b"\x02", 64:
+            return "p" + (token[6:24] + token[32:47]).hex()
+        case b"\x03", 64:
+            return "p" + (token[6:24] + token[32:54] + token[1:2]).hex()
+    raise ValueError(f"these {len(token)} bytes are not the token of a placement")
+
+
 def token_of(placement: Placement | bytes) -> bytes:
     """Returns the token of a placement, or the token itself."""
     if isinstance(placement, Placement):

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 
 from andante.candidates import CANDIDATES_MAX, as_numbers, clamped, sendable
-from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError
+from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError, too_old
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.itemized import REPORT, REVERSE
@@ -384,6 +384,25 @@ class ScoreCalls:
         return await REVERSE.call(
             self._nodes, tokens, lambda batch: ReverseRequest(tokens=batch, reason=reason), deadline_s
         )
+
+    async def reverse_by_id(
+        self, placement_ids: Iterable[str], reason: str, *, deadline_s: float = OUTCOME_DEADLINE_S
+    ) -> list[ReversalResult]:
+        """Like `reverse`, for plays that are named by their placement ids.
+
+        The id of a placement from before feature level 5 gets INVALID_TOKEN, because it cannot be verified.
+        """
+        if isinstance(placement_ids, str):
+            raise TypeError("placement_ids must be a collection of ids, but is a single string")
+        ids = list(placement_ids)
+        try:
+            return await REVERSE.call(
+                self._nodes, ids, lambda batch: ReverseRequest(placement_ids=batch, reason=reason), deadline_s
+            )
+        except InvalidRequestError as error:
+            if "tokens" in error.violations:
+                raise too_old("reversals by placement id") from None
+            raise
 
 
 def _request(relevances: Mapping[str, float], **fields: Any) -> ScoreRequest:

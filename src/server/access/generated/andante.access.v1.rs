@@ -49,6 +49,8 @@ pub enum Role {
     Feed = 6,
     /// May reverse billed plays. Feature level 4.
     Reversal = 7,
+    /// May look up the hashes of listeners. Feature level 5.
+    Privacy = 8,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -65,6 +67,7 @@ impl Role {
             Self::Reader => "ROLE_READER",
             Self::Feed => "ROLE_FEED",
             Self::Reversal => "ROLE_REVERSAL",
+            Self::Privacy => "ROLE_PRIVACY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -78,6 +81,7 @@ impl Role {
             "ROLE_READER" => Some(Self::Reader),
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
+            "ROLE_PRIVACY" => Some(Self::Privacy),
             _ => None,
         }
     }

@@ -5,11 +5,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_api::v1::{self, FeedRowKind};
+use andante_api::{
+    placement_id,
+    v1::{self, FeedRowKind},
+};
 use andante_campaign::{
     book::{CampaignState, FeedPage, StoredHistory},
     proto::{self, FeedEvent, Kind},
-    token::{TRACK_MASK, campaign_key, pseudonym, track_key},
+    token::{TRACK_MASK, campaign_key, id_in_feed, pseudonym, track_key},
 };
 use prost::Message as _;
 
@@ -18,7 +21,7 @@ use crate::{calendar, records::SurfaceList, shard::Shard};
 /// The tag of `ReadFeedResponse.rows`, which comes before each row.
 const ROW_TAG: u8 = 0x0a;
 /// The usual size of an encoded row.
-const ROW_BYTES: usize = 160;
+const ROW_BYTES: usize = 250;
 
 /// Returns an encoded `ReadFeedResponse` that has only the rows of the page, after a gap if rows were lost.
 pub(super) fn encode(
@@ -39,6 +42,7 @@ pub(super) fn encode(
         (row.kind, row.at_ms) = (FeedRowKind::Gap.into(), now_ms);
         append(&row);
     }
+    let listener_key = Some(listener_key).filter(|_| !page.reader.omits_listeners);
     let mut names = Names { shard, surfaces, listener_key, tracks: BTreeMap::new(), days: BTreeMap::new() };
     page.for_each_row(|position, stored| {
         row.clear();
@@ -89,7 +93,8 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
 struct Names<'a> {
     shard: &'a Shard,
     surfaces: &'a SurfaceList,
-    listener_key: &'a [u8; 32],
+    /// It is `None` if the reader omits listeners.
+    listener_key: Option<&'a [u8; 32]>,
     /// By the campaign's key and incarnation.
     tracks: BTreeMap<(u64, u32), Tracks>,
     days: BTreeMap<u32, String>,
@@ -101,12 +106,16 @@ impl Names<'_> {
         (row.allowance, row.sequence, row.arm) = (outcome.number, outcome.sequence, outcome.arm);
         (row.stream_ms, row.hold_out) = (outcome.stream_ms, outcome.hold_out);
         row.issued_ms = u64::from(outcome.issued_s) * 1_000;
-        row.listener.push_str(&pseudonym(self.listener_key, outcome.listener));
+        if let Some(key) = self.listener_key.filter(|_| !outcome.lacks_listener()) {
+            row.listener.push_str(&pseudonym(key, outcome.listener));
+        }
+        let campaign = campaign_key(&stored.campaign);
+        placement_id::append(&mut row.placement_id, &id_in_feed(campaign, stored.incarnation, outcome));
         row.day.push_str(self.days.entry(stored.day).or_insert_with(|| calendar::date(stored.day).to_string()));
         let letters = (outcome.market as u16).to_be_bytes().into_iter().filter(|letter| *letter != 0);
         row.market.extend(letters.map(char::from));
         row.surface.push_str(self.surfaces.name_at(outcome.surface, stored.at_ms).unwrap_or_default());
-        let tracks = self.tracks.entry((campaign_key(&stored.campaign), stored.incarnation)).or_insert_with(|| {
+        let tracks = self.tracks.entry((campaign, stored.incarnation)).or_insert_with(|| {
             let history = self.shard.book().history_of(&stored.campaign, stored.incarnation);
             Tracks::new(history)
         });

@@ -44,6 +44,7 @@ impl Service<Request<Body>> for FeedHandler {
             Some(Method::SetFeedLimit) => answer!(unary, set_feed_limit),
             Some(Method::AcknowledgeFeed) => answer!(unary, acknowledge_feed),
             Some(Method::ReserveFeedBatch) => answer!(unary, reserve_feed_batch),
+            Some(Method::LookUpListeners) => answer!(unary, look_up_listeners),
             Some(Method::ReadFeed) => answer!(server_streaming, read_feed),
             Some(Method::WatchDecisions) => answer!(server_streaming, watch_decisions),
             _ => Box::pin(async { Ok(Status::unimplemented("FeedService has no such method").into_http()) }),

@@ -9,6 +9,7 @@ import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
 import andante.v1.ReversalResult;
+import andante.v1.ReverseRequest;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
@@ -410,10 +411,31 @@ public final class Client implements AutoCloseable {
      *     {@code reversal}. The code is FAILED_PRECONDITION if the node is too old for reversals.
      */
     public List<ReversalResult> reverse(List<ByteString> tokens, String reason, Duration deadline) {
+        Itemized.Reverse<ByteString> call =
+            new Itemized.Reverse<>(batch -> ReverseRequest.newBuilder().addAllTokens(batch).setReason(reason).build());
         try {
-            return callItemized(new Itemized.Reverse(reason), tokens, deadline);
+            return callItemized(call, tokens, deadline);
         } catch (StatusRuntimeException e) {
             throw Refusals.explainMethod(e, "reversals");
+        }
+    }
+
+    /** Calls {@link #reverseById(List, String, Duration)} with {@link #REPORT_DEADLINE}. */
+    public List<ReversalResult> reverseById(List<String> placementIds, String reason) {
+        return reverseById(placementIds, reason, REPORT_DEADLINE);
+    }
+
+    /**
+     * Like {@link #reverse(List, String, Duration)}, for plays that are named by their placement ids. The id of a
+     * placement from before feature level 5 gets INVALID_TOKEN, because it cannot be verified.
+     */
+    public List<ReversalResult> reverseById(List<String> placementIds, String reason, Duration deadline) {
+        Itemized.Reverse<String> call = new Itemized.Reverse<>(
+            batch -> ReverseRequest.newBuilder().addAllPlacementIds(batch).setReason(reason).build());
+        try {
+            return callItemized(call, placementIds, deadline);
+        } catch (StatusRuntimeException e) {
+            throw Refusals.explainIds(e);
         }
     }
 

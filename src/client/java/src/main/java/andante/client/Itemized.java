@@ -8,8 +8,8 @@ import andante.v1.ReportRequest;
 import andante.v1.ReversalResult;
 import andante.v1.ReversalStatus;
 import andante.v1.ReverseRequest;
-import com.google.protobuf.ByteString;
 import java.util.List;
+import java.util.function.Function;
 
 /**
  * A call with one result for each item. The client sends an item again while its status is UNAVAILABLE or UNKNOWN.
@@ -59,12 +59,11 @@ interface Itemized<I, R> {
         }
     }
 
-    /** The call Reverse. */
-    record Reverse(String reason) implements Itemized<ByteString, ReversalResult> {
+    /** The call Reverse. {@code request} builds the request for some of the plays. */
+    record Reverse<I>(Function<List<I>, ReverseRequest> request) implements Itemized<I, ReversalResult> {
         @Override
-        public List<ReversalResult> send(OutcomeServiceBlockingStub stub, List<ByteString> tokens) {
-            ReverseRequest request = ReverseRequest.newBuilder().addAllTokens(tokens).setReason(reason).build();
-            return stub.reverse(request).getResultsList();
+        public List<ReversalResult> send(OutcomeServiceBlockingStub stub, List<I> plays) {
+            return stub.reverse(request.apply(plays)).getResultsList();
         }
 
         @Override

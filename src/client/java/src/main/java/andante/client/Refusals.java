@@ -45,11 +45,7 @@ final class Refusals {
     /** Replaces an older node's complaint that a request with packed lists has no candidates. */
     static StatusRuntimeException explainScore(ScoreRequest request, StatusRuntimeException error) {
         int packed = request.getCandidatesCount() == 0 ? request.getTrackIdsCount() : 0;
-        // BadRequest.field_violations is field 1, and so is FieldViolation.field.
-        boolean missesCandidates = details(error, "google.rpc.BadRequest")
-            .flatMap(bad -> field(bad, 1).stream())
-            .anyMatch(violation -> text(violation, 1).equals("candidates"));
-        if (packed > 0 && packed <= Candidates.MAX && missesCandidates) {
+        if (packed > 0 && packed <= Candidates.MAX && blames(error, "candidates")) {
             return tooOld(request.getOffers() ? "offers" : "packed lists", error);
         }
         return error;
@@ -58,6 +54,19 @@ final class Refusals {
     /** Replaces an older node's answer that it lacks the method of a feature. */
     static StatusRuntimeException explainMethod(StatusRuntimeException error, String feature) {
         return reasons(error).anyMatch("NO_SUCH_METHOD"::equals) ? tooOld(feature, error) : error;
+    }
+
+    /** Replaces an older node's complaint that a reversal with placement ids has no tokens. */
+    static StatusRuntimeException explainIds(StatusRuntimeException error) {
+        String feature = "reversals by placement id";
+        return blames(error, "tokens") ? tooOld(feature, error) : explainMethod(error, feature);
+    }
+
+    /** BadRequest.field_violations is field 1, and so is FieldViolation.field. */
+    private static boolean blames(StatusRuntimeException error, String name) {
+        return details(error, "google.rpc.BadRequest")
+            .flatMap(bad -> field(bad, 1).stream())
+            .anyMatch(violation -> text(violation, 1).equals(name));
     }
 
     private static StatusRuntimeException tooOld(String feature, Throwable cause) {
