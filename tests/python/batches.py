@@ -6,13 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
 
-from andante import (
-    AccessDeniedError,
-    BatcherConfig,
-    BatcherFullError,
-    last_report,
-    status_name,
-)
+from andante import AccessDeniedError, BatcherConfig, BatcherFullError, last_report, status_name
 from andante.v1.outcome_pb2 import ReportResponse
 
 # With this age, only a full batch or a flush is sent during a test.
@@ -25,10 +19,7 @@ def event(number):
 
 def echo(request, context):
     """Bills each event with its length, so that a test can tell whose result it got."""
-    billed = [
-        {"status": "OUTCOME_STATUS_BILLED", "billed_micros": sent.stream_ms}
-        for sent in request.events
-    ]
+    billed = [{"status": "OUTCOME_STATUS_BILLED", "billed_micros": sent.stream_ms} for sent in request.events]
     return ReportResponse(results=billed)
 
 
@@ -37,10 +28,7 @@ class Batches(Blocking):
         client, requests = self.serve(echo)
         batcher = self.batcher(client, BatcherConfig(batch_events=3, max_age_s=NEVER_S))
         receipts = [batcher.send(event(number)) for number in range(7)]
-        self.assertEqual(
-            [receipt.result(DEADLINE_S).billed_micros for receipt in receipts[:6]],
-            list(range(6)),
-        )
+        self.assertEqual([receipt.result(DEADLINE_S).billed_micros for receipt in receipts[:6]], list(range(6)))
         self.assertFalse(receipts[6].done())
         batcher.close()
         self.assertTrue(receipts[6].done())
@@ -51,33 +39,20 @@ class Batches(Blocking):
     def test_a_single_event_is_sent_when_it_is_old_enough(self):
         batcher = self.batcher(self.serve(echo)[0])
         for number in range(3):
-            self.assertEqual(
-                batcher.send(event(number)).result(DEADLINE_S).billed_micros, number
-            )
+            self.assertEqual(batcher.send(event(number)).result(DEADLINE_S).billed_micros, number)
 
     def test_flush_returns_when_the_retries_have_a_final_status(self):
-        client, requests = self.serve(
-            LOST, results("UNKNOWN", "UNAVAILABLE"), results("DUPLICATE", "BILLED")
-        )
+        client, requests = self.serve(LOST, results("UNKNOWN", "UNAVAILABLE"), results("DUPLICATE", "BILLED"))
         batcher = self.batcher(client, BatcherConfig(max_age_s=NEVER_S))
         receipts = [batcher.send(event(number)) for number in range(2)]
         batcher.flush()
         self.assertEqual((len(requests), batcher.pending_events), (3, 0))
-        self.assertEqual(
-            [status_name(receipt.result(0)) for receipt in receipts],
-            ["DUPLICATE", "BILLED"],
-        )
+        self.assertEqual([status_name(receipt.result(0)) for receipt in receipts], ["DUPLICATE", "BILLED"])
 
     def test_a_full_batcher_accepts_events_again_when_a_batch_is_done(self):
         may_answer = threading.Event()
-        client, _ = self.serve(
-            lambda request, context: (
-                may_answer.wait(DEADLINE_S) and echo(request, context)
-            )
-        )
-        batcher = self.batcher(
-            client, BatcherConfig(pending_events=2, max_age_s=NEVER_S)
-        )
+        client, _ = self.serve(lambda request, context: may_answer.wait(DEADLINE_S) and echo(request, context))
+        batcher = self.batcher(client, BatcherConfig(pending_events=2, max_age_s=NEVER_S))
         for number in range(2):
             batcher.send(event(number))
         with self.assertRaisesRegex(BatcherFullError, "2 events are pending"):
@@ -92,22 +67,13 @@ class Batches(Blocking):
         client, requests = self.serve(echo)
         batcher = self.batcher(client, BatcherConfig(batch_events=7, pending_events=20))
         with ThreadPoolExecutor(4) as senders:
-            receipts = list(
-                senders.map(lambda number: batcher.send(event(number)), range(200))
-            )
+            receipts = list(senders.map(lambda number: batcher.send(event(number)), range(200)))
         batcher.close()
-        self.assertEqual(
-            [receipt.result(0).billed_micros for receipt in receipts], list(range(200))
-        )
-        self.assertEqual(
-            sorted(sent.stream_ms for request in requests for sent in request.events),
-            list(range(200)),
-        )
+        self.assertEqual([receipt.result(0).billed_micros for receipt in receipts], list(range(200)))
+        self.assertEqual(sorted(sent.stream_ms for request in requests for sent in request.events), list(range(200)))
         self.assertLessEqual(max(len(request.events) for request in requests), 7)
 
-    def test_an_event_is_reported_even_if_its_receipt_is_cancelled_or_its_message_reused(
-        self,
-    ):
+    def test_an_event_is_reported_even_if_its_receipt_is_cancelled_or_its_message_reused(self):
         client, requests = self.serve(echo)
         batcher = self.batcher(client, BatcherConfig(max_age_s=NEVER_S))
         reused = event(1)
@@ -123,28 +89,20 @@ class Batches(Blocking):
         batcher = self.batcher(client, BatcherConfig(batches_in_flight=1))
         with self.assertLogs("andante") as logs, self.assertRaises(AccessDeniedError):
             batcher.send(event(1)).result(DEADLINE_S)
-        self.assertIn(
-            "1 outcomes could not be reported: PERMISSION_DENIED", logs.output[0]
-        )
+        self.assertIn("1 outcomes could not be reported: PERMISSION_DENIED", logs.output[0])
         self.assertEqual(batcher.send(event(2)).result(DEADLINE_S).billed_micros, 2)
 
     def test_an_event_without_a_final_status_is_logged_at_its_deadline(self):
-        batcher = self.batcher(
-            self.serve(results("UNKNOWN"))[0], BatcherConfig(deadline_s=0.05)
-        )
+        batcher = self.batcher(self.serve(results("UNKNOWN"))[0], BatcherConfig(deadline_s=0.05))
         with self.assertLogs("andante") as logs:
             result = batcher.send(event(1)).result(DEADLINE_S)
         self.assertIn(status_name(result), ("UNKNOWN", "UNAVAILABLE"))
         self.assertIn("1 outcomes got no final status", logs.output[0])
 
     def test_values_out_of_range_are_named(self):
-        with self.assertRaisesRegex(
-            ValueError, "batch_events must be from 1 to 1000, but is 1001"
-        ):
+        with self.assertRaisesRegex(ValueError, "batch_events must be from 1 to 1000, but is 1001"):
             BatcherConfig(batch_events=1_001)
-        with self.assertRaisesRegex(
-            ValueError, "token must have at most 64 bytes, but has 65"
-        ):
+        with self.assertRaisesRegex(ValueError, "token must have at most 64 bytes, but has 65"):
             self.batcher(self.serve(echo)[0]).send(last_report(bytes(65), 1))
 
 

@@ -14,15 +14,7 @@ from pathlib import Path
 from mocks import DEADLINE_S, Asyncio, Blocking
 
 import andante
-from andante import (
-    Client,
-    ListenerHistory,
-    impression,
-    last_report,
-    not_used,
-    saved,
-    status_name,
-)
+from andante import Client, ListenerHistory, impression, last_report, not_used, saved, status_name
 from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
@@ -32,10 +24,7 @@ from andante.v1.score_pb2 import DECISION_REASON_SKIPPED
 
 PACKAGE = Path(__file__).resolve().parents[2] / "src/client/python"
 ADDRESSES = os.environ["ANDANTE_ADDR"]
-ACCESS = {
-    "ca_pem": Path(os.environ["ANDANTE_CA"]).read_bytes(),
-    "token": os.environ["ANDANTE_TOKEN"],
-}
+ACCESS = {"ca_pem": Path(os.environ["ANDANTE_CA"]).read_bytes(), "token": os.environ["ANDANTE_TOKEN"]}
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
 PATIENT = {"deadline_s": DEADLINE_S}
 # The budget is so large that pacing never holds an offer back.
@@ -43,9 +32,7 @@ MONEY = {"budget": Decimal(1_000_000), "price": Decimal("0.02")}
 
 
 def run(*arguments):
-    ran = subprocess.run(
-        [sys.executable, *arguments], capture_output=True, text=True, check=False
-    )
+    ran = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False)
     if ran.returncode:
         raise AssertionError(ran.stderr)
     return ran.stdout
@@ -64,32 +51,17 @@ class Live(Blocking):
     def setUp(self):
         self.andante = self.client(ADDRESSES, **ACCESS)
         self.name = f"live-{uuid.uuid4().hex[:8]}"
-        self.settings = {
-            "owner": self.name,
-            "track_ids": [self.name],
-            "end": timedelta(hours=2),
-            **MONEY,
-        }
+        self.settings = {"owner": self.name, "track_ids": [self.name], "end": timedelta(hours=2), **MONEY}
 
     def promote(self, **options):
         """Returns the first slate with a claim."""
-        options = {
-            "score_deadline_s": DEADLINE_S,
-            "claim_deadline_s": DEADLINE_S,
-            **WHO,
-            **options,
-        }
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO, **options}
         relevances = {"organic": 1.0, self.name: 0.99}
-        return until(
-            lambda: self.andante.promote(relevances, 1, **options),
-            lambda s: s.placements or s.held_out,
-        )
+        return until(lambda: self.andante.promote(relevances, 1, **options), lambda s: s.placements or s.held_out)
 
     def test_last_reports_bill_or_free_their_money_and_hold_outs_never_bill(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
-        streamed, skipped, unused = (
-            self.promote().placements[self.name] for _ in range(3)
-        )
+        streamed, skipped, unused = (self.promote().placements[self.name] for _ in range(3))
         control = self.promote(hold_out=True, arm=2)
         self.assertEqual((control.tracks, control.placements), (["organic"], {}))
         table = [
@@ -104,168 +76,70 @@ class Live(Blocking):
         for event, status in table:
             result = batcher.send(event).result(2 * DEADLINE_S)
             # The first attempt may have been counted if the shard's leader changed during it.
-            self.assertIn(
-                status_name(result),
-                [status, "DUPLICATE"] if result.retried else [status],
-            )
+            self.assertIn(status_name(result), [status, "DUPLICATE"] if result.retried else [status])
         ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
-        counts = (
-            ledger.settled,
-            ledger.billed,
-            ledger.skips,
-            ledger.saves,
-            ledger.held_out_streams,
-        )
+        counts = (ledger.settled, ledger.billed, ledger.skips, ledger.saves, ledger.held_out_streams)
         self.assertEqual(counts, (Decimal("0.02"), 1, 1, 1, 1))
         [result] = self.andante.claim([streamed.token], **PATIENT)
         self.assertEqual(status_name(result), "INVALID_QUOTE")
 
     def test_a_promoted_track_displaces_no_track_of_a_running_campaign(self):
         rival, near = f"{self.name}-rival", f"{self.name}-near"
-        self.andante.create_campaign(
-            self.name,
-            **self.settings | {"track_ids": [self.name, rival, near]},
-            **PATIENT,
-        )
-        relevances = {
-            "first": 1.0,
-            "second": 0.99,
-            rival: 0.98,
-            near: 0.97,
-            self.name: 0.96,
-        }
-        options = {
-            "score_deadline_s": DEADLINE_S,
-            "claim_deadline_s": DEADLINE_S,
-            **WHO,
-        }
-        slate = until(
-            lambda: self.andante.promote(relevances, 3, organic_depth=4, **options),
-            lambda s: s.placements,
-        )
-        self.assertEqual(
-            (slate.tracks, slate.displaced), ([self.name, "first", rival], ["second"])
-        )
-        self.assertEqual(
-            {(o.track_id, o.protects) for o in slate.offers},
-            {(self.name, False), (rival, True)},
-        )
+        self.andante.create_campaign(self.name, **self.settings | {"track_ids": [self.name, rival, near]}, **PATIENT)
+        relevances = {"first": 1.0, "second": 0.99, rival: 0.98, near: 0.97, self.name: 0.96}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        slate = until(lambda: self.andante.promote(relevances, 3, organic_depth=4, **options), lambda s: s.placements)
+        self.assertEqual((slate.tracks, slate.displaced), ([self.name, "first", rival], ["second"]))
+        self.assertEqual({(o.track_id, o.protects) for o in slate.offers}, {(self.name, False), (rival, True)})
         self.assertAlmostEqual(slate.listener_cost, 0.03 / 2.97)
 
         limits = {"slate_length": 3, "skipped_track_ids": [near], **WHO, **PATIENT}
-        reply = until(
-            lambda: self.andante.slots(relevances, 2, **limits),
-            lambda reply: reply.placements,
-        )
-        self.assertEqual(
-            [placement.track_id for placement in reply.placements], [self.name]
-        )
+        reply = until(lambda: self.andante.slots(relevances, 2, **limits), lambda reply: reply.placements)
+        self.assertEqual([placement.track_id for placement in reply.placements], [self.name])
         self.assertEqual(set(reply.slate), {self.name, "first", rival})
 
-    def test_a_history_counts_both_groups_and_keeps_a_skipped_track_from_promotion(
-        self,
-    ):
+    def test_a_history_counts_both_groups_and_keeps_a_skipped_track_from_promotion(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
         history, now = ListenerHistory(), datetime.now(timezone.utc)
         for hold_out in [False, True]:
             history.record(self.promote(history=history, hold_out=hold_out), now)
         self.assertEqual(history.promoted_recently, 2)
         history.record_skip(self.name, now)
-        limits = {
-            "slate_length": 1,
-            "skipped_track_ids": history.skipped_track_ids,
-            "explain": True,
-            **WHO,
-            **PATIENT,
-        }
-        reply = until(
-            lambda: self.andante.offers({"organic": 1.0, self.name: 0.99}, **limits),
-            lambda r: r.decisions,
-        )
-        self.assertEqual(
-            (list(reply.offers), reply.decisions[0].reason),
-            ([], DECISION_REASON_SKIPPED),
-        )
+        limits = {"slate_length": 1, "skipped_track_ids": history.skipped_track_ids, "explain": True, **WHO, **PATIENT}
+        reply = until(lambda: self.andante.offers({"organic": 1.0, self.name: 0.99}, **limits), lambda r: r.decisions)
+        self.assertEqual((list(reply.offers), reply.decisions[0].reason), ([], DECISION_REASON_SKIPPED))
 
     def test_faulty_input_never_breaks_promote(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
-        relevances = {f"t{number}": 0.5 for number in range(600)} | {
-            7: 1.0,
-            "x" * 65: 1.0,
-            "": None,
-            self.name: 0.99,
-        }
-        options = {
-            "score_deadline_s": DEADLINE_S,
-            "claim_deadline_s": DEADLINE_S,
-            **WHO,
-        }
-        slate = until(
-            lambda: self.andante.promote(relevances, 2, **options),
-            lambda s: s.placements or s.error,
-        )
-        self.assertEqual(
-            (slate.tracks, slate.displaced, slate.error),
-            ([self.name, 7], ["x" * 65], None),
-        )
+        relevances = {f"t{number}": 0.5 for number in range(600)} | {7: 1.0, "x" * 65: 1.0, "": None, self.name: 0.99}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        slate = until(lambda: self.andante.promote(relevances, 2, **options), lambda s: s.placements or s.error)
+        self.assertEqual((slate.tracks, slate.displaced, slate.error), ([self.name, 7], ["x" * 65], None))
         for field in ["market", "listener_id"]:
             slate = self.andante.promote(relevances, 2, **options | {field: ""})
-            self.assertEqual(
-                (slate.tracks, list(slate.error.violations)), ([7, "x" * 65], [field])
-            )
+            self.assertEqual((slate.tracks, list(slate.error.violations)), ([7, "x" * 65], [field]))
 
     def test_a_reversal_is_a_credit_in_the_ledger_the_report_and_the_feed(self):
         self.andante.create_feed_reader(self.name, **PATIENT)
-        self.assertIn(
-            self.name,
-            [reader.name for reader in self.andante.get_feed_status(**PATIENT).readers],
-        )
-        self.andante.create_campaign(
-            self.name, **self.settings, late_window=timedelta(days=1), **PATIENT
-        )
-        genuine, fraudulent, unplayed = (
-            self.promote().placements[self.name] for _ in range(3)
-        )
-        self.andante.report(
-            [last_report(genuine, 187_000), last_report(fraudulent, 187_000)],
-            DEADLINE_S,
-        )
+        self.assertIn(self.name, [reader.name for reader in self.andante.get_feed_status(**PATIENT).readers])
+        self.andante.create_campaign(self.name, **self.settings, late_window=timedelta(days=1), **PATIENT)
+        genuine, fraudulent, unplayed = (self.promote().placements[self.name] for _ in range(3))
+        self.andante.report([last_report(genuine, 187_000), last_report(fraudulent, 187_000)], DEADLINE_S)
         self.andante.reverse([fraudulent], "stream farm", **PATIENT)
-        results = self.andante.reverse(
-            [fraudulent, unplayed, b"damaged"], "stream farm", **PATIENT
-        )
-        self.assertEqual(
-            list(map(status_name, results)),
-            ["DUPLICATE", "NOT_BILLED", "INVALID_TOKEN"],
-        )
+        results = self.andante.reverse([fraudulent, unplayed, b"damaged"], "stream farm", **PATIENT)
+        self.assertEqual(list(map(status_name, results)), ["DUPLICATE", "NOT_BILLED", "INVALID_TOKEN"])
         ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
-        self.assertEqual(
-            (ledger.settled, ledger.credited, ledger.reversed),
-            (Decimal("0.04"), Decimal("0.02"), 1),
-        )
-        self.assertEqual(
-            self.andante.get_report(campaign=self.name).summary.total.credited_micros,
-            20_000,
-        )
+        self.assertEqual((ledger.settled, ledger.credited, ledger.reversed), (Decimal("0.04"), Decimal("0.02"), 1))
+        self.assertEqual(self.andante.get_report(campaign=self.name).summary.total.credited_micros, 20_000)
 
         def plays(batches):
-            rows = [
-                row
-                for batch in batches
-                for row in batch.rows
-                if row.campaign == self.name and row.plays
-            ]
+            rows = [row for batch in batches for row in batch.rows if row.campaign == self.name and row.plays]
             return [(row.kind, row.amount_micros, row.reason) for row in rows]
 
         batches = list(self.andante.read_feed(self.name))
-        billing, reversal = (
-            (FEED_ROW_KIND_BILLING, 20_000, ""),
-            (FEED_ROW_KIND_REVERSAL, -20_000, "stream farm"),
-        )
+        billing, reversal = (FEED_ROW_KIND_BILLING, 20_000, ""), (FEED_ROW_KIND_REVERSAL, -20_000, "stream farm")
         self.assertEqual(plays(batches), [billing, billing, reversal])
-        self.andante.acknowledge_feed(
-            self.name, [batch.cursor for batch in batches], **PATIENT
-        )
+        self.andante.acknowledge_feed(self.name, [batch.cursor for batch in batches], **PATIENT)
         self.assertEqual(plays(self.andante.read_feed(self.name)), [])
         self.andante.delete_feed_reader(self.name, **PATIENT)
         with self.assertRaises(andante.NotFoundError):
@@ -273,27 +147,15 @@ class Live(Blocking):
 
     def test_lift_counts_the_placements_and_streams_of_both_groups(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
-        slates = [
-            self.promote(listener_id=f"listener-{number}", hold_out_share=0.5)
-            for number in range(20)
-        ]
+        slates = [self.promote(listener_id=f"listener-{number}", hold_out_share=0.5) for number in range(20)]
         promoted = [slate.placements[self.name] for slate in slates if slate.placements]
         held_out = [slate.held_out[self.name] for slate in slates if slate.held_out]
-        self.andante.report(
-            [last_report(played, 187_000) for played in [*promoted[:3], held_out[0]]],
-            DEADLINE_S,
-        )
-        expected, deadline = (
-            [(len(promoted), 3), (len(held_out), 1)],
-            time.monotonic() + DEADLINE_S,
-        )
+        self.andante.report([last_report(played, 187_000) for played in [*promoted[:3], held_out[0]]], DEADLINE_S)
+        expected, deadline = [(len(promoted), 3), (len(held_out), 1)], time.monotonic() + DEADLINE_S
         # Nodes pass on their counts of placements in the background.
         while True:
             lift = self.andante.lift(self.name)
-            counts = [
-                (group.placements, group.streams)
-                for group in (lift.promoted, lift.held_out)
-            ]
+            counts = [(group.placements, group.streams) for group in (lift.promoted, lift.held_out)]
             if counts == expected or time.monotonic() > deadline:
                 break
         self.assertEqual((counts, lift.HasField("estimate")), (expected, False))
@@ -301,9 +163,7 @@ class Live(Blocking):
 
     def test_a_track_is_listed_while_it_is_blocked(self):
         blocked = self.andante.block_track(self.name, "rights dispute", **PATIENT)
-        self.assertEqual(
-            (blocked.track_id, blocked.reason), (self.name, "rights dispute")
-        )
+        self.assertEqual((blocked.track_id, blocked.reason), (self.name, "rights dispute"))
         self.assertIn(blocked, self.andante.list_blocked_tracks(**PATIENT))
         self.assertEqual(self.andante.unblock_track(self.name, **PATIENT), blocked)
         self.assertNotIn(blocked, self.andante.list_blocked_tracks(**PATIENT))
@@ -332,100 +192,48 @@ class Live(Blocking):
         }
         created = self.andante.create_campaign(self.name, **settings, **PATIENT)
         self.assertEqual({name: getattr(created, name) for name in settings}, settings)
-        self.assertEqual(
-            (created.state, created.phase, created.deleted),
-            ("active", "scheduled", None),
-        )
-        self.assertEqual(
-            self.andante.explain_campaign(self.name, **PATIENT).blocked_by,
-            DELIVERY_CONDITION_IN_FLIGHT,
-        )
-        updated = self.andante.update_campaign(
-            self.name, budget="7.5", etag=created.etag, **PATIENT
-        )
+        self.assertEqual((created.state, created.phase, created.deleted), ("active", "scheduled", None))
+        self.assertEqual(self.andante.explain_campaign(self.name, **PATIENT).blocked_by, DELIVERY_CONDITION_IN_FLIGHT)
+        updated = self.andante.update_campaign(self.name, budget="7.5", etag=created.etag, **PATIENT)
         self.assertEqual((updated.budget, updated.markets), (Decimal("7.5"), ["SE"]))
-        creation, change = self.andante.list_campaign_changes(
-            self.name, **PATIENT
-        ).changes
-        self.assertEqual(
-            (creation.created, change.author, change.changes[0].field),
-            (True, "music", "budget_micros"),
-        )
+        creation, change = self.andante.list_campaign_changes(self.name, **PATIENT).changes
+        self.assertEqual((creation.created, change.author, change.changes[0].field), (True, "music", "budget_micros"))
         with self.assertRaises(andante.StaleEtagError) as stale:
             self.andante.pause_campaign(self.name, etag=created.etag, **PATIENT)
         self.assertEqual(stale.exception.metadata["etag"], updated.etag)
 
         request = WatchPacingRequest(name=self.name)
-        replies = self.andante.call(
-            lambda node: CampaignServiceStub(node).WatchPacing, request, DEADLINE_S
-        )
+        replies = self.andante.call(lambda node: CampaignServiceStub(node).WatchPacing, request, DEADLINE_S)
         self.assertEqual(next(replies).budget_micros, 7_500_000)
         replies.close()
-        watch = self.andante.watch_pacing(
-            self.name, interval=timedelta(milliseconds=100), **PATIENT
-        )
+        watch = self.andante.watch_pacing(self.name, interval=timedelta(milliseconds=100), **PATIENT)
         self.assertEqual(next(watch).budget, Decimal("7.5"))
-        changes = [
-            self.andante.pause_campaign,
-            self.andante.resume_campaign,
-            self.andante.end_campaign,
-        ]
-        self.assertEqual(
-            [change(self.name, **PATIENT).state for change in changes],
-            ["paused", "active", "ended"],
-        )
+        changes = [self.andante.pause_campaign, self.andante.resume_campaign, self.andante.end_campaign]
+        self.assertEqual([change(self.name, **PATIENT).state for change in changes], ["paused", "active", "ended"])
         self.assertEqual(list(watch)[-1].phase, "ended")
         self.assertIsNone(self.andante.delete_campaign(self.name, **PATIENT))
-        self.assertIsNotNone(
-            self.andante.get_campaign(self.name, deleted=True, **PATIENT).deleted
-        )
+        self.assertIsNotNone(self.andante.get_campaign(self.name, deleted=True, **PATIENT).deleted)
 
     def test_an_import_creates_and_updates_campaigns(self):
         names = [f"{self.name}-{number}" for number in range(2)]
         imported = self.andante.import_campaigns(dict.fromkeys(names, self.settings))
-        self.assertEqual(
-            (imported.created + imported.unchanged, imported.failed), (2, 0)
-        )
-        self.assertEqual(
-            self.andante.import_campaigns({names[1]: {"budget": 9}}).failed, 1
-        )
-        self.assertEqual(
-            self.andante.import_campaigns(
-                {names[1]: {"budget": 9}}, update=True
-            ).failed,
-            0,
-        )
-        listed = [
-            (c.name, c.budget)
-            for c in self.andante.list_campaigns(owner=self.name, **PATIENT)
-        ]
+        self.assertEqual((imported.created + imported.unchanged, imported.failed), (2, 0))
+        self.assertEqual(self.andante.import_campaigns({names[1]: {"budget": 9}}).failed, 1)
+        self.assertEqual(self.andante.import_campaigns({names[1]: {"budget": 9}}, update=True).failed, 0)
+        listed = [(c.name, c.budget) for c in self.andante.list_campaigns(owner=self.name, **PATIENT)]
         self.assertEqual(listed, [(names[0], MONEY["budget"]), (names[1], 9)])
 
     def test_the_errors_of_a_node_have_types_and_details(self):
         with self.assertRaises(andante.InvalidRequestError) as invalid:
-            self.andante.create_campaign(
-                self.name, end=timedelta(hours=1), **MONEY, **PATIENT
-            )
-        self.assertEqual(
-            set(invalid.exception.violations), {"spec.owner", "spec.track_ids"}
-        )
-        self.assertRegex(
-            str(invalid.exception),
-            r"(?s)^INVALID_REQUEST: .*spec\.owner.*spec\.track_ids",
-        )
+            self.andante.create_campaign(self.name, end=timedelta(hours=1), **MONEY, **PATIENT)
+        self.assertEqual(set(invalid.exception.violations), {"spec.owner", "spec.track_ids"})
+        self.assertRegex(str(invalid.exception), r"(?s)^INVALID_REQUEST: .*spec\.owner.*spec\.track_ids")
         with self.assertRaises(andante.NotFoundError):
             next(self.andante.watch_pacing(self.name, **PATIENT))
         with self.assertRaises(andante.AccessDeniedError) as denied:
             request = UpdateClusterSettingsRequest()
-            self.andante.call(
-                lambda node: ClusterServiceStub(node).UpdateClusterSettings,
-                request,
-                DEADLINE_S,
-            )
-        self.assertEqual(
-            (denied.exception.reason, denied.exception.metadata["role"]),
-            ("ROLE_NEEDED", "operator"),
-        )
+            self.andante.call(lambda node: ClusterServiceStub(node).UpdateClusterSettings, request, DEADLINE_S)
+        self.assertEqual((denied.exception.reason, denied.exception.metadata["role"]), ("ROLE_NEEDED", "operator"))
 
 
 class AsyncLive(Asyncio, Live):
@@ -435,44 +243,18 @@ class AsyncLive(Asyncio, Live):
 class Documents(unittest.TestCase):
     def test_the_ledger_equals_what_the_example_ranker_billed(self):
         printed = run(PACKAGE / "examples/ranker.py", f"--deadline-s={DEADLINE_S}")
-        billed = {
-            name: Decimal(amount)
-            for name, amount in re.findall(
-                r"(\S+): the ranker billed ([\d.]+),", printed
-            )
-        }
+        billed = {name: Decimal(amount) for name, amount in re.findall(r"(\S+): the ranker billed ([\d.]+),", printed)}
         self.assertEqual(len(billed), 2, printed)
         self.assertGreater(sum(billed.values()), 0)
         with Client(ADDRESSES, **ACCESS) as client:
-            self.assertEqual(
-                {
-                    name: client.get_campaign(name, **PATIENT).ledger.settled
-                    for name in billed
-                },
-                billed,
-            )
-            spent = {
-                row.campaign: row.figures.spent_micros
-                for row in client.get_report(by=["campaign"]).rows
-            }
-            self.assertEqual(
-                {name: andante.from_micros(spent[name]) for name in billed}, billed
-            )
+            self.assertEqual({name: client.get_campaign(name, **PATIENT).ledger.settled for name in billed}, billed)
+            spent = {row.campaign: row.figures.spent_micros for row in client.get_report(by=["campaign"]).rows}
+            self.assertEqual({name: andante.from_micros(spent[name]) for name in billed}, billed)
 
     def test_the_programs_in_the_readme_run(self):
-        programs = re.findall(
-            r"```python\n(.*?)```",
-            (PACKAGE / "README.md").read_text(encoding="utf-8"),
-            re.DOTALL,
-        )
-        text = "\n".join(programs).replace(
-            '"127.0.0.1:7400"', f"{ADDRESSES!r}, **{ACCESS!r}"
-        )
+        programs = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+        text = "\n".join(programs).replace('"127.0.0.1:7400"', f"{ADDRESSES!r}, **{ACCESS!r}")
         # A busy machine may need more than the default deadlines.
-        text = re.sub(
-            r"(\.promote\(.*)\)", r"\1, score_deadline_s=60, claim_deadline_s=60)", text
-        )
-        text = re.sub(
-            r"(\.(?:offers|slots|claim)\([^)]*)\)", r"\1, deadline_s=60)", text
-        )
+        text = re.sub(r"(\.promote\(.*)\)", r"\1, score_deadline_s=60, claim_deadline_s=60)", text)
+        text = re.sub(r"(\.(?:offers|slots|claim)\([^)]*)\)", r"\1, deadline_s=60)", text)
         self.assertRegex(run("-c", text), r"autumn-ep running \d")

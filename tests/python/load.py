@@ -24,25 +24,15 @@ DEADLINE_S = 30
 def listen(client, listener, ended):
     counts = Counter()
     candidates = [Candidate(track_id="nl-01", relevance=0.9)]
-    request = ScoreRequest(
-        listener_id=listener,
-        surface="radio",
-        market="SE",
-        slots=1,
-        candidates=candidates,
-    )
+    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", slots=1, candidates=candidates)
     try:
         while not ended.wait(PAUSE_S):
             reply = client.score(request, DEADLINE_S)
             events = [
-                OutcomeEvent(token=p.token, kind=OUTCOME_KIND_STREAM, stream_ms=187_000)
-                for p in reply.placements
+                OutcomeEvent(token=p.token, kind=OUTCOME_KIND_STREAM, stream_ms=187_000) for p in reply.placements
             ]
             counts["scores"] += 1
-            counts.update(
-                OutcomeStatus.Name(result.status)
-                for result in client.report(events, DEADLINE_S)
-            )
+            counts.update(OutcomeStatus.Name(result.status) for result in client.report(events, DEADLINE_S))
     finally:
         ended.set()
     return counts
@@ -56,17 +46,12 @@ def main():
         ended.set()
 
     threading.Thread(target=await_end, daemon=True).start()
-    addresses, ca_pem = (
-        os.environ["ANDANTE_ADDR"].split(","),
-        Path(os.environ["ANDANTE_CA"]).read_bytes(),
-    )
+    addresses, ca_pem = os.environ["ANDANTE_ADDR"].split(","), Path(os.environ["ANDANTE_CA"]).read_bytes()
     with (
         Client(addresses, ca_pem=ca_pem, token=os.environ["ANDANTE_TOKEN"]) as client,
         ThreadPoolExecutor(LISTENERS) as pool,
     ):
-        counts = pool.map(
-            lambda i: listen(client, f"listener-{i}", ended), range(LISTENERS)
-        )
+        counts = pool.map(lambda i: listen(client, f"listener-{i}", ended), range(LISTENERS))
         print(json.dumps(sum(counts, Counter())))
 
 

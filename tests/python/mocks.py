@@ -10,14 +10,7 @@ from typing import NamedTuple
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
-from andante.v1 import (
-    campaign_pb2_grpc,
-    feed_pb2_grpc,
-    outcome_pb2,
-    outcome_pb2_grpc,
-    owner_pb2_grpc,
-    score_pb2_grpc,
-)
+from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, outcome_pb2, outcome_pb2_grpc, owner_pb2_grpc, score_pb2_grpc
 
 # Only a bug takes longer.
 DEADLINE_S = 30
@@ -35,9 +28,7 @@ class Refusal(NamedTuple):
             return bytes([number << 3 | 2, len(value)]) + value
 
         info = field(1, self.reason.encode()) + field(2, b"andante")
-        return field(
-            3, field(1, b"type.googleapis.com/google.rpc.ErrorInfo") + field(2, info)
-        )
+        return field(3, field(1, b"type.googleapis.com/google.rpc.ErrorInfo") + field(2, info))
 
 
 DRAINING = Refusal(grpc.StatusCode.UNAVAILABLE, "DRAINING")
@@ -64,14 +55,9 @@ class Prepared(
     def answer(self, request, context):
         if self.cluster:
             name = [("andante-cluster", self.cluster)]
-            if (
-                dict(context.invocation_metadata()).get("andante-cluster", self.cluster)
-                != self.cluster
-            ):
+            if dict(context.invocation_metadata()).get("andante-cluster", self.cluster) != self.cluster:
                 context.set_trailing_metadata(name)
-                context.abort(
-                    grpc.StatusCode.UNAVAILABLE, "this node belongs to another cluster"
-                )
+                context.abort(grpc.StatusCode.UNAVAILABLE, "this node belongs to another cluster")
             context.send_initial_metadata(name)
         with self.lock:
             self.requests.append(request)
@@ -85,13 +71,9 @@ class Prepared(
     def collect(self, requests, context):
         return self.answer(list(requests), context)
 
-    Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = (
-        UpdateCampaign
-    ) = answer
+    Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
-    GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = (
-        SetSuspension
-    ) = answer
+    GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
     WatchPacing = ReadFeed = stream
     ImportCampaigns = collect
 
@@ -114,12 +96,8 @@ def until_cancelled(request, context):
 
 
 def results(*names):
-    statuses = [
-        outcome_pb2.OutcomeStatus.Value(f"OUTCOME_STATUS_{name}") for name in names
-    ]
-    return outcome_pb2.ReportResponse(
-        results=[outcome_pb2.OutcomeResult(status=status) for status in statuses]
-    )
+    statuses = [outcome_pb2.OutcomeStatus.Value(f"OUTCOME_STATUS_{name}") for name in names]
+    return outcome_pb2.ReportResponse(results=[outcome_pb2.OutcomeResult(status=status) for status in statuses])
 
 
 class Blocking(unittest.TestCase):
@@ -185,11 +163,7 @@ class InLoop:
         result = asyncio.run_coroutine_threadsafe(call(), cls.loop).result()
         if inspect.isasyncgen(result):
             return cls.iterate(result)
-        return (
-            cls(result)
-            if isinstance(result, AsyncClient | AsyncOutcomeBatcher | asyncio.Future)
-            else result
-        )
+        return cls(result) if isinstance(result, AsyncClient | AsyncOutcomeBatcher | asyncio.Future) else result
 
     @classmethod
     def iterate(cls, items):
@@ -210,8 +184,4 @@ class InLoop:
 
     def __getattr__(self, name):
         value = getattr(self.inner, name)
-        return (
-            (lambda *args, **kwargs: self.run(lambda: value(*args, **kwargs)))
-            if callable(value)
-            else value
-        )
+        return (lambda *args, **kwargs: self.run(lambda: value(*args, **kwargs))) if callable(value) else value

@@ -9,17 +9,9 @@ import andante
 from andante.v1 import owner_pb2 as messages
 from andante.v1.report_pb2 import BookAdjustmentRequest, BookAdjustmentResponse
 
-TERMS = {
-    "min_price": Decimal("0.02"),
-    "billable": "impression",
-    "late_window": timedelta(0),
-    "max_campaigns": 7,
-}
+TERMS = {"min_price": Decimal("0.02"), "billable": "impression", "late_window": timedelta(0), "max_campaigns": 7}
 MESSAGE = messages.OwnerTerms(
-    min_price_micros=20_000,
-    billable="BILLABLE_KIND_IMPRESSION",
-    late_window_ms=0,
-    max_campaigns=7,
+    min_price_micros=20_000, billable="BILLABLE_KIND_IMPRESSION", late_window_ms=0, max_campaigns=7
 )
 
 
@@ -34,9 +26,7 @@ class Owners(Blocking):
         for terms in TERMS, {}, None:
             self.assertEqual(client.set_terms("north", terms).misfit_count, 3)
         self.assertEqual(requests[0].terms, MESSAGE)
-        self.assertEqual(
-            [request.HasField("terms") for request in requests], [True, True, False]
-        )
+        self.assertEqual([request.HasField("terms") for request in requests], [True, True, False])
         with self.assertRaisesRegex(TypeError, "'price' is not a term"):
             client.set_terms("north", {"price": 1})
 
@@ -44,69 +34,38 @@ class Owners(Blocking):
         owner = messages.Owner(name="north", terms=MESSAGE, credit_limit_micros=0)
         usage = messages.OwnerUsage(campaigns=2, booked_micros=1_500_000)
         client, _ = self.serve(
-            messages.GetOwnerResponse(owner=owner, usage=usage),
-            messages.ListOwnersResponse(owners=[owner]),
+            messages.GetOwnerResponse(owner=owner, usage=usage), messages.ListOwnersResponse(owners=[owner])
         )
-        expected = andante.Owner(
-            "north", TERMS, None, Decimal(0), False, "", Decimal("1.50"), 2
-        )
+        expected = andante.Owner("north", TERMS, None, Decimal(0), False, "", Decimal("1.50"), 2)
         self.assertEqual(client.get_owner("north", with_usage=True), expected)
-        listed = [
-            (owner.name, owner.credit_limit, owner.booked)
-            for owner in client.list_owners()
-        ]
+        listed = [(owner.name, owner.credit_limit, owner.booked) for owner in client.list_owners()]
         self.assertEqual(listed, [("", None, None), ("north", 0, None)])
 
-    def test_a_limit_of_zero_differs_from_none_and_a_payment_is_repeated_with_its_reference(
-        self,
-    ):
+    def test_a_limit_of_zero_differs_from_none_and_a_payment_is_repeated_with_its_reference(self):
         limited = messages.SetCreditLimitResponse()
         paid = messages.RecordPaymentResponse(owner={"credit_limit_micros": 5_000_000})
         client, requests = self.serve(limited, limited, LOST, paid)
         for limit in 0, None:
             client.set_credit_limit("north", limit)
-        self.assertEqual(
-            [request.HasField("credit_limit_micros") for request in requests],
-            [True, False],
-        )
-        self.assertEqual(
-            client.record_payment(
-                "north", "5.00", "r", deadline_s=DEADLINE_S
-            ).credit_limit,
-            5,
-        )
-        payment = messages.RecordPaymentRequest(
-            owner="north", amount_micros=5_000_000, reference="r"
-        )
+        self.assertEqual([request.HasField("credit_limit_micros") for request in requests], [True, False])
+        self.assertEqual(client.record_payment("north", "5.00", "r", deadline_s=DEADLINE_S).credit_limit, 5)
+        payment = messages.RecordPaymentRequest(owner="north", amount_micros=5_000_000, reference="r")
         self.assertEqual(requests[2:], [payment, payment])
 
     def test_a_suspension_begins_and_ends(self):
         client, _ = self.serve(
             lambda request, _: messages.SetSuspensionResponse(
-                owner={
-                    "suspended": request.suspended,
-                    "suspension_reason": request.reason,
-                }
+                owner={"suspended": request.suspended, "suspension_reason": request.reason}
             )
         )
-        owners = [
-            client.suspend_owner("north", "overdue"),
-            client.reinstate_owner("north"),
-        ]
-        self.assertEqual(
-            [(one.suspended, one.suspension_reason) for one in owners],
-            [(True, "overdue"), (False, "")],
-        )
+        owners = [client.suspend_owner("north", "overdue"), client.reinstate_owner("north")]
+        self.assertEqual([(one.suspended, one.suspension_reason) for one in owners], [(True, "overdue"), (False, "")])
 
     def test_an_adjustment_is_either_a_charge_or_a_credit(self):
         client, requests = self.serve(LOST, BookAdjustmentResponse(day="2027-05-14"))
-        booked = client.book_adjustment(
-            "n-1", "north", "fraud", credit="12.40", deadline_s=DEADLINE_S
-        )
+        booked = client.book_adjustment("n-1", "north", "fraud", credit="12.40", deadline_s=DEADLINE_S)
         self.assertEqual(booked.day, "2027-05-14")
-        credit = BookAdjustmentRequest(
-            id="n-1", owner="north", amount_micros=-12_400_000, reason="fraud"
-        )
+        credit = BookAdjustmentRequest(id="n-1", owner="north", amount_micros=-12_400_000, reason="fraud")
         self.assertEqual(requests, [credit, credit])
         client.book_adjustment("n-2", "north", "lost plays", charge=3)
         self.assertEqual(requests[2].amount_micros, 3_000_000)

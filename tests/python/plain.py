@@ -20,12 +20,8 @@ address = os.environ["ANDANTE_ADDR"].split(",")[0]
 token = (("authorization", f"Bearer {os.environ['ANDANTE_TOKEN']}"),)
 for compression in (grpc.Compression.NoCompression, grpc.Compression.Gzip):
     with grpc.secure_channel(address, credentials, options, compression) as channel:
-        answer = CampaignServiceStub(channel).GetCampaign(
-            GetCampaignRequest(name="spring-ep"), metadata=token
-        )
+        answer = CampaignServiceStub(channel).GetCampaign(GetCampaignRequest(name="spring-ep"), metadata=token)
         candidates = [Candidate(track_id="nl-01", relevance=0.9)]
-        request = ScoreRequest(
-            listener_id="anna", surface="radio", market="SE", candidates=candidates
-        )
+        request = ScoreRequest(listener_id="anna", surface="radio", market="SE", candidates=candidates)
         scores = ScoreServiceStub(channel).Score(request, metadata=token).scores
         print(answer.campaign.spec.name, len(scores))

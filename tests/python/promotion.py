@@ -14,12 +14,7 @@ import andante
 from andante import ListenerHistory, Slate
 from andante.v1.score_pb2 import ClaimResponse, Placement, ScoreResponse
 
-WHO = {
-    "listener_id": "anna",
-    "surface": "radio",
-    "market": "SE",
-    "deadline_s": DEADLINE_S,
-}
+WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
 
 
 def at(ms):
@@ -33,64 +28,32 @@ class Histories(unittest.TestCase):
         history.record(Slate([], placements=two), at(10))
         for track, ms in [("a", 30), ("b", 29), ("a", 5), ("", 40), (7, 40)]:
             history.record_skip(track, at(ms))
-        self.assertEqual(
-            (history.promoted_recently, history.skipped_track_ids), (4, ["a", "b"])
-        )
+        self.assertEqual((history.promoted_recently, history.skipped_track_ids), (4, ["a", "b"]))
         history.forget(at(20), at(30))
-        self.assertEqual(
-            history.to_json(), '{"promoted_ms":[20,20],"skipped_ms":{"a":30}}'
-        )
+        self.assertEqual(history.to_json(), '{"promoted_ms":[20,20],"skipped_ms":{"a":30}}')
         self.assertEqual(ListenerHistory.from_json(history.to_json()), history)
         for ms in range(100, 700):
             history.record(Slate([], placements=two), at(ms))
             history.record_skip(f"t{ms}", at(ms))
-        self.assertEqual(
-            (history.promoted_recently, history.promoted_ms[0]), (500, 450)
-        )
-        self.assertEqual(
-            (len(history.skipped_ms), min(history.skipped_ms.values())), (500, 200)
-        )
+        self.assertEqual((history.promoted_recently, history.promoted_ms[0]), (500, 450))
+        self.assertEqual((len(history.skipped_ms), min(history.skipped_ms.values())), (500, 200))
 
     def test_a_damaged_history_is_refused(self):
-        for text in [
-            "",
-            "[]",
-            "{}",
-            '{"promoted_ms":["1"],"skipped_ms":{}}',
-            '{"promoted_ms":[],"skipped_ms":[]}',
-        ]:
+        for text in ["", "[]", "{}", '{"promoted_ms":["1"],"skipped_ms":{}}', '{"promoted_ms":[],"skipped_ms":[]}']:
             with self.subTest(text=text), self.assertRaises(ValueError):
                 ListenerHistory.from_json(text)
 
 
 class Promotion(Blocking):
-    def test_the_limits_of_a_slate_are_sent_and_hold_even_if_the_node_ignores_them(
-        self,
-    ):
+    def test_the_limits_of_a_slate_are_sent_and_hold_even_if_the_node_ignores_them(self):
         history = ListenerHistory([1, 2], {"b": 1, "d": 1, "elsewhere": 1})
-        for listener in [
-            {"history": history},
-            {"promoted_recently": 2, "skipped_track_ids": {"b", "d", 7}},
-        ]:
+        for listener in [{"history": history}, {"promoted_recently": 2, "skipped_track_ids": {"b", "d", 7}}]:
             made = ScoreResponse(offers=protecting(b=0) + offers(c=1, d=1, e=10))
             client, requests = self.serve(made, ClaimResponse(results=[placed("e")]))
-            slate = client.promote(
-                RELEVANCES, 2, organic_depth=3, **listener, **OPTIONS
-            )
+            slate = client.promote(RELEVANCES, 2, organic_depth=3, **listener, **OPTIONS)
             sent, claim = requests
-            self.assertEqual(
-                (
-                    sent.slate_length,
-                    sent.cutoff,
-                    sent.organic_depth,
-                    sent.promoted_recently,
-                ),
-                (2, 0, 3, 2),
-            )
-            self.assertEqual(
-                (sent.skipped_track_ids, claim.quotes, claim.promoted_recently),
-                (["b", "d"], [b"e"], 2),
-            )
+            self.assertEqual((sent.slate_length, sent.cutoff, sent.organic_depth, sent.promoted_recently), (2, 0, 3, 2))
+            self.assertEqual((sent.skipped_track_ids, claim.quotes, claim.promoted_recently), (["b", "d"], [b"e"], 2))
             self.assertEqual((slate.tracks, slate.displaced), (["e", "b"], ["a"]))
             self.assertAlmostEqual(slate.listener_cost, 0.9 / 1.9)
 
@@ -99,73 +62,34 @@ class Promotion(Blocking):
         artists = {"a": 1, "b": 1, "c": 2, "d": 3, "e": 4}
         client.promote(RELEVANCES, one_of_each_artist(artists, 3), **OPTIONS)
         client.promote(RELEVANCES, lambda ranked: ["jingle", "a"], **OPTIONS)
-        client.promote(
-            RELEVANCES, one_of_each_artist(artists, 3), only_moved=False, **OPTIONS
-        )
-        self.assertEqual(
-            [(sent.slate_length, sent.cutoff) for sent in requests],
-            [(3, 0.7), (2, 1.0), (0, 0)],
-        )
+        client.promote(RELEVANCES, one_of_each_artist(artists, 3), only_moved=False, **OPTIONS)
+        self.assertEqual([(sent.slate_length, sent.cutoff) for sent in requests], [(3, 0.7), (2, 1.0), (0, 0)])
 
-    def test_too_many_and_faulty_candidates_are_ranked_and_the_node_gets_a_valid_list(
-        self,
-    ):
+    def test_too_many_and_faulty_candidates_are_ranked_and_the_node_gets_a_valid_list(self):
         faulty = {"huge": math.inf, "": 900, 7: 800, "é" * 33: 700, "\ud800": 650}
-        relevances = (
-            {f"t{number}": number for number in range(600)}
-            | faulty
-            | {"n": math.nan, "none": None}
-        )
-        client, requests = self.serve(
-            ScoreResponse(offers=offers(**{"(faulty candidate 4)": 1}))
-        )
-        self.assertEqual(
-            client.promote(relevances, 4, **OPTIONS), Slate(list(faulty)[:4])
-        )
-        self.assertEqual(
-            client.promote(relevances, 700, **OPTIONS).tracks[-3:], ["t0", "n", "none"]
-        )
-        self.assertEqual(
-            requests[0].track_ids[:6],
-            [*(f"(faulty candidate {n})" for n in range(5)), "t599"],
-        )
+        relevances = {f"t{number}": number for number in range(600)} | faulty | {"n": math.nan, "none": None}
+        client, requests = self.serve(ScoreResponse(offers=offers(**{"(faulty candidate 4)": 1})))
+        self.assertEqual(client.promote(relevances, 4, **OPTIONS), Slate(list(faulty)[:4]))
+        self.assertEqual(client.promote(relevances, 700, **OPTIONS).tracks[-3:], ["t0", "n", "none"])
+        self.assertEqual(requests[0].track_ids[:6], [*(f"(faulty candidate {n})" for n in range(5)), "t599"])
         self.assertEqual(requests[0].relevances[:6], [1e6, 900, 800, 700, 650, 599])
-        self.assertEqual(
-            [(len(sent.track_ids), sent.slate_length) for sent in requests],
-            [(500, 4), (500, 500)],
-        )
+        self.assertEqual([(len(sent.track_ids), sent.slate_length) for sent in requests], [(500, 4), (500, 500)])
 
     def test_a_refused_request_gives_the_plain_slate_and_is_logged_once(self):
         client, requests = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
         with self.assertLogs("andante") as logs:
-            for wrong in [
-                {"market": ""},
-                {"market": None},
-                {"listener_id": 7},
-                {"listener_id": "\ud800"},
-            ]:
-                slate = client.promote(
-                    RELEVANCES, 2, hold_out_share=0.5, **OPTIONS | wrong
-                )
+            for wrong in [{"market": ""}, {"market": None}, {"listener_id": 7}, {"listener_id": "\ud800"}]:
+                slate = client.promote(RELEVANCES, 2, hold_out_share=0.5, **OPTIONS | wrong)
                 self.assertEqual(slate.tracks, ["a", "b"])
                 self.assertIsInstance(slate.error, andante.InvalidRequestError)
-        self.assertEqual(
-            (len(requests), len(logs.output), list(slate.error.violations)),
-            (2, 1, ["listener_id"]),
-        )
+        self.assertEqual((len(requests), len(logs.output), list(slate.error.violations)), (2, 1, ["listener_id"]))
 
     def test_during_an_outage_no_call_waits_and_a_probe_ends_it(self):
         is_back = threading.Event()
-        client, requests = self.serve(
-            lambda *call: ScoreResponse() if is_back.is_set() else give(LOST, *call)
-        )
-        self.assertIsNotNone(
-            client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.05}).error
-        )
+        client, requests = self.serve(lambda *call: ScoreResponse() if is_back.is_set() else give(LOST, *call))
+        self.assertIsNotNone(client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.05}).error)
         slate = client.promote(RELEVANCES, 2, request_id="second", **OPTIONS)
-        self.assertEqual(
-            (slate.tracks, type(slate.error)), (["a", "b"], andante.UnavailableError)
-        )
+        self.assertEqual((slate.tracks, type(slate.error)), (["a", "b"], andante.UnavailableError))
         self.assertNotIn("second", [sent.request_id for sent in requests])
         is_back.set()
         until = time.monotonic() + DEADLINE_S
@@ -176,74 +100,33 @@ class Promotion(Blocking):
 
     def test_closing_the_client_ends_the_probes(self):
         client, _ = self.serve(LOST)
-        self.assertIsNotNone(
-            client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.05}).error
-        )
+        self.assertIsNotNone(client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.05}).error)
         client.close()
-        for probe in [
-            thread for thread in threading.enumerate() if thread.name == "andante-probe"
-        ]:
+        for probe in [thread for thread in threading.enumerate() if thread.name == "andante-probe"]:
             probe.join(DEADLINE_S)
         with self.assertRaisesRegex(ValueError, "the client is closed"):
             client.promote(RELEVANCES, 2, **OPTIONS)
 
     def test_the_slate_of_slots_is_always_finished(self):
         placements = [Placement(track_id="d", score=0.1)]
-        finished, old = (
-            ScoreResponse(placements=placements, slate="acd"),
-            ScoreResponse(placements=placements),
-        )
+        finished, old = ScoreResponse(placements=placements, slate="acd"), ScoreResponse(placements=placements)
         client, requests = self.serve(finished, old, LOST, ScoreResponse())
-        slates = [
-            "".join(client.slots(RELEVANCES, 1, slate_length=3, **WHO).slate)
-            for _ in range(3)
-        ]
+        slates = ["".join(client.slots(RELEVANCES, 1, slate_length=3, **WHO).slate) for _ in range(3)]
         self.assertEqual(slates, ["acd", "abd", "abc"])
-        self.assertEqual(
-            (requests[0].slots, requests[0].slate_length, requests[0].offers),
-            (1, 3, False),
-        )
+        self.assertEqual((requests[0].slots, requests[0].slate_length, requests[0].offers), (1, 3, False))
 
     def test_wrong_arguments_are_named(self):
         client, requests = self.serve(ScoreResponse())
         for call, problem in [
-            (
-                lambda: client.offers({7: 1.0}, **WHO),
-                "a track id must be a string, but one is 7",
-            ),
-            (
-                lambda: client.offers(RELEVANCES, slate_length=501, **WHO),
-                "slate_length must be from 0 to 500",
-            ),
-            (
-                lambda: client.offers(RELEVANCES, skipped_track_ids="abc", **WHO),
-                "a single string",
-            ),
-            (
-                lambda: client.promote(
-                    RELEVANCES, 2, skipped_track_ids="abc", **OPTIONS
-                ),
-                "a single string",
-            ),
-            (
-                lambda: client.slots(RELEVANCES, 0, slate_length=3, **WHO),
-                "slots must be at least 1",
-            ),
-            (
-                lambda: client.promote(RELEVANCES, 2, organic_depth=-1, **OPTIONS),
-                "organic_depth must be",
-            ),
-            (
-                lambda: client.promote(
-                    {}, 2, history=ListenerHistory(), promoted_recently=1, **OPTIONS
-                ),
-                "either",
-            ),
+            (lambda: client.offers({7: 1.0}, **WHO), "a track id must be a string, but one is 7"),
+            (lambda: client.offers(RELEVANCES, slate_length=501, **WHO), "slate_length must be from 0 to 500"),
+            (lambda: client.offers(RELEVANCES, skipped_track_ids="abc", **WHO), "a single string"),
+            (lambda: client.promote(RELEVANCES, 2, skipped_track_ids="abc", **OPTIONS), "a single string"),
+            (lambda: client.slots(RELEVANCES, 0, slate_length=3, **WHO), "slots must be at least 1"),
+            (lambda: client.promote(RELEVANCES, 2, organic_depth=-1, **OPTIONS), "organic_depth must be"),
+            (lambda: client.promote({}, 2, history=ListenerHistory(), promoted_recently=1, **OPTIONS), "either"),
         ]:
-            with (
-                self.subTest(problem=problem),
-                self.assertRaisesRegex((TypeError, ValueError), problem),
-            ):
+            with self.subTest(problem=problem), self.assertRaisesRegex((TypeError, ValueError), problem):
                 call()
         self.assertEqual(requests, [])
 

@@ -7,17 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import grpc
-from mocks import (
-    DEADLINE_S,
-    DRAINING,
-    LOST,
-    Asyncio,
-    Blocking,
-    Prepared,
-    Refusal,
-    results,
-    until_cancelled,
-)
+from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared, Refusal, results, until_cancelled
 
 import andante
 from andante import channels, status_name
@@ -49,25 +39,15 @@ class Retries(Blocking):
         for candidates, scores in table:
             with self.subTest(candidates=candidates):
                 client, requests = self.serve(LOST, LIFTED)
-                request = score_pb2.ScoreRequest(
-                    listener_id="anna", slots=2, **candidates
-                )
+                request = score_pb2.ScoreRequest(listener_id="anna", slots=2, **candidates)
                 reply = client.score(request, DEADLINE_S)
-                self.assertEqual(
-                    [(sent.listener_id, sent.slots) for sent in requests],
-                    [("anna", 2), ("anna", 0)],
-                )
-                self.assertEqual(
-                    reply,
-                    score_pb2.ScoreResponse(scores=scores, coverage=LIFTED.coverage),
-                )
+                self.assertEqual([(sent.listener_id, sent.slots) for sent in requests], [("anna", 2), ("anna", 0)])
+                self.assertEqual(reply, score_pb2.ScoreResponse(scores=scores, coverage=LIFTED.coverage))
                 self.assertEqual(request.slots, 2, "the caller's request is unchanged")
 
     def test_a_score_keeps_its_slots_if_no_node_has_worked_on_it(self):
         client, requests = self.serve(DRAINING, LIFTED)
-        self.assertEqual(
-            client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED
-        )
+        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
         self.assertEqual([request.slots for request in requests], [2, 2])
 
     def test_a_preview_keeps_its_scores_after_a_lost_answer(self):
@@ -77,54 +57,29 @@ class Retries(Blocking):
     def test_offers_travel_as_packed_lists_and_are_repeated(self):
         reply = score_pb2.ScoreResponse(offers=[{"track_id": "b", "score": 0.5}])
         client, requests = self.serve(LOST, reply)
-        self.assertEqual(
-            client.offers(
-                {"a": 2, "b": 1.5}, arm=3, explain=True, deadline_s=DEADLINE_S, **WHO
-            ),
-            reply,
-        )
+        self.assertEqual(client.offers({"a": 2, "b": 1.5}, arm=3, explain=True, deadline_s=DEADLINE_S, **WHO), reply)
         lists = {"track_ids": ["a", "b"], "relevances": [2, 1.5]}
-        self.assertEqual(
-            requests,
-            [score_pb2.ScoreRequest(offers=True, arm=3, explain=True, **lists, **WHO)]
-            * 2,
-        )
+        self.assertEqual(requests, [score_pb2.ScoreRequest(offers=True, arm=3, explain=True, **lists, **WHO)] * 2)
 
     def test_a_claim_is_not_repeated_after_it_may_have_reached_a_node(self):
-        for failure in [
-            LOST,
-            grpc.StatusCode.INTERNAL,
-            Refusal(grpc.StatusCode.DEADLINE_EXCEEDED, "DEADLINE"),
-        ]:
+        for failure in [LOST, grpc.StatusCode.INTERNAL, Refusal(grpc.StatusCode.DEADLINE_EXCEEDED, "DEADLINE")]:
             with self.subTest(failure=failure):
                 client, requests = self.serve(failure, failure, PLACED)
                 with self.assertRaises(andante.UnknownFateError):
                     client.claim([b"quote"], deadline_s=DEADLINE_S)
                 with self.assertRaises(andante.UnknownFateError):
-                    client.call(
-                        lambda node: ScoreServiceStub(node).Claim,
-                        score_pb2.ClaimRequest(),
-                        DEADLINE_S,
-                    )
+                    client.call(lambda node: ScoreServiceStub(node).Claim, score_pb2.ClaimRequest(), DEADLINE_S)
                 self.assertEqual(len(requests), 2)
 
     def test_a_claim_is_repeated_if_the_node_did_nothing(self):
-        client, requests = self.serve(
-            DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), PLACED
-        )
-        [result] = client.claim(
-            [score_pb2.Offer(quote=b"quote")], hold_out=True, deadline_s=DEADLINE_S
-        )
+        client, requests = self.serve(DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), PLACED)
+        [result] = client.claim([score_pb2.Offer(quote=b"quote")], hold_out=True, deadline_s=DEADLINE_S)
         self.assertEqual(status_name(result), "PLACED")
-        self.assertEqual(
-            requests, [score_pb2.ClaimRequest(quotes=[b"quote"], hold_out=True)] * 3
-        )
+        self.assertEqual(requests, [score_pb2.ClaimRequest(quotes=[b"quote"], hold_out=True)] * 3)
 
     def test_a_claim_gets_its_whole_deadline_in_one_attempt(self):
         left_s = []
-        client, _ = self.serve(
-            lambda request, context: left_s.append(context.time_remaining()) or PLACED
-        )
+        client, _ = self.serve(lambda request, context: left_s.append(context.time_remaining()) or PLACED)
         client.claim([b"quote"], deadline_s=1_000)
         self.assertGreater(left_s[0], 900)
 
@@ -133,10 +88,7 @@ class Retries(Blocking):
         client.claim([b"quote"], deadline_s=DEADLINE_S)
         with self.assertRaises(andante.UnknownFateError) as raised:
             client.claim([b"quote"], deadline_s=0.05)
-        self.assertIn(
-            raised.exception.code(),
-            (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED),
-        )
+        self.assertIn(raised.exception.code(), (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED))
 
     def test_what_is_refused_is_not_repeated(self):
         client, requests = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
@@ -149,10 +101,7 @@ class Retries(Blocking):
         for number, call in enumerate(calls, start=1):
             with self.assertRaises(grpc.RpcError) as refused:
                 call()
-            self.assertEqual(
-                (refused.exception.code(), len(requests)),
-                (grpc.StatusCode.INVALID_ARGUMENT, number),
-            )
+            self.assertEqual((refused.exception.code(), len(requests)), (grpc.StatusCode.INVALID_ARGUMENT, number))
 
     def test_errors_have_types_and_still_work_like_those_of_grpc(self):
         table = [
@@ -168,9 +117,7 @@ class Retries(Blocking):
             ("FAILED_PRECONDITION", "A_FUTURE_REASON", andante.RefusedError),
             ("UNKNOWN", "UNKNOWN_FATE", andante.UnknownFateError),
         ]
-        client, _ = self.serve(
-            *(Refusal(grpc.StatusCode[code], reason) for code, reason, _ in table)
-        )
+        client, _ = self.serve(*(Refusal(grpc.StatusCode[code], reason) for code, reason, _ in table))
         for code, reason, kind in table:
             with self.subTest(reason=reason):
                 with self.assertRaises(grpc.RpcError) as raised:
@@ -178,56 +125,28 @@ class Retries(Blocking):
                 # Errors are pickled on their way out of a worker process.
                 error = pickle.loads(pickle.dumps(raised.exception))
                 self.assertIsInstance(error, grpc.Call)
-                self.assertEqual(
-                    (type(error), error.code().name, error.reason), (kind, code, reason)
-                )
-                self.assertEqual(
-                    (error.details(), str(error)),
-                    ("as prepared", f"{reason}: as prepared"),
-                )
-                self.assertIn(
-                    "grpc-status-details-bin",
-                    [entry.key for entry in error.trailing_metadata()],
-                )
+                self.assertEqual((type(error), error.code().name, error.reason), (kind, code, reason))
+                self.assertEqual((error.details(), str(error)), ("as prepared", f"{reason}: as prepared"))
+                self.assertIn("grpc-status-details-bin", [entry.key for entry in error.trailing_metadata()])
 
     def test_damaged_details_leave_the_code_and_the_message(self):
         for damaged in (b"\xff", b"\x18\x01", b"\x1a\x03\x0a\x01\xff"):
-            error = andante.AndanteError(
-                LOST, "text", trailers=[("grpc-status-details-bin", damaged)]
-            )
+            error = andante.AndanteError(LOST, "text", trailers=[("grpc-status-details-bin", damaged)])
             self.assertEqual((str(error), error.reason), ("UNAVAILABLE: text", ""))
 
     def test_events_are_reported_until_their_fate_is_known(self):
         # Answers, results after them, and whether an earlier try may have counted the event.
         table = [
             ([results("BILLED", "RECORDED")], ["BILLED", "RECORDED"], [False, False]),
-            (
-                [results("BILLED", "UNAVAILABLE"), results("BILLED")],
-                ["BILLED", "BILLED"],
-                [False, False],
-            ),
-            (
-                [results("UNKNOWN", "BILLED"), results("DUPLICATE")],
-                ["DUPLICATE", "BILLED"],
-                [True, False],
-            ),
-            (
-                [LOST, results("DUPLICATE", "BILLED")],
-                ["DUPLICATE", "BILLED"],
-                [True, True],
-            ),
-            (
-                [DRAINING, results("DUPLICATE", "BILLED")],
-                ["DUPLICATE", "BILLED"],
-                [False, False],
-            ),
+            ([results("BILLED", "UNAVAILABLE"), results("BILLED")], ["BILLED", "BILLED"], [False, False]),
+            ([results("UNKNOWN", "BILLED"), results("DUPLICATE")], ["DUPLICATE", "BILLED"], [True, False]),
+            ([LOST, results("DUPLICATE", "BILLED")], ["DUPLICATE", "BILLED"], [True, True]),
+            ([DRAINING, results("DUPLICATE", "BILLED")], ["DUPLICATE", "BILLED"], [False, False]),
         ]
         for answers, names, retried in table:
             with self.subTest(names=names):
                 client, requests = self.serve(*answers)
-                told = client.report(
-                    [outcome_pb2.OutcomeEvent(), outcome_pb2.OutcomeEvent()], DEADLINE_S
-                )
+                told = client.report([outcome_pb2.OutcomeEvent(), outcome_pb2.OutcomeEvent()], DEADLINE_S)
                 self.assertEqual([status_name(result) for result in told], names)
                 self.assertEqual([result.retried for result in told], retried)
                 self.assertEqual(len(requests), len(answers))
@@ -240,21 +159,14 @@ class Retries(Blocking):
     def test_a_node_that_comes_back_in_another_cluster_gets_no_calls(self):
         ours, other = "a" * 32, "b" * 32
         # In turns: the wrong node is met first, as by a client that was started after it had lost its volume.
-        nodes = [
-            self.node(Prepared([score_pb2.ScoreResponse()], cluster))
-            for cluster in (other, ours, ours)
-        ]
+        nodes = [self.node(Prepared([score_pb2.ScoreResponse()], cluster)) for cluster in (other, ours, ours)]
         client = self.client([address for address, _ in nodes])
         for _ in range(12):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
-        done = [
-            [request.slots for request in prepared.requests] for _, prepared in nodes
-        ]
+        done = [[request.slots for request in prepared.requests] for _, prepared in nodes]
         self.assertLessEqual(len(done[0]), 2, "until the third node was met")
         every = [slots for of_node in done for slots in of_node]
-        self.assertEqual(
-            every, [1] * 12, "nothing was done twice, and no placement was given up"
-        )
+        self.assertEqual(every, [1] * 12, "nothing was done twice, and no placement was given up")
         # It has found its data; the client learns that when it connects again.
         nodes[0][1].cluster = ours
         client._nodes.home.forget(client._nodes.channels[0])
@@ -268,17 +180,13 @@ class Retries(Blocking):
             self.client([self.closed_port()]).claim([b"quote"], deadline_s=2)
 
     def test_without_a_node_the_slate_has_no_promotion(self):
-        slate = self.client([self.closed_port()]).promote(
-            {"a": 1, "b": 2}, 1, score_deadline_s=0.05, **WHO
-        )
+        slate = self.client([self.closed_port()]).promote({"a": 1, "b": 2}, 1, score_deadline_s=0.05, **WHO)
         self.assertEqual((slate.tracks, slate.placements), (["b"], {}))
         self.assertIsInstance(slate.error, andante.UnavailableError)
 
     def test_closing_the_client_fails_the_running_calls_and_later_ones(self):
         arrived = threading.Event()
-        client, _ = self.serve(
-            lambda request, context: arrived.set() or until_cancelled(request, context)
-        )
+        client, _ = self.serve(lambda request, context: arrived.set() or until_cancelled(request, context))
         with ThreadPoolExecutor(1) as pool:
             running = pool.submit(client.claim, [b"quote"], deadline_s=DEADLINE_S)
             self.assertTrue(arrived.wait(DEADLINE_S))
@@ -296,15 +204,9 @@ class Retries(Blocking):
             ({"addresses": ["::1:7400"]}, "write host:port"),
             ({"addresses": "a:1, b"}, "invalid address 'b'"),
             ({"addresses": ["a:1"], "token": "secret"}, "needs TLS"),
-            (
-                {"addresses": ["a:1"], "token": "two words", "ca_pem": b"x"},
-                "without spaces",
-            ),
+            ({"addresses": ["a:1"], "token": "two words", "ca_pem": b"x"}, "without spaces"),
         ]:
-            with (
-                self.subTest(arguments=arguments),
-                self.assertRaisesRegex(ValueError, problem),
-            ):
+            with self.subTest(arguments=arguments), self.assertRaisesRegex(ValueError, problem):
                 self.client(**arguments)
 
     def test_addresses_may_be_one_text_and_a_token_may_end_with_its_line(self):
@@ -319,12 +221,8 @@ class Retries(Blocking):
         """Returns a client that reads these tokens in turn, and the requests of its node. The mock has no TLS."""
         address, prepared = self.node(Prepared(answers))
         plain = channels._open
-        with mock.patch.object(
-            channels, "_open", lambda api, address, *_: plain(api, address, None, None)
-        ):
-            return self.client(
-                [address], token=iter(tokens).__next__, ca_pem=b"x"
-            ), prepared.requests
+        with mock.patch.object(channels, "_open", lambda api, address, *_: plain(api, address, None, None)):
+            return self.client([address], token=iter(tokens).__next__, ca_pem=b"x"), prepared.requests
 
     def test_a_refused_call_is_repeated_only_if_the_token_has_a_successor(self):
         def only_new(request, context):
@@ -332,37 +230,23 @@ class Retries(Blocking):
                 context.abort(grpc.StatusCode.UNAUTHENTICATED, "revoked")
             return LIFTED
 
-        client, requests = self.client_with_tokens(
-            ["old", "old", "", "two words", "new\n"], only_new
-        )
+        client, requests = self.client_with_tokens(["old", "old", "", "two words", "new\n"], only_new)
         for _ in range(3):
             with self.assertRaises(andante.AccessDeniedError):
                 client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S)
-        self.assertEqual(
-            client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED
-        )
+        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
         self.assertEqual([request.slots for request in requests], [2] * 5)
 
     def test_a_stream_goes_on_with_the_successor_of_its_token(self):
         revoked = grpc.StatusCode.UNAUTHENTICATED
         for message, read in [
-            (
-                campaign_pb2.WatchPacingResponse(),
-                lambda client: client.watch_pacing("a", deadline_s=DEADLINE_S),
-            ),
-            (
-                feed_pb2.ReadFeedResponse(rows=[{}]),
-                lambda client: client.read_feed("a", deadline_s=DEADLINE_S),
-            ),
+            (campaign_pb2.WatchPacingResponse(), lambda client: client.watch_pacing("a", deadline_s=DEADLINE_S)),
+            (feed_pb2.ReadFeedResponse(rows=[{}]), lambda client: client.read_feed("a", deadline_s=DEADLINE_S)),
         ]:
             with self.subTest(message=type(message).__name__):
-                client, _ = self.client_with_tokens(
-                    ["old", "new"], [message, revoked], revoked, [message]
-                )
+                client, _ = self.client_with_tokens(["old", "new"], [message, revoked], revoked, [message])
                 self.assertEqual(len(list(read(client))), 2)
-                client, _ = self.client_with_tokens(
-                    ["old", "old"], [message, revoked], revoked
-                )
+                client, _ = self.client_with_tokens(["old", "old"], [message, revoked], revoked)
                 with self.assertRaises(andante.AccessDeniedError):
                     list(read(client))
 

@@ -12,13 +12,7 @@ from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
 import andante
 from andante import Ranking, apply_offers, is_held_out
 from andante.v1.outcome_pb2 import OUTCOME_KIND_NOT_USED, OutcomeEvent
-from andante.v1.score_pb2 import (
-    ClaimRequest,
-    ClaimResponse,
-    ClaimResult,
-    Offer,
-    ScoreResponse,
-)
+from andante.v1.score_pb2 import ClaimRequest, ClaimResponse, ClaimResult, Offer, ScoreResponse
 
 RELEVANCES = {"a": 1.0, "b": 0.9, "c": 0.8, "d": 0.7, "e": 0.1}
 OPTIONS = {"listener_id": "anna", "surface": "radio", "market": "SE"}
@@ -30,17 +24,11 @@ RANKINGS = POINTS.with_name("rankings.tsv")
 
 
 def offers(**scores):
-    return [
-        Offer(track_id=track, score=score, quote=track.encode())
-        for track, score in scores.items()
-    ]
+    return [Offer(track_id=track, score=score, quote=track.encode()) for track, score in scores.items()]
 
 
 def protecting(**scores):
-    return [
-        Offer(track_id=track, score=score, protects=True)
-        for track, score in scores.items()
-    ]
+    return [Offer(track_id=track, score=score, protects=True) for track, score in scores.items()]
 
 
 def placed(track, hold_out=False):
@@ -69,9 +57,7 @@ def pairs(ranked):
 
 class Rankings(unittest.TestCase):
     def test_a_score_multiplies_the_relevance(self):
-        ranked = apply_offers(
-            {"nan": math.nan, "x": 1, "y": 2, "z": 2, "negative": -1}, offers(x=1.5)
-        )
+        ranked = apply_offers({"nan": math.nan, "x": 1, "y": 2, "z": 2, "negative": -1}, offers(x=1.5))
         self.assertEqual(list(ranked), ["x", "y", "z", "negative", "nan"])
         self.assertEqual(ranked["x"], 2.5)
 
@@ -79,14 +65,9 @@ class Rankings(unittest.TestCase):
         # `b` is in the slate anyway, `c` moves in, and the lift of `e` is too small.
         ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), 2)
         self.assertEqual(tracks(ranking.to_claim()), ["c"])
-        self.assertEqual(
-            ranking.slate().tracks, ["a", "b"], "nothing has been claimed yet"
-        )
+        self.assertEqual(ranking.slate().tracks, ["a", "b"], "nothing has been claimed yet")
         ranking.record(ranking.to_claim(), [placed("c")])
-        self.assertEqual(
-            (ranking.slate().tracks, list(ranking.slate().placements)),
-            (["c", "a"], ["c"]),
-        )
+        self.assertEqual((ranking.slate().tracks, list(ranking.slate().placements)), (["c", "a"], ["c"]))
         self.assertEqual(ranking.to_claim(), [])
 
     def test_on_request_a_better_position_is_claimed_too(self):
@@ -104,39 +85,20 @@ class Rankings(unittest.TestCase):
         ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), 1)
         result = placed("c", hold_out=True)
         ranking.record(ranking.to_claim(), [result])
-        self.assertEqual(
-            ranking.slate(), andante.Slate(["a"], held_out={"c": result.placement})
-        )
+        self.assertEqual(ranking.slate(), andante.Slate(["a"], held_out={"c": result.placement}))
         self.assertEqual(ranking.to_claim(), [])
 
-    def test_with_a_diversity_rule_the_slate_has_exactly_the_lifts_that_are_paid_for(
-        self,
-    ):
+    def test_with_a_diversity_rule_the_slate_has_exactly_the_lifts_that_are_paid_for(self):
         chance, claimed = random.Random(1), 0
         for _ in range(300):
             relevances = {f"t{number}": chance.random() for number in range(20)}
-            choose = one_of_each_artist(
-                {track: chance.randrange(8) for track in relevances}, 5
-            )
-            made = offers(
-                **{
-                    track: chance.random()
-                    for track in chance.sample(list(relevances), 8)
-                }
-            )
+            choose = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
+            made = offers(**{track: chance.random() for track in chance.sample(list(relevances), 8)})
             ranking = Ranking(relevances, made, choose)
             wanted = ranking.to_claim()
-            self.assertFalse(
-                set(tracks(wanted)) & set(choose(apply_offers(relevances, [])))
-            )
+            self.assertFalse(set(tracks(wanted)) & set(choose(apply_offers(relevances, []))))
             paid = [offer for offer in wanted if chance.random() < 0.7]
-            ranking.record(
-                wanted,
-                [
-                    placed(offer.track_id) if offer in paid else REFUSED
-                    for offer in wanted
-                ],
-            )
+            ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
             slate = ranking.slate()
             self.assertEqual(slate.tracks, choose(apply_offers(relevances, paid)))
             self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
@@ -148,183 +110,92 @@ class Rankings(unittest.TestCase):
         self.assertEqual(len(lines), 37)
         for line in lines:
             case, length, depth, candidates, made, *lists, cost = line.split("\t")
-            claimed, refused, held_out, expected, displaced = (
-                re.findall(r"\w+", cell) for cell in lists
-            )
+            claimed, refused, held_out, expected, displaced = (re.findall(r"\w+", cell) for cell in lists)
             # A mapping has no repeats, so they are merged as in the other clients.
             relevances = {}
             for track, text in re.findall(r"(\w+):(\S+)", candidates):
-                if (
-                    math.isnan(relevances.get(track, math.nan))
-                    or float(text) > relevances[track]
-                ):
+                if math.isnan(relevances.get(track, math.nan)) or float(text) > relevances[track]:
                     relevances[track] = float(text)
             given = [
                 Offer(track_id=track, score=float(score), protects=mark == "!")
                 for track, mark, score in re.findall(r"(\w+)([:!])(\S+)", made)
             ]
-            for choose in [
-                int(length),
-                one_of_each_artist({track: track for track in relevances}, int(length)),
-            ]:
+            for choose in [int(length), one_of_each_artist({track: track for track in relevances}, int(length))]:
                 with self.subTest(case=case, choose=choose):
-                    ranking = Ranking(
-                        relevances, given, choose, organic_depth=int(depth)
-                    )
+                    ranking = Ranking(relevances, given, choose, organic_depth=int(depth))
                     wanted = ranking.to_claim()
                     self.assertEqual(tracks(wanted), claimed)
-                    ranking.record(
-                        wanted,
-                        [
-                            REFUSED if t in refused else placed(t, t in held_out)
-                            for t in claimed
-                        ],
-                    )
+                    ranking.record(wanted, [REFUSED if t in refused else placed(t, t in held_out) for t in claimed])
                     slate = ranking.slate()
-                    self.assertEqual(
-                        (slate.tracks, slate.displaced, slate.offers),
-                        (expected, displaced, given),
-                    )
-                    self.assertEqual(
-                        (list(slate.held_out), f"{slate.listener_cost:.4f}"),
-                        (held_out, cost),
-                    )
-                    self.assertEqual(
-                        set(slate.placements), set(claimed) - {*refused, *held_out}
-                    )
+                    self.assertEqual((slate.tracks, slate.displaced, slate.offers), (expected, displaced, given))
+                    self.assertEqual((list(slate.held_out), f"{slate.listener_cost:.4f}"), (held_out, cost))
+                    self.assertEqual(set(slate.placements), set(claimed) - {*refused, *held_out})
 
-    def test_an_offer_is_not_claimed_if_it_would_replace_a_protected_track_of_its_artist(
-        self,
-    ):
+    def test_an_offer_is_not_claimed_if_it_would_replace_a_protected_track_of_its_artist(self):
         choose = one_of_each_artist({"a": 1, "b": 2, "c": 2, "d": 3, "e": 4}, 2)
         ranking = Ranking(RELEVANCES, protecting(b=0) + offers(c=1, d=1), choose)
         self.assertEqual(tracks(ranking.to_claim()), ["d"])
         ranking.record(ranking.to_claim(), [placed("d")])
-        self.assertEqual(
-            (ranking.slate().tracks, ranking.slate().displaced), (["d", "b"], ["a"])
-        )
+        self.assertEqual((ranking.slate().tracks, ranking.slate().displaced), (["d", "b"], ["a"]))
 
-    def test_a_rule_that_cannot_make_room_loses_only_the_offers_that_displace_a_protected_track(
-        self,
-    ):
+    def test_a_rule_that_cannot_make_room_loses_only_the_offers_that_displace_a_protected_track(self):
         def never_b_after_d(ranked):
-            return [
-                track
-                for track in ranked
-                if track != "b" or ranked["d"] == RELEVANCES["d"]
-            ][:3]
+            return [track for track in ranked if track != "b" or ranked["d"] == RELEVANCES["d"]][:3]
 
-        ranking = Ranking(
-            RELEVANCES, protecting(b=0) + offers(d=1, e=20), never_b_after_d
-        )
+        ranking = Ranking(RELEVANCES, protecting(b=0) + offers(d=1, e=20), never_b_after_d)
         self.assertEqual(tracks(ranking.to_claim()), ["e"])
 
     def test_with_a_diversity_rule_protected_tracks_stay_whichever_claims_succeed(self):
         chance, passed_over = random.Random(3), 0
         for _ in range(300):
-            relevances, runs = (
-                {f"t{number}": chance.random() for number in range(20)},
-                [],
-            )
-            rule = one_of_each_artist(
-                {track: chance.randrange(8) for track in relevances}, 5
-            )
+            relevances, runs = {f"t{number}": chance.random() for number in range(20)}, []
+            rule = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
             organic = rule(apply_offers(relevances, []))
-            kept = {
-                track: chance.random() for track in organic if chance.random() < 0.5
-            }
-            paid = offers(
-                **{
-                    t: chance.random()
-                    for t in chance.sample(list(relevances), 10)
-                    if t not in organic
-                }
-            )
+            kept = {track: chance.random() for track in organic if chance.random() < 0.5}
+            paid = offers(**{t: chance.random() for t in chance.sample(list(relevances), 10) if t not in organic})
             ranking = Ranking(
-                relevances,
-                protecting(**kept) + paid,
-                lambda r, runs=runs, rule=rule: runs.append(r) or rule(r),
+                relevances, protecting(**kept) + paid, lambda r, runs=runs, rule=rule: runs.append(r) or rule(r)
             )
             wanted = ranking.to_claim()
             self.assertLessEqual(len(runs), 4)
-            self.assertTrue(
-                all(list(r.values()) == sorted(r.values(), reverse=True) for r in runs)
-            )
+            self.assertTrue(all(list(r.values()) == sorted(r.values(), reverse=True) for r in runs))
             paid = [offer for offer in wanted if chance.random() < 0.7]
-            ranking.record(
-                wanted,
-                [
-                    placed(offer.track_id) if offer in paid else REFUSED
-                    for offer in wanted
-                ],
-            )
+            ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
             slate, ranked = ranking.slate(), apply_offers(relevances, paid)
             self.assertLessEqual(set(kept), set(slate.tracks))
-            self.assertEqual(
-                slate.tracks,
-                rule(
-                    {track: ranked[track] for track in ranked if track in slate.tracks}
-                ),
-            )
+            self.assertEqual(slate.tracks, rule({track: ranked[track] for track in ranked if track in slate.tracks}))
             self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
             passed_over += slate.tracks != rule(ranked)
         self.assertGreater(passed_over, 30)
 
     def test_the_length_of_a_play_may_be_a_timedelta(self):
-        self.assertEqual(
-            andante.last_report(b"token", timedelta(seconds=29.9999)).stream_ms, 29_999
-        )
+        self.assertEqual(andante.last_report(b"token", timedelta(seconds=29.9999)).stream_ms, 29_999)
 
     def test_a_listener_has_the_same_point_in_every_language(self):
         lines = POINTS.read_text(encoding="utf-8").splitlines()[1:]
         self.assertEqual(len(lines), 9)
         for listener, salt, point in (line.split("\t") for line in lines):
             shares = [float(point), math.nextafter(float(point), 1)]
-            self.assertEqual(
-                [is_held_out(listener, share, salt) for share in shares],
-                [False, True],
-                listener,
-            )
+            self.assertEqual([is_held_out(listener, share, salt) for share in shares], [False, True], listener)
 
     def test_both_groups_claim_and_keep_the_same_offers_in_every_round(self):
         def run(relevances, made, choose, refused, hold_out):
             ranking, rounds = Ranking(relevances, made, choose), []
             while wanted := ranking.to_claim():
                 rounds.append(tracks(wanted))
-                ranking.record(
-                    wanted,
-                    [
-                        REFUSED if t in refused else placed(t, hold_out)
-                        for t in tracks(wanted)
-                    ],
-                )
+                ranking.record(wanted, [REFUSED if t in refused else placed(t, hold_out) for t in tracks(wanted)])
             return rounds, ranking.slate()
 
         chance, second_rounds = random.Random(2), 0
         for _ in range(200):
             relevances = {f"t{number}": chance.random() for number in range(20)}
-            choose = one_of_each_artist(
-                {track: chance.randrange(8) for track in relevances}, 5
-            )
-            made = offers(
-                **{
-                    track: chance.random()
-                    for track in chance.sample(list(relevances), 12)
-                }
-            )
+            choose = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
+            made = offers(**{track: chance.random() for track in chance.sample(list(relevances), 12)})
             refused = chance.sample(list(relevances), 6)
             rounds, promoted = run(relevances, made, choose, refused, hold_out=False)
-            control_rounds, control = run(
-                relevances, made, choose, refused, hold_out=True
-            )
-            self.assertEqual(
-                (control_rounds, list(control.held_out)),
-                (rounds, list(promoted.placements)),
-            )
-            self.assertEqual(
-                (control.tracks, control.placements),
-                (choose(apply_offers(relevances, [])), {}),
-            )
+            control_rounds, control = run(relevances, made, choose, refused, hold_out=True)
+            self.assertEqual((control_rounds, list(control.held_out)), (rounds, list(promoted.placements)))
+            self.assertEqual((control.tracks, control.placements), (choose(apply_offers(relevances, [])), {}))
             second_rounds += len(rounds) > 1
         self.assertGreater(second_rounds, 10)
 
@@ -332,37 +203,24 @@ class Rankings(unittest.TestCase):
         for call, problem in [
             (lambda: apply_offers(RELEVANCES, offers(x=1)), "the track 'x'"),
             (lambda: Ranking(RELEVANCES, [], -1), "choose must be"),
-            (
-                lambda: Ranking(RELEVANCES, [], 1).record(offers(a=1), []),
-                "1 offers but 0 results",
-            ),
+            (lambda: Ranking(RELEVANCES, [], 1).record(offers(a=1), []), "1 offers but 0 results"),
             (lambda: andante.last_report(b"token", -1), "stream_ms must be at least 0"),
             (lambda: andante.not_used(Offer()), "a placement or its token"),
             (lambda: is_held_out("anna", 10), "at least 0 and below 1, .* but is 10"),
             (lambda: is_held_out("anna", math.nan), "at least 0 and below 1"),
         ]:
-            with (
-                self.subTest(problem=problem),
-                self.assertRaisesRegex((TypeError, ValueError), problem),
-            ):
+            with self.subTest(problem=problem), self.assertRaisesRegex((TypeError, ValueError), problem):
                 call()
 
 
 class Promote(Blocking):
     def test_the_moved_tracks_are_claimed_and_the_refused_ones_lose_their_lift(self):
         claims = ClaimResponse(results=[REFUSED, placed("d")])
-        client, requests = self.serve(
-            ScoreResponse(offers=offers(a=1, c=1, d=1, e=1)), claims
-        )
+        client, requests = self.serve(ScoreResponse(offers=offers(a=1, c=1, d=1, e=1)), claims)
         slate = client.promote(RELEVANCES, 2, **OPTIONS)
         self.assertEqual(requests[1].quotes, [b"c", b"d"])
         self.assertFalse(requests[1].measures_lift)
-        self.assertEqual(
-            slate,
-            andante.Slate(
-                ["d", "a"], {"d": placed("d").placement}, refused={"c": REFUSED}
-            ),
-        )
+        self.assertEqual(slate, andante.Slate(["d", "a"], {"d": placed("d").placement}, refused={"c": REFUSED}))
         self.assertEqual(len(requests), 2)
 
     def test_no_call_is_made_without_need(self):
@@ -374,61 +232,31 @@ class Promote(Blocking):
     def test_after_a_lost_claim_the_slate_has_no_promotion(self):
         client, requests = self.serve(ScoreResponse(offers=offers(c=1)), LOST)
         slate = client.promote(RELEVANCES, 2, **OPTIONS)
-        self.assertEqual(
-            (slate.tracks, slate.placements, len(requests)), (["a", "b"], {}, 2)
-        )
+        self.assertEqual((slate.tracks, slate.placements, len(requests)), (["a", "b"], {}, 2))
         self.assertIsInstance(slate.error, andante.UnknownFateError)
 
     def test_a_placement_that_drops_out_of_the_slate_is_released(self):
         claims = ClaimResponse(results=[REFUSED, placed("d")])
-        client, requests = self.serve(
-            ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED")
-        )
+        client, requests = self.serve(ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED"))
         slate = client.promote(RELEVANCES, pairs, **OPTIONS)
         self.assertEqual((slate.tracks, slate.placements), (["a", "b"], {}))
-        self.assertEqual(
-            list(requests[2].events),
-            [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)],
-        )
+        self.assertEqual(list(requests[2].events), [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)])
 
     def test_a_hold_out_that_would_drop_out_of_the_slate_is_released_too(self):
         claims = ClaimResponse(results=[REFUSED, placed("d", hold_out=True)])
-        client, requests = self.serve(
-            ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED")
-        )
-        self.assertEqual(
-            client.promote(RELEVANCES, pairs, hold_out=True, **OPTIONS).held_out, {}
-        )
-        self.assertEqual(
-            list(requests[2].events),
-            [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)],
-        )
+        client, requests = self.serve(ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED"))
+        self.assertEqual(client.promote(RELEVANCES, pairs, hold_out=True, **OPTIONS).held_out, {})
+        self.assertEqual(list(requests[2].events), [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)])
 
     def test_both_groups_make_the_same_claim_and_only_one_gets_the_lift(self):
         # Anna's point is 0.59 without a salt, and 0.72 with the salt "spring".
-        for salt, held_out, expected in [
-            ("spring", False, ["c", "a"]),
-            ("", True, ["a", "b"]),
-        ]:
+        for salt, held_out, expected in [("spring", False, ["c", "a"]), ("", True, ["a", "b"])]:
             result = placed("c", held_out)
-            client, requests = self.serve(
-                ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result])
-            )
-            slate = client.promote(
-                RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS
-            )
-            claim = ClaimRequest(
-                quotes=[b"c"],
-                slate_size=2,
-                hold_out=held_out,
-                measures_lift=True,
-                hold_out_share=0.6,
-            )
+            client, requests = self.serve(ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result]))
+            slate = client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)
+            claim = ClaimRequest(quotes=[b"c"], slate_size=2, hold_out=held_out, measures_lift=True, hold_out_share=0.6)
             self.assertEqual((requests[1], slate.tracks), (claim, expected))
-            self.assertEqual(
-                slate.held_out if held_out else slate.placements,
-                {"c": result.placement},
-            )
+            self.assertEqual(slate.held_out if held_out else slate.placements, {"c": result.placement})
         with self.assertRaisesRegex(ValueError, "either hold_out_share or hold_out"):
             client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out=True, **OPTIONS)
 
