@@ -138,6 +138,7 @@ fn name_of(command: &Command) -> &'static str {
             Some(Action::Reserve(_)) => "reserve batch",
             Some(Action::LimitBytes(_)) => "limit feed",
             Some(Action::MarkExported(_)) => "mark exported",
+            Some(Action::OmitListeners(_)) => "omit listeners",
             None => "unknown",
         },
     }

@@ -224,6 +224,7 @@ impl<'a> Caller<'a> {
             | ReadFeed
             | AcknowledgeFeed
             | ReserveFeedBatch
+            | LookUpListeners
             | WatchDecisions
             | PutTracks
             | RemoveTracks
