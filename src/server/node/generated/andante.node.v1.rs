@@ -528,6 +528,9 @@ pub struct BackupRecords {
     /// Entries of a shard's journal, each an encoded `andante.book.v1.Campaign`.
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub journal: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The keys that hash listeners for the feed, each of 32 bytes, with the current one first.
+    #[prost(bytes = "vec", tag = "5")]
+    pub listener_keys: ::prost::alloc::vec::Vec<u8>,
     /// Tracks of the register, each an encoded `andante.book.v1.Track`.
     #[prost(bytes = "vec", repeated, tag = "10")]
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
