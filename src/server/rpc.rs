@@ -164,6 +164,9 @@ impl Method {
                 | UnblockTrack
                 | ListBlockedTracks
                 | GetOwner
+                | GetTracks
+                | ListTracks
+                | CheckTracks
                 | GetServerInfo
         )
     }
@@ -207,6 +210,13 @@ rpcs! {
         RecordPayment: Some(Role::Operator), WRITES, Calls;
         SetSuspension: Some(Role::Operator), WRITES, Calls;
     }
+    TrackService {
+        PutTracks: Some(Role::Campaign), WRITES, Imports;
+        RemoveTracks: Some(Role::Campaign), WRITES, Imports;
+        GetTracks: Some(Role::Reader), READS, Calls;
+        ListTracks: Some(Role::Reader), READS, Queries;
+        CheckTracks: Some(Role::Reader), READS, Calls;
+    }
     FeedService {
         CreateFeedReader: Some(Role::Feed), WRITES, Calls;
         DeleteFeedReader: Some(Role::Feed), WRITES, Calls;
@@ -216,6 +226,7 @@ rpcs! {
         AcknowledgeFeed: Some(Role::Feed), WRITES, Calls;
         ReserveFeedBatch: Some(Role::Feed), WRITES, Calls;
         WatchDecisions: Some(Role::Feed), READS, Feed;
+        LookUpListeners: Some(Role::Privacy), READS, Calls;
     }
     ServerService {
         GetServerInfo: ANY, READS, Calls;

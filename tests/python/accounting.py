@@ -35,6 +35,20 @@ class Reversals(Blocking):
         self.assertEqual(list(map(status_name, results)), ["REVERSED", "REVERSED", "DUPLICATE", "NOT_BILLED"])
         self.assertEqual(requests[2], ReverseRequest(tokens=[b"b", b"c"], reason="stream farm"))
 
+    def test_the_id_of_a_token_is_derived_and_reverses_its_play(self):
+        tokens = [bytes([version, *range(1, length)]) for version, length in [(1, 58), (2, 64), (3, 64)]]
+        ids = [
+            "p060708090a0b0c0d0e0f1011121314151819",
+            "p060708090a0b0c0d0e0f1011121314151617202122232425262728292a2b2c2d2e",
+            "p060708090a0b0c0d0e0f1011121314151617202122232425262728292a2b2c2d2e2f30313233343501",
+        ]
+        self.assertEqual([andante.placement_id(token) for token in tokens], ids)
+        self.assertRaises(ValueError, andante.placement_id, tokens[2][:-1])
+        client, requests = self.serve(reversals("REVERSED", "UNKNOWN", "REVERSED"), reversals("DUPLICATE"))
+        results = client.reverse_by_id(ids, "stream farm", deadline_s=DEADLINE_S)
+        self.assertEqual(list(map(status_name, results)), ["REVERSED", "DUPLICATE", "REVERSED"])
+        self.assertEqual(requests[1], ReverseRequest(placement_ids=ids[1:2], reason="stream farm"))
+
     def test_a_long_list_is_split_and_an_empty_one_makes_no_call(self):
         client, requests = self.serve(lambda request, _: reversals(*["REVERSED"] * len(request.tokens)))
         self.assertEqual(client.reverse([], "stream farm"), [])

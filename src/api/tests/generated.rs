@@ -38,6 +38,7 @@ const MODULES: &[Module] = &[
             "andante/v1/report.proto",
             "andante/v1/score.proto",
             "andante/v1/server.proto",
+            "andante/v1/track.proto",
         ],
         // Messages with secrets write their own Debug.
         settings: |builder| {
@@ -123,6 +124,7 @@ const MODULES: &[Module] = &[
 const PRINTED: &[&str] = &[
     // Campaigns.
     "Audience",
+    "BarredTrack",
     "BlockTrackResponse",
     "BlockedTrack",
     "Campaign",
@@ -157,6 +159,10 @@ const PRINTED: &[&str] = &[
     "SetCreditLimitResponse",
     "SetSuspensionResponse",
     "SetTermsResponse",
+    // The track register.
+    "GetTracksResponse",
+    "RemoveTracksResponse",
+    "Track",
     // Scores.
     "CampaignDecision",
     "CandidateScore",
@@ -176,6 +182,8 @@ const PRINTED: &[&str] = &[
     "GetLiftResponse",
     "LiftEstimate",
     "LiftGroup",
+    "ListenerHashes",
+    "LookUpListenersResponse",
     "ReversalResult",
     // Recent activity.
     "ClusterEvent",
@@ -275,6 +283,10 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
 const FIELDS: &[(&str, &str)] = &[
     ("Campaign.spec", r#"serialize_with = "crate::json::message""#),
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
+    ("Campaign.barred_tracks", r#"skip_serializing_if = "Vec::is_empty""#),
+    // The command line prints them among its own warnings.
+    ("ImportCampaignsResponse.warned", "skip"),
+    ("ImportCampaignsResponse.warnings", "skip"),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),
