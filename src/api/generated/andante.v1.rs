@@ -223,6 +223,10 @@ pub enum Role {
     ///
     /// It needs feature level 4.
     Reversal = 7,
+    /// Allows looking up the hashes under which listeners appear in the feed and the decision log.
+    ///
+    /// It needs feature level 5.
+    Privacy = 8,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -239,6 +243,7 @@ impl Role {
             Self::Reader => "ROLE_READER",
             Self::Feed => "ROLE_FEED",
             Self::Reversal => "ROLE_REVERSAL",
+            Self::Privacy => "ROLE_PRIVACY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -252,6 +257,7 @@ impl Role {
             "ROLE_READER" => Some(Self::Reader),
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
+            "ROLE_PRIVACY" => Some(Self::Privacy),
             _ => None,
         }
     }
@@ -1870,6 +1876,7 @@ pub struct CampaignSpec {
         ::prost::alloc::string::String,
     >,
     /// Required. The 1 to 500 tracks to promote, without duplicates. Each id has 1 to 64 bytes and no surrounding spaces.
+    /// An ISRC that the track register knows is replaced by the ids of its tracks.
     #[prost(string, repeated, tag = "4")]
     pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Up to 32 surfaces to promote on, such as `radio`. An empty list means all surfaces.
@@ -2020,6 +2027,24 @@ pub struct Campaign {
     /// nor delete it.
     #[prost(bool, tag = "13")]
     pub pause_locked: bool,
+    /// The tracks that the campaign does not promote because of its owner's term `own_tracks_only`, sorted by id.
+    #[prost(message, repeated, tag = "20")]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub barred_tracks: ::prost::alloc::vec::Vec<BarredTrack>,
+}
+/// A track of a campaign that its owner's terms forbid.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BarredTrack {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Why it is barred, as text for people.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// When it was barred, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
 }
 /// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
 /// budget.
@@ -2379,6 +2404,27 @@ pub struct ImportCampaignsResponse {
     /// The number of unchanged or updated campaigns that kept a setting which had changed after the record's `base`.
     #[prost(uint64, tag = "7")]
     pub kept_newer: u64,
+    /// The number of created or updated campaigns that got a track which the track register lacks.
+    #[prost(uint64, tag = "10")]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub warned: u64,
+    /// The warnings of up to 100 of these campaigns.
+    #[prost(message, repeated, tag = "11")]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub warnings: ::prost::alloc::vec::Vec<ImportWarning>,
+}
+/// A warning about a record that was imported.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportWarning {
+    /// The record's position in the import, counted from 0.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The campaign's name as given in the record.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The warning, as text for people.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
 }
 /// An existing campaign that an import updated.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2658,7 +2704,8 @@ pub struct CampaignChange {
     /// Whether this entry is the campaign's creation.
     #[prost(bool, tag = "5")]
     pub created: bool,
-    /// What changed. A pause, a resumption, an end or a deletion changes the field `state`.
+    /// What changed. A pause, a resumption, an end or a deletion changes the field `state`. A change of
+    /// the field `barred_tracks` has the lifted bars and the new ones.
     #[prost(message, repeated, tag = "6")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
@@ -2987,7 +3034,7 @@ pub enum DeliveryCondition {
     BudgetLeft = 3,
     /// The daily cap leaves enough for another delivery today, and allows the rest of the budget within the flight.
     DailyCap = 4,
-    /// At least one of the campaign's tracks is not blocked.
+    /// At least one of the campaign's tracks is neither blocked nor barred.
     TracksAllowed = 5,
     /// The campaign's actor works, and the disk of its leader has space.
     ClusterWorks = 6,
@@ -8441,6 +8488,10 @@ pub struct Placement {
     /// Whether the placement was claimed as a hold-out, so that it never bills.
     #[prost(bool, tag = "7")]
     pub hold_out: bool,
+    /// The placement's id, as text of at most 83 letters and digits. The results of its outcomes, the feed and the decision
+    /// log have the same id. It does not contain the listener and cannot bill, but Reverse accepts it.
+    #[prost(string, tag = "8")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// How complete a response is. The campaigns of a missing shard could not compete, but the rest of the response is
 /// valid.
@@ -9158,6 +9209,10 @@ pub struct CreateFeedReaderRequest {
     /// that already exists. That flag stays set until the reader is deleted.
     #[prost(bool, tag = "3")]
     pub exported: bool,
+    /// Leaves `listener` empty in the reader's rows. It sets `FeedReader.omits_listeners`, even for a reader that already
+    /// exists. That flag stays set until the reader is deleted. It needs feature level 5.
+    #[prost(bool, tag = "4")]
+    pub omits_listeners: bool,
 }
 /// The response of CreateFeedReader.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -9233,6 +9288,9 @@ pub struct FeedReader {
     /// rows, because they would then be missing from the exported files.
     #[prost(bool, tag = "9")]
     pub exported: bool,
+    /// Whether `listener` is empty in its rows.
+    #[prost(bool, tag = "10")]
+    pub omits_listeners: bool,
 }
 /// The request of SetFeedLimit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9350,7 +9408,8 @@ pub struct FeedRow {
     /// The token's number within its allowance.
     #[prost(uint32, tag = "15")]
     pub sequence: u32,
-    /// A keyed hash of the listener's id, as 16 hexadecimal digits. It is the same in the decision log.
+    /// A keyed hash of the listener's id, as 16 hexadecimal digits. It is the same in the decision log. It is empty for a
+    /// reader that omits listeners, and in a row that a reversal by placement id has caused.
     #[prost(string, tag = "16")]
     pub listener: ::prost::alloc::string::String,
     /// The promoted track. It is empty if it is not known, as for tokens from before feature level 4.
@@ -9397,6 +9456,9 @@ pub struct FeedRow {
     /// For a GAP, the position after the lost rows.
     #[prost(uint64, tag = "30")]
     pub until_position: u64,
+    /// The id of the token's placement.
+    #[prost(string, tag = "31")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// The request of AcknowledgeFeed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9556,9 +9618,12 @@ pub struct BidRecord {
     /// That token's number within its allowance.
     #[prost(uint32, tag = "12")]
     pub sequence: u32,
+    /// If the bid got a slot, the id of its placement.
+    #[prost(string, tag = "13")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// The result of claiming one offer.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimRecord {
     /// When the offer was claimed, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
@@ -9590,6 +9655,41 @@ pub struct ClaimRecord {
     /// That token's number within its allowance.
     #[prost(uint32, tag = "10")]
     pub sequence: u32,
+    /// With PLACED, the id of the placement.
+    #[prost(string, tag = "11")]
+    pub placement_id: ::prost::alloc::string::String,
+    /// Whether the placement counts for lift. That is so for a claim with `measures_lift`, `hold_out` or `hold_out_share`.
+    #[prost(bool, tag = "12")]
+    pub measures_lift: bool,
+    /// The share of listeners that the claim said are held out, or 0.
+    #[prost(double, tag = "13")]
+    pub hold_out_share: f64,
+}
+/// The request of LookUpListeners.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LookUpListenersRequest {
+    /// Required. 1 to 1,000 ids, exactly as score requests name the listeners.
+    #[prost(string, repeated, tag = "1")]
+    pub listener_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of LookUpListeners.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LookUpListenersResponse {
+    /// One entry for each id, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub listeners: ::prost::alloc::vec::Vec<ListenerHashes>,
+}
+/// The hashes of one listener.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListenerHashes {
+    /// The listener's id.
+    #[prost(string, tag = "1")]
+    pub listener_id: ::prost::alloc::string::String,
+    /// The hash in this cluster's rows. If a restore has changed the key, the hashes in the rows of earlier clusters follow.
+    #[prost(string, repeated, tag = "2")]
+    pub hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What a row of the feed says.
 #[cfg_attr(
@@ -9962,6 +10062,35 @@ pub mod feed_service_client {
                 .insert(GrpcMethod::new("andante.v1.FeedService", "WatchDecisions"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
+        /// and feature level 5.
+        ///
+        /// Safe to repeat.
+        pub async fn look_up_listeners(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LookUpListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpListenersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/LookUpListeners",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "LookUpListeners"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10070,6 +10199,18 @@ pub mod feed_service_server {
             request: tonic::Request<super::WatchDecisionsRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::WatchDecisionsStream>,
+            tonic::Status,
+        >;
+        /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
+        /// and feature level 5.
+        ///
+        /// Safe to repeat.
+        async fn look_up_listeners(
+            &self,
+            request: tonic::Request<super::LookUpListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpListenersResponse>,
             tonic::Status,
         >;
     }
@@ -10519,6 +10660,51 @@ pub mod feed_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/andante.v1.FeedService/LookUpListeners" => {
+                    #[allow(non_camel_case_types)]
+                    struct LookUpListenersSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::LookUpListenersRequest>
+                    for LookUpListenersSvc<T> {
+                        type Response = super::LookUpListenersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LookUpListenersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::look_up_listeners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LookUpListenersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -10637,21 +10823,28 @@ pub struct OutcomeResult {
     /// no money was free, and this event counted the play as unfunded.
     #[prost(bool, tag = "5")]
     pub late: bool,
+    /// The id of the event's placement. It is empty with INVALID_TOKEN, and if the event's token is malformed.
+    #[prost(string, tag = "6")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// The request of Reverse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReverseRequest {
-    /// Required. The tokens of 1 to 1,000 plays.
+    /// The tokens of 1 to 1,000 plays. Set either this field or `placement_ids`.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub tokens: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// Required. Why the plays are reversed, in 1 to 200 bytes. The feed shows it.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// The placement ids of 1 to 1,000 plays. An id is valid for as long as its token. A placement from before feature
+    /// level 5 can be reversed only with its token, and its id gets INVALID_TOKEN.
+    #[prost(string, repeated, tag = "3")]
+    pub placement_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The response of Reverse.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReverseResponse {
-    /// One result for each token, in the order of the request.
+    /// One result for each token or placement id, in the order of the request.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ReversalResult>,
 }
@@ -10838,7 +11031,7 @@ pub enum ReversalStatus {
     NotBilled = 3,
     /// The token is no longer remembered, so nothing was credited. It may have billed.
     Forgotten = 4,
-    /// The token is damaged or was not issued by this cluster, or its key has been dropped.
+    /// The token or the placement id is damaged or was not issued by this cluster, or its key has been dropped.
     InvalidToken = 5,
     /// The token's campaign has been deleted, so nothing was credited.
     UnknownCampaign = 6,
@@ -11321,6 +11514,10 @@ pub struct OwnerTerms {
     /// The most campaigns that the owner may have, including ended ones. 0 means no limit. The standard is 500.
     #[prost(uint64, optional, tag = "13")]
     pub max_campaigns: ::core::option::Option<u64>,
+    /// Whether the owner may promote only its own eligible tracks, as the track register lists them. This term binds every
+    /// caller, and also bars tracks in existing campaigns. The standard is false.
+    #[prost(bool, optional, tag = "14")]
+    pub own_tracks_only: ::core::option::Option<bool>,
 }
 /// An owner's terms and credit.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -11632,7 +11829,7 @@ pub mod owner_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
         ///
         /// Safe to repeat.
         pub async fn set_terms(
@@ -11777,7 +11974,7 @@ pub mod owner_service_server {
             tonic::Status,
         >;
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
         ///
         /// Safe to repeat.
         async fn set_terms(
@@ -12694,6 +12891,832 @@ pub mod server_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.ServerService";
     impl<T> tonic::server::NamedService for ServerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// A track in the register. Every text except the id may be empty.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Track {
+    /// The id that rankers send.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    /// The artist.
+    #[prost(string, tag = "3")]
+    pub artist: ::prost::alloc::string::String,
+    /// The ISRC, as 12 capital letters and digits. Several tracks can have the same one.
+    #[prost(string, tag = "4")]
+    pub isrc: ::prost::alloc::string::String,
+    /// The owner that holds the rights.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the track is eligible for promotion.
+    #[prost(bool, tag = "6")]
+    pub eligible: bool,
+    /// Why the track is not eligible.
+    #[prost(string, tag = "7")]
+    pub ineligible_reason: ::prost::alloc::string::String,
+}
+/// New values for a track. An unset field keeps its value, and an empty text clears it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackUpdate {
+    /// Required. The id that rankers send, of 1 to 64 bytes.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The title, of up to 500 bytes.
+    #[prost(string, optional, tag = "2")]
+    pub title: ::core::option::Option<::prost::alloc::string::String>,
+    /// The artist, of up to 500 bytes.
+    #[prost(string, optional, tag = "3")]
+    pub artist: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ISRC. Hyphens, spaces, lowercase letters and the prefix `ISRC` are accepted.
+    #[prost(string, optional, tag = "4")]
+    pub isrc: ::core::option::Option<::prost::alloc::string::String>,
+    /// The owner that holds the rights, of up to 63 bytes.
+    #[prost(string, optional, tag = "5")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the track is eligible for promotion. A new track is eligible unless this entry says otherwise.
+    #[prost(bool, optional, tag = "6")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Why the track is not eligible, in up to 200 bytes. Its rights owner can read this. An eligible track keeps no reason.
+    /// If `eligible` is unset, a reason makes the track ineligible, and an empty one makes it eligible.
+    #[prost(string, optional, tag = "7")]
+    pub ineligible_reason: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The request of PutTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutTracksRequest {
+    /// Up to 10,000 entries, in a request of at most 1 MiB. Entries with the same id are applied in their order. A large
+    /// import is fastest if it is sorted by id.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackUpdate>,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+}
+/// The response of PutTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutTracksResponse {
+    /// The number of tracks that were added.
+    #[prost(uint64, tag = "1")]
+    pub created: u64,
+    /// The number of tracks that were changed.
+    #[prost(uint64, tag = "2")]
+    pub updated: u64,
+    /// The number of tracks that already had the given values.
+    #[prost(uint64, tag = "3")]
+    pub unchanged: u64,
+    /// All entries that were not stored, in their order.
+    #[prost(message, repeated, tag = "4")]
+    pub failures: ::prost::alloc::vec::Vec<TrackFailure>,
+}
+/// An entry that was not stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackFailure {
+    /// The entry's position in the request, counted from 0.
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    /// The field of TrackUpdate that must be corrected. It is empty if the register is full.
+    #[prost(string, tag = "2")]
+    pub field: ::prost::alloc::string::String,
+    /// What is wrong, as text for people.
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+}
+/// The request of RemoveTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveTracksRequest {
+    /// The ids of up to 10,000 tracks.
+    #[prost(string, repeated, tag = "1")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of RemoveTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveTracksResponse {
+    /// The number of tracks that were removed.
+    #[prost(uint64, tag = "1")]
+    pub removed: u64,
+    /// The ids that the register did not have.
+    #[prost(string, repeated, tag = "2")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of GetTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTracksRequest {
+    /// Up to 2,000 ids or ISRCs. A name is read as an ISRC only if no track has it as its id.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of GetTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetTracksResponse {
+    /// The tracks, sorted by id. An ISRC gives up to 1,000 tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
+    /// The names for which the caller gets no track.
+    #[prost(string, repeated, tag = "2")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the register has any track.
+    #[prost(bool, tag = "3")]
+    pub has_register: bool,
+}
+/// The request of ListTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTracksRequest {
+    /// The most tracks to return, up to 2,000. 0 means 100. A page may be short or empty although more pages follow.
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous page, or empty for the first page.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// If set, only the tracks of this rights owner are listed.
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+    /// If set, only the tracks of this artist are listed. Case and accents do not matter.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// If set, only the eligible or only the ineligible tracks are listed.
+    #[prost(bool, optional, tag = "5")]
+    pub eligible: ::core::option::Option<bool>,
+    /// If set, only tracks that have each word of this text in their id, title, artist or ISRC are listed. Case and accents
+    /// do not matter. The text may have up to 500 bytes.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+}
+/// The response of ListTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTracksResponse {
+    /// The tracks of this page.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The number of tracks in the whole register. It is 0 for an access token that is bound to owners.
+    #[prost(uint64, tag = "3")]
+    pub registered: u64,
+    /// About how many tracks the register can hold.
+    #[prost(uint64, tag = "4")]
+    pub capacity: u64,
+}
+/// The request of CheckTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTracksRequest {
+    /// Required. The campaign's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Up to 2,000 ids or ISRCs, as in CampaignSpec.
+    #[prost(string, repeated, tag = "2")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks that the campaign already has under this owner. They are not checked again.
+    #[prost(string, repeated, tag = "3")]
+    pub kept_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of CheckTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckTracksResponse {
+    /// The tracks that the campaign would have, with ids in place of ISRCs.
+    #[prost(string, repeated, tag = "1")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The warnings that the campaign would get.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the owner's terms would refuse the tracks.
+    #[prost(message, repeated, tag = "3")]
+    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
+}
+/// Generated client implementations.
+pub mod track_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    ///
+    /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
+    #[derive(Debug, Clone)]
+    pub struct TrackServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> TrackServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TrackServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TrackServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Adds tracks or changes them. A bad entry is named in the response, and all other entries are stored.
+        ///
+        /// Safe to repeat. Tracks that already have the given values are counted as unchanged.
+        pub async fn put_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/PutTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "PutTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes tracks from the register. Campaigns keep them, but an owner with the term `own_tracks_only` cannot promote
+        /// them any more.
+        ///
+        /// Safe to repeat.
+        pub async fn remove_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/RemoveTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "RemoveTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns tracks by id or by ISRC.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/GetTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "GetTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one page of tracks, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/ListTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "ListTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports what the register says about the tracks of a campaign that is about to be created or updated.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn check_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/CheckTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "CheckTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod track_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TrackServiceServer.
+    #[async_trait]
+    pub trait TrackService: std::marker::Send + std::marker::Sync + 'static {
+        /// Adds tracks or changes them. A bad entry is named in the response, and all other entries are stored.
+        ///
+        /// Safe to repeat. Tracks that already have the given values are counted as unchanged.
+        async fn put_tracks(
+            &self,
+            request: tonic::Request<super::PutTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutTracksResponse>,
+            tonic::Status,
+        >;
+        /// Removes tracks from the register. Campaigns keep them, but an owner with the term `own_tracks_only` cannot promote
+        /// them any more.
+        ///
+        /// Safe to repeat.
+        async fn remove_tracks(
+            &self,
+            request: tonic::Request<super::RemoveTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTracksResponse>,
+            tonic::Status,
+        >;
+        /// Returns tracks by id or by ISRC.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_tracks(
+            &self,
+            request: tonic::Request<super::GetTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTracksResponse>,
+            tonic::Status,
+        >;
+        /// Returns one page of tracks, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_tracks(
+            &self,
+            request: tonic::Request<super::ListTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTracksResponse>,
+            tonic::Status,
+        >;
+        /// Reports what the register says about the tracks of a campaign that is about to be created or updated.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn check_tracks(
+            &self,
+            request: tonic::Request<super::CheckTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckTracksResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    ///
+    /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
+    #[derive(Debug)]
+    pub struct TrackServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TrackServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TrackServiceServer<T>
+    where
+        T: TrackService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.TrackService/PutTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::PutTracksRequest>
+                    for PutTracksSvc<T> {
+                        type Response = super::PutTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::put_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/RemoveTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::RemoveTracksRequest>
+                    for RemoveTracksSvc<T> {
+                        type Response = super::RemoveTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::remove_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/GetTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::GetTracksRequest>
+                    for GetTracksSvc<T> {
+                        type Response = super::GetTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::get_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/ListTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::ListTracksRequest>
+                    for ListTracksSvc<T> {
+                        type Response = super::ListTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::list_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/CheckTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::CheckTracksRequest>
+                    for CheckTracksSvc<T> {
+                        type Response = super::CheckTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::check_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TrackServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.TrackService";
+    impl<T> tonic::server::NamedService for TrackServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

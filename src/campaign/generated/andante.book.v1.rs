@@ -196,7 +196,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -253,7 +253,116 @@ pub mod command {
         /// Shuts out the writes of earlier reservations. Feature level 5.
         #[prost(message, tag = "16")]
         Fence(super::Fence),
+        /// Adds, changes and removes tracks of the register. Feature level 5.
+        #[prost(message, tag = "20")]
+        Register(super::RegisterChange),
+        /// Sets the tracks that campaigns must not promote. Feature level 5.
+        #[prost(message, tag = "21")]
+        SetBars(super::SetBars),
     }
+}
+/// A track of the register. No text has a control character. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Track {
+    /// The id that rankers send.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    /// The artist.
+    #[prost(string, tag = "3")]
+    pub artist: ::prost::alloc::string::String,
+    /// The ISRC in its normal form, or empty.
+    #[prost(string, tag = "4")]
+    pub isrc: ::prost::alloc::string::String,
+    /// The rights owner in its normal form, or empty.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Set if the track is not eligible. It is the reason, which may be empty.
+    #[prost(string, optional, tag = "6")]
+    pub ineligible: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Changes the shard's part of the track register. Repeating it changes nothing. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterChange {
+    /// The changes. Those of one track are applied in this order.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<TrackChange>,
+    /// A shard with this many tracks gets no new one.
+    #[prost(uint64, tag = "2")]
+    pub tracks_max: u64,
+}
+/// Adds, changes or removes a track. An unset field keeps its value. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackChange {
+    /// The id of the track.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, optional, tag = "2")]
+    pub title: ::core::option::Option<::prost::alloc::string::String>,
+    /// The artist.
+    #[prost(string, optional, tag = "3")]
+    pub artist: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ISRC.
+    #[prost(string, optional, tag = "4")]
+    pub isrc: ::core::option::Option<::prost::alloc::string::String>,
+    /// The rights owner.
+    #[prost(string, optional, tag = "5")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether it is eligible, as a new track is.
+    #[prost(bool, optional, tag = "6")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Why it is not eligible. An eligible track keeps no reason.
+    #[prost(string, optional, tag = "7")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the track is removed instead.
+    #[prost(bool, tag = "8")]
+    pub removes: bool,
+}
+/// Replaces the bars of some campaigns. Each change raises the campaign's revision, and is entered in its change log and
+/// in the feed. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetBars {
+    /// The campaigns.
+    #[prost(message, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<CampaignBars>,
+    /// The proposer's time.
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
+}
+/// All bars of a campaign. They are ignored if it has another version, or has been ended or deleted. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CampaignBars {
+    /// The key of the campaign, which is the hash of its name.
+    #[prost(uint64, tag = "1")]
+    pub campaign: u64,
+    /// The incarnation of the campaign.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The revision of the campaign.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// The bars. Their times are ignored.
+    #[prost(message, repeated, tag = "4")]
+    pub bars: ::prost::alloc::vec::Vec<Bar>,
+}
+/// Keeps a campaign from promoting one of its tracks. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Bar {
+    /// The id of the track.
+    #[prost(string, tag = "1")]
+    pub track: ::prost::alloc::string::String,
+    /// Why the owner's terms forbid the track.
+    #[prost(enumeration = "BarCause", tag = "2")]
+    pub cause: i32,
+    /// With INELIGIBLE, the register's reason.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// When the track was barred.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
 }
 /// Raises the shard's fence. Afterwards no Create or Update with a stamp up to the fence is applied, so the credit that
 /// was reserved for such a write can be returned. Feature level 5.
@@ -589,8 +698,12 @@ pub struct Outcome {
     /// The share of listeners that the claim of a measured token said are held out, in millionths, or 0. Feature level 5.
     #[prost(uint32, tag = "19")]
     pub hold_out_ppm: u32,
+    /// The last eight bytes of the placement's id, if its token has version 3. The feed keeps them. With a seal, a listener
+    /// of 0 means that a reversal has named only the id. Feature level 5.
+    #[prost(fixed64, tag = "20")]
+    pub seal: u64,
     /// Whether the caller says that the listener is new to the artist. It counts only with a stream. Feature level 5.
-    #[prost(bool, tag = "20")]
+    #[prost(bool, tag = "21")]
     pub new_listener: bool,
 }
 /// Outcomes, answered one by one in order.
@@ -647,7 +760,7 @@ pub struct FeedCommand {
     /// The name of the reader. `limit_bytes` ignores it.
     #[prost(string, tag = "1")]
     pub reader: ::prost::alloc::string::String,
-    /// The id of the reader. `acknowledge`, `reserve` and `mark_exported` are refused if it has another one.
+    /// The id of the reader. Every action on a reader except `create` and `delete` is refused if it has another one.
     #[prost(fixed64, tag = "2")]
     pub reader_id: u64,
     /// The proposer's time.
@@ -657,7 +770,7 @@ pub struct FeedCommand {
     #[prost(bool, tag = "10")]
     pub splits_owners: bool,
     /// Exactly one.
-    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9, 11")]
     pub action: ::core::option::Option<feed_command::Action>,
 }
 /// Nested message and enum types in `FeedCommand`.
@@ -683,6 +796,9 @@ pub mod feed_command {
         /// Sets the reader's flag `exported`. The value of this field is ignored.
         #[prost(bool, tag = "9")]
         MarkExported(bool),
+        /// Sets the reader's flag `omits_listeners`. The value of this field is ignored. Feature level 5.
+        #[prost(bool, tag = "11")]
+        OmitListeners(bool),
     }
 }
 /// The rows that a reader is about to store together. Feature level 4.
@@ -792,6 +908,9 @@ pub struct RestoreCampaigns {
     /// Whether the feed gets one row for each owner of a campaign. Feature level 5.
     #[prost(bool, tag = "3")]
     pub splits_owners: bool,
+    /// Tracks of the register. They replace those with the same ids. Feature level 5.
+    #[prost(message, repeated, tag = "10")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -874,6 +993,9 @@ pub struct Reply {
     /// The shard's fence after a Fence. Feature level 5.
     #[prost(uint64, tag = "14")]
     pub fence: u64,
+    /// One result for each change of a RegisterChange, in order. Feature level 5.
+    #[prost(enumeration = "TrackResult", repeated, tag = "20")]
+    pub track_results: ::prost::alloc::vec::Vec<i32>,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1003,6 +1125,9 @@ pub struct Campaign {
     /// feature level 4 refuse an unknown part there. Feature level 5.
     #[prost(message, repeated, tag = "36")]
     pub periods: ::prost::alloc::vec::Vec<ArchiveRecord>,
+    /// Its tracks that it must not promote, sorted by track. Feature level 5.
+    #[prost(message, repeated, tag = "40")]
+    pub bars: ::prost::alloc::vec::Vec<Bar>,
 }
 /// The money that grants leave for the late plays of the allowances from before a cut. Feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1531,6 +1656,9 @@ pub struct ShardMeta {
     /// `keeps_terms` sets it. Feature level 5.
     #[prost(bool, tag = "8")]
     pub keeps_labels: bool,
+    /// A hash of all changes of rights in the track register. Feature level 5.
+    #[prost(fixed64, tag = "10")]
+    pub rights_stamp: u64,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1628,6 +1756,9 @@ pub struct FeedReader {
     /// Whether an exporter uses this reader. The flag is set only in shard 0's copy of the reader.
     #[prost(bool, tag = "9")]
     pub exported: bool,
+    /// Whether the reader gets its rows without listeners. Feature level 5.
+    #[prost(bool, tag = "10")]
+    pub omits_listeners: bool,
 }
 /// Rows with consecutive positions. In the archive, the key is the first position. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1780,6 +1911,92 @@ impl State {
             "STATE_PAUSED" => Some(Self::Paused),
             "STATE_ENDED" => Some(Self::Ended),
             "STATE_DELETING" => Some(Self::Deleting),
+            _ => None,
+        }
+    }
+}
+/// The result of a TrackChange. Feature level 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TrackResult {
+    /// Never used.
+    Unspecified = 0,
+    /// The track is new.
+    Created = 1,
+    /// The track has new values.
+    Updated = 2,
+    /// The track had these values, or there was none to remove.
+    Unchanged = 3,
+    /// The track was removed.
+    Removed = 4,
+    /// The shard has no room for a new track.
+    Full = 5,
+    /// The id is empty, or a text is too long or has a control character.
+    Invalid = 6,
+}
+impl TrackResult {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TRACK_RESULT_UNSPECIFIED",
+            Self::Created => "TRACK_RESULT_CREATED",
+            Self::Updated => "TRACK_RESULT_UPDATED",
+            Self::Unchanged => "TRACK_RESULT_UNCHANGED",
+            Self::Removed => "TRACK_RESULT_REMOVED",
+            Self::Full => "TRACK_RESULT_FULL",
+            Self::Invalid => "TRACK_RESULT_INVALID",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRACK_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "TRACK_RESULT_CREATED" => Some(Self::Created),
+            "TRACK_RESULT_UPDATED" => Some(Self::Updated),
+            "TRACK_RESULT_UNCHANGED" => Some(Self::Unchanged),
+            "TRACK_RESULT_REMOVED" => Some(Self::Removed),
+            "TRACK_RESULT_FULL" => Some(Self::Full),
+            "TRACK_RESULT_INVALID" => Some(Self::Invalid),
+            _ => None,
+        }
+    }
+}
+/// Why an owner's terms forbid a track. Feature level 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum BarCause {
+    /// Never used.
+    Unspecified = 0,
+    /// The register does not have the track.
+    Unknown = 1,
+    /// The owner does not hold the track's rights.
+    OtherOwner = 2,
+    /// The track is not eligible.
+    Ineligible = 3,
+}
+impl BarCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "BAR_CAUSE_UNSPECIFIED",
+            Self::Unknown => "BAR_CAUSE_UNKNOWN",
+            Self::OtherOwner => "BAR_CAUSE_OTHER_OWNER",
+            Self::Ineligible => "BAR_CAUSE_INELIGIBLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BAR_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+            "BAR_CAUSE_UNKNOWN" => Some(Self::Unknown),
+            "BAR_CAUSE_OTHER_OWNER" => Some(Self::OtherOwner),
+            "BAR_CAUSE_INELIGIBLE" => Some(Self::Ineligible),
             _ => None,
         }
     }

@@ -169,7 +169,10 @@ pub struct Taken {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "read_campaigns_request::Read",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15"
+    )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -204,7 +207,73 @@ pub mod read_campaigns_request {
         /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
         #[prost(string, tag = "9")]
         LowestBudget(::prost::alloc::string::String),
+        /// Tracks of one shard's part of the register. Feature level 5.
+        #[prost(message, tag = "15")]
+        Register(super::ReadRegister),
     }
+}
+/// Selects tracks of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRegister {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The tracks with these ids.
+    #[prost(string, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks with these ISRCs, which are separated by spaces.
+    #[prost(string, tag = "3")]
+    pub isrcs: ::prost::alloc::string::String,
+    /// The tracks that pass a filter.
+    #[prost(message, optional, tag = "4")]
+    pub list: ::core::option::Option<ListTracks>,
+    /// Asks which rights have changed since the shard had this stamp.
+    #[prost(fixed64, optional, tag = "5")]
+    pub changed_since: ::core::option::Option<u64>,
+}
+/// Which tracks to list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTracks {
+    /// Only those with ids after this one.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// The list ends with the page in which it reaches this many tracks.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    /// If this is not empty, only those of these rights owners.
+    #[prost(string, repeated, tag = "3")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If this is not empty, only those of this artist.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// Only the eligible ones, or only the others.
+    #[prost(bool, optional, tag = "5")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Only those with all words of this text.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+}
+/// Tracks of one shard.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterPart {
+    /// The tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<::andante_campaign::proto::Track>,
+    /// The last id that a list has read, if more may follow.
+    #[prost(string, optional, tag = "2")]
+    pub until: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of tracks in the shard.
+    #[prost(uint64, tag = "3")]
+    pub registered: u64,
+    /// The stamp of the shard's rights.
+    #[prost(fixed64, tag = "4")]
+    pub stamp: u64,
+    /// Whether the replica remembers all changes since `changed_since`.
+    #[prost(bool, tag = "5")]
+    pub knows_changes: bool,
+    /// The hashes of the tracks whose rights have changed since then.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub changed: ::prost::alloc::vec::Vec<u64>,
 }
 /// Selects the latest campaigns with a name, including removed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -448,6 +517,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
+    /// A part of the track register, if the request asked for it. Feature level 5.
+    #[prost(message, optional, tag = "20")]
+    pub register: ::core::option::Option<RegisterPart>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
