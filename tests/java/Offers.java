@@ -87,6 +87,7 @@ final class Offers {
         Retries.check(
             events.map(Offers::text).toList(),
             List.of("IMPRESSION 0", "STREAM 12000", "STREAM 12000 last", "SKIP 12000 last", "SAVE 0", "NOT_USED 0"));
+        Retries.check(Events.byNewListener(Events.played(token, length)).getNewListener(), true);
     }
 
     private static void aRankerScoresAndClaims() throws Exception {

@@ -124,13 +124,18 @@ class Live(Blocking):
         self.assertIn(self.name, [reader.name for reader in self.andante.get_feed_status(**PATIENT).readers])
         self.andante.create_campaign(self.name, **self.settings, late_window=timedelta(days=1), **PATIENT)
         genuine, fraudulent, unplayed = (self.promote().placements[self.name] for _ in range(3))
-        self.andante.report([last_report(genuine, 187_000), last_report(fraudulent, 187_000)], DEADLINE_S)
+        events = [last_report(genuine, 187_000, new_listener=True), last_report(fraudulent, 187_000)]
+        self.andante.report(events, DEADLINE_S)
         self.andante.reverse([fraudulent], "stream farm", **PATIENT)
         results = self.andante.reverse([fraudulent, unplayed, b"damaged"], "stream farm", **PATIENT)
         self.assertEqual(list(map(status_name, results)), ["DUPLICATE", "NOT_BILLED", "INVALID_TOKEN"])
         ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
         self.assertEqual((ledger.settled, ledger.credited, ledger.reversed), (Decimal("0.04"), Decimal("0.02"), 1))
         self.assertEqual(self.andante.get_report(campaign=self.name).summary.total.credited_micros, 20_000)
+        reached = self.andante.get_report("last-week..this-week", by="track", campaign=self.name, audience=True)
+        self.assertEqual([row.key for row in reached.rows], [self.name])
+        self.assertEqual(reached.summary.audience.estimated_new_listeners, 1)
+        self.assertEqual(len(self.andante.get_report(campaign=self.name, label="album=none").rows), 0)
 
         def plays(batches):
             rows = [row for batch in batches for row in batch.rows if row.campaign == self.name and row.plays]

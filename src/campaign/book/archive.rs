@@ -77,6 +77,15 @@ pub(super) enum Key {
     Register(u32),
 }
 
+impl Key {
+    fn period(self) -> Option<(Span, CampaignId)> {
+        match self {
+            Self::History(campaign, incarnation, Section::Period(span)) => Some((span, (campaign, incarnation))),
+            _ => None,
+        }
+    }
+}
+
 /// The value of a record. Cloning it copies only a reference.
 #[derive(Debug, Clone)]
 enum Value {
@@ -181,6 +190,8 @@ pub(super) struct Archive {
     decoded: HashMap<u64, Decoded, KeyState>,
     /// The keys of `decoded`, oldest first.
     decoded_order: VecDeque<u64>,
+    /// The records of periods, so that the oldest months and weeks are found at once.
+    periods: BTreeSet<(Span, CampaignId)>,
     /// The records that were written or removed since the last [`Archive::cut_changes`].
     changed: BTreeSet<Key>,
 }
@@ -198,13 +209,18 @@ impl Archive {
 
     /// Writes a record. A recent history that exists must be changed with [`Archive::recent_mut`] instead.
     pub(super) fn write(&mut self, key: Key, bytes: &[u8]) {
-        self.encoded.insert(key, bytes.into());
+        if self.encoded.insert(key, bytes.into()).is_none() {
+            self.periods.extend(key.period());
+        }
         self.changed.insert(key);
     }
 
     /// Removes a record and returns it.
     pub(super) fn take(&mut self, key: Key) -> Option<Arc<[u8]>> {
         let bytes = self.encoded.remove(&key)?;
+        if let Some(period) = key.period() {
+            self.periods.remove(&period);
+        }
         self.changed.insert(key);
         Some(bytes)
     }
@@ -255,8 +271,15 @@ impl Archive {
             self.decoded.remove(&campaign);
         }
         let key = |section| Key::History(campaign, incarnation, section);
-        let removed = self.encoded.extract_if(key(Section::Past)..=key(Section::LAST), |_, _| true);
-        self.changed.extend(removed.map(|(key, _)| key));
+        let keys: Vec<Key> = self.range(key(Section::Past)..=key(Section::LAST)).map(|(key, _)| key).collect();
+        for key in keys {
+            self.take(key);
+        }
+    }
+
+    /// The first record of a period whose span is not before this one.
+    pub(super) fn first_period(&self, from: Span) -> Option<(Span, CampaignId)> {
+        self.periods.range((from, (0, 0))..).next().copied()
     }
 
     /// Returns a campaign's recent history for a change, or `None` if it has none.
@@ -326,7 +349,8 @@ impl Archive {
 
     /// Builds the archive from records that are already on disk, as [`stored`] returns them.
     pub(super) fn load(records: Vec<(Key, Arc<[u8]>)>) -> Self {
-        Self { encoded: records.into_iter().collect(), ..Self::default() }
+        let periods = records.iter().filter_map(|(key, _)| key.period()).collect();
+        Self { encoded: records.into_iter().collect(), periods, ..Self::default() }
     }
 }
 

@@ -32,6 +32,7 @@ impl Book {
         }
 
         self.forget_listeners();
+        self.drop_old_periods();
         for _ in 0..CLOSINGS_PER_COMMAND_MAX {
             match self.closed_expiries.first().copied() {
                 Some(due) if due.at_ms.saturating_add(keep_ms) <= now_ms => self.forget(due),

@@ -281,7 +281,6 @@ impl Book {
         if !recent.pending.is_empty() {
             self.enter_pending(state.id());
         }
-        self.drop_old_periods(state.id());
         // Shard time does not advance while nothing is due, so the delete request may be later.
         let deleted_ms = state.updated_ms.max(self.shard_time_ms).clamp(1, TIME_MAX_MS);
         let removed =

@@ -98,6 +98,8 @@ pub const ESTIMATES_BYTES_MAX: usize = 65_536;
 /// Allowances closed, and allowances forgotten, by one command; the rest by the next. Keeps a command after a long
 /// outage at tens of milliseconds.
 pub const CLOSINGS_PER_COMMAND_MAX: usize = 16_384;
+/// Old months, and old weeks, that one command drops. The next commands drop the rest.
+pub const PERIODS_PER_COMMAND_MAX: usize = 1_024;
 /// Campaigns purged, and deletions and final ledgers forgotten, by one command; the rest by the next. Each drops up to
 /// some thousand allowance records.
 pub const PURGES_PER_COMMAND_MAX: usize = 256;

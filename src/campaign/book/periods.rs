@@ -10,6 +10,7 @@ use crate::book::{
         period::{self, Listener},
         span::Span,
     },
+    limits::PERIODS_PER_COMMAND_MAX,
 };
 
 impl Book {
@@ -43,16 +44,21 @@ impl Book {
         let Some(recent) = self.archive.recent_mut(id).filter(|recent| !recent.pending.is_empty()) else { return };
         let (pending, today) = (mem::take(&mut recent.pending), self.shard_day());
         for (span, days) in pending.by_span().into_iter().filter(|(span, _)| span.is_kept_on(today)) {
-            let record = self.archive.take(key(id, span)).unwrap_or_default();
+            let record = self.archive.get(key(id, span)).cloned().unwrap_or_default();
             self.archive.put(id, Section::Period(span), &period::enter(&record, span, &days));
         }
-        self.drop_old_periods(id);
     }
 
-    pub(super) fn drop_old_periods(&mut self, id: CampaignId) {
+    /// Drops the months and the weeks that are too old, also those of idle and of removed campaigns. No `CloseExpired`
+    /// is due for this alone, because a shard that adds periods also closes allowances.
+    pub(super) fn drop_old_periods(&mut self) {
         let today = self.shard_day();
-        for (span, _) in self.archive.records(id).periods.into_iter().filter(|(span, _)| !span.is_kept_on(today)) {
-            self.archive.take(key(id, span));
+        for first in [Span::Month(0), Span::Week(0)] {
+            for _ in 0..PERIODS_PER_COMMAND_MAX {
+                let oldest = self.archive.first_period(first).filter(|(span, _)| !span.is_kept_on(today));
+                let Some((span, id)) = oldest else { break };
+                self.archive.take(key(id, span));
+            }
         }
     }
 

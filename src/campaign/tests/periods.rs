@@ -124,7 +124,10 @@ fn plays_from_before_the_upgrade_are_unrecorded_and_everything_survives_a_deleti
     check(&stage);
     let entry = stage.book.back_up().removed().next().unwrap();
     assert!(entry.archive.iter().all(|record| record.part <= 3), "a program of level 4 refuses other parts");
-    stage.wait(402 * DAY_MS);
+    stage.wait(60 * DAY_MS);
+    let periods = stage.book.back_up().removed().next().unwrap().periods;
+    assert_eq!((entry.periods.len(), periods.len()), (5, 3), "the two weeks are dropped");
+    stage.wait(342 * DAY_MS);
     assert_eq!(stage.archive_bytes(), 0);
 }
 

@@ -114,6 +114,11 @@ pub(crate) fn adjustment_title(row: &ReportRow) -> String {
     }
 }
 
+/// The title of an opt-in's row, for a report that has no column for its owner.
+pub(crate) fn opt_in_title(row: &ReportRow) -> String {
+    format!("(opt-in of {})", row.owner)
+}
+
 /// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in.
 pub(crate) fn pace(figures: &ReportFigures) -> Option<Pace> {
     let ReportFigures { spent_micros, planned_micros, billed, .. } = *figures;
@@ -206,7 +211,7 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
             // These cells hold no user's text, and a spreadsheet should read them as dates and numbers.
             ReportDimension::Day | ReportDimension::Hour | ReportDimension::Arm => group(row, *dimension).to_owned(),
             ReportDimension::Campaign if row.opt_in && !group_by.contains(&ReportDimension::Owner) => {
-                format!("(opt-in of {})", row.owner)
+                cell::write(&opt_in_title(row))
             }
             _ => cell::write(group(row, *dimension)),
         };

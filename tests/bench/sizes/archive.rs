@@ -39,7 +39,7 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     let mut cluster =
         Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16).with_args(&["--set", &snapshots]));
     let templates = templates(days);
-    let records = templates[0].campaign.iter().flat_map(|campaign| campaign.archive.iter().chain(&campaign.periods));
+    let records = templates[0].campaign.iter().flat_map(|campaign| &campaign.archive);
     let each_bytes: usize = records.map(|record| record.value.len()).sum();
     let mut column = vec![("history of each", format!("{each_bytes} B")), ("archive", mb((each_bytes * size) as u64))];
     let begun = Instant::now();
@@ -110,7 +110,6 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
             kind: if sequence.is_multiple_of(4) { Kind::Skip } else { Kind::Stream }.into(),
             stream_ms: if sequence.is_multiple_of(4) { 4_000 } else { 60_000 },
             last: true,
-            listener: u64::from(number * 60 + sequence),
             track: track_key(&tracks[sequence as usize % tracks.len()]) & TRACK_MASK,
             surface: 1 + sequence % 3,
             market: u16::from_be_bytes(*MARKETS[sequence as usize / 2 % MARKETS.len()]).into(),
@@ -123,7 +122,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
             now_ms,
             overflows: true,
             pages_plays: true,
-            by_period: true,
+            by_period: false,
             archives: true,
             surfaces,
         }));

@@ -5,7 +5,7 @@ use andante_api::v1::{Audience, ReportDimension, ReportFigures, ReportRow, Repor
 use crate::shared::{
     audience, json,
     look::{self, in_line},
-    report::{Report, adjustment_title, due_micros, group, pace, remarks, signed, statement_figures},
+    report::{Report, adjustment_title, due_micros, group, opt_in_title, pace, remarks, signed, statement_figures},
     time,
 };
 
@@ -93,7 +93,7 @@ pub(super) fn table(report: &Report) -> String {
         let figures = row.figures.unwrap_or_default();
         let groups = group_by.iter().map(|dimension| match dimension {
             ReportDimension::Campaign if row.opt_in && !group_by.contains(&ReportDimension::Owner) => {
-                format!("(opt-in of {})", in_line(&row.owner))
+                in_line(&opt_in_title(row)).into_owned()
             }
             ReportDimension::Campaign => campaign(row),
             other => in_line(group(row, *other)).into_owned(),
