@@ -50,6 +50,8 @@ reasons! {
     BoostCap: "the boost cap is too low to move enough candidates into their slates",
     /// The campaign's boost would have been enough without the ceiling.
     ListenerCost: "the limit on listener cost lowers its boost",
+    /// An opt-in's boost was too low while paid campaigns used nearly the whole limit.
+    PaidFirst: "paid campaigns use nearly the whole limit on listener cost, and they go before opt-ins",
     /// The track is skipped far more often than is usual.
     HeldBack: "its tracks are held back, because listeners skip them far more often than other tracks",
     /// The listener has reached the campaign's frequency cap.

@@ -13,6 +13,7 @@
 //!   [`statement`] decides when a period is final.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
+//!   Each [`opt_in`] bids for what paid campaigns leave of that cost.
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
@@ -27,6 +28,7 @@ pub mod limits;
 pub mod listener_cost;
 pub mod markets;
 pub mod merge;
+pub mod opt_in;
 pub mod pacing;
 mod packed;
 pub mod quality;

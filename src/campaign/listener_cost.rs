@@ -3,8 +3,14 @@
 //! *Listener cost* is the share of a slate's summed relevance that promotion gives up, averaged over slates. One ceiling
 //! on all boosts steers it. After each slate, the ceiling's logarithm moves in proportion to the relative error. The
 //! errors therefore sum to almost nothing, so that the mean cost meets the limit.
+//!
+//! That ceiling reacts only to the cost of paid campaigns. [Opt-ins](crate::opt_in) have a second one, which reacts to
+//! the whole cost. They therefore yield before any paid campaign does.
 
-use crate::limits::BOOST_CAP_DEFAULT;
+use crate::{
+    limits::BOOST_CAP_DEFAULT,
+    opt_in::{Allotment, OptInSlate, OptInTerms},
+};
 
 /// The change of the ceiling's logarithm after a slate that cost nothing. The ceiling then follows a change within a few
 /// hundred slates, and chance moves it by less than a tenth.
@@ -15,13 +21,20 @@ const FIRST_STEPS: f64 = 10.0;
 const FALL_MAX: f64 = 0.5;
 /// The ceiling rises only if it has lowered a boost within this many slates. It would otherwise grow without end while
 /// demand is low, and take long to return.
-const BINDING_SLATES: u32 = 64;
+pub(crate) const BINDING_SLATES: u32 = 64;
 /// The lowest ceiling. It lets nothing pass, even at a hundred times the usual price.
 const CEILING_MIN: f64 = 1e-5;
 /// The usual price is a mean over about this many slates.
 const PRICE_MEMORY: f64 = 1_000.0;
 /// A slate's weight in the recent cost falls to a third within this time.
 const MEMORY_MS: f64 = 300_000.0;
+/// Paid campaigns crowd opt-ins out when they use this share of the limit.
+const CROWDING_SHARE: f64 = 0.9;
+
+/// The change of a ceiling's logarithm after a slate that cost this multiple of the limit. `slates` came before it.
+pub(crate) fn ceiling_change(slates: f64, cost_in_limits: f64) -> f64 {
+    (STEP.max(1.0 / (slates + FIRST_STEPS)) * (1.0 - cost_in_limits)).max(-FALL_MAX)
+}
 
 /// The highest boost of any campaign. It is proportional to the campaign's price.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,18 +65,21 @@ impl Ceiling {
 pub struct SlateCost {
     /// The share of its relevance that promotion gave up.
     pub cost: f64,
-    /// Whether the ceiling lowered a boost.
+    /// Whether the ceiling lowered the boost of a paid campaign.
     pub is_lowered: bool,
     /// The mean price of the campaigns that could have promoted a candidate, or 0.
     pub price_micros: f64,
+    /// The part that opt-ins had in it.
+    pub opt_ins: OptInSlate,
 }
 
 /// The listener cost and the ceiling of one surface on one node.
 #[derive(Clone, Debug, Default)]
 pub struct CostMeter {
-    /// The recent slates and their summed cost, decayed until `at_ms`.
+    /// The recent slates, their summed cost and the opt-ins' part of it, decayed until `at_ms`.
     slates: f64,
     cost: f64,
+    opt_in_cost: f64,
     at_ms: u64,
     /// The mean logarithm of the prices, and their number.
     log_price: f64,
@@ -78,6 +94,7 @@ struct Steering {
     /// The slates under this limit, and those for which the ceiling may still rise.
     slates: f64,
     binding_slates: u32,
+    opt_ins: Allotment,
 }
 
 impl CostMeter {
@@ -85,26 +102,35 @@ impl CostMeter {
     pub fn ceiling(&mut self, limit: Option<f64>) -> Ceiling {
         if self.limit() != limit {
             let ceiling = self.steering.map_or(BOOST_CAP_DEFAULT, |steering| steering.ceiling);
-            self.steering = limit.map(|limit| Steering { limit, ceiling, slates: 0.0, binding_slates: 0 });
+            let opt_ins = self.steering.map(|steering| steering.opt_ins.restarted()).unwrap_or_default();
+            self.steering = limit.map(|limit| Steering { limit, ceiling, slates: 0.0, binding_slates: 0, opt_ins });
         }
         let usual_micros = if self.prices > 0.0 { self.log_price.exp() } else { 0.0 };
         self.steering.map_or(Ceiling::NONE, |steering| Ceiling { boost: steering.ceiling, usual_micros })
     }
 
-    /// Counts a slate, and moves the ceiling.
+    /// What opt-ins bid in the next slate. Without a limit they do not bid.
+    pub fn opt_in_terms(&self) -> Option<OptInTerms> {
+        let paid_cost = (self.cost - self.opt_in_cost) / self.slates.max(1.0);
+        self.steering.map(|steering| steering.opt_ins.terms(paid_cost >= CROWDING_SHARE * steering.limit))
+    }
+
+    /// Counts a slate, and moves the ceilings.
     pub fn observe(&mut self, slate: SlateCost, monotonic_ms: u64) {
         let keep = self.kept(monotonic_ms);
         (self.slates, self.cost) = (self.slates * keep + 1.0, self.cost * keep + slate.cost);
+        self.opt_in_cost = self.opt_in_cost * keep + slate.opt_ins.cost;
         self.at_ms = self.at_ms.max(monotonic_ms);
         if slate.price_micros > 0.0 {
             self.prices = (self.prices + 1.0).min(PRICE_MEMORY);
             self.log_price += (slate.price_micros.ln() - self.log_price) / self.prices;
         }
-        let Some(Steering { limit, ceiling, slates, binding_slates }) = &mut self.steering else { return };
+        let Some(Steering { limit, ceiling, slates, binding_slates, opt_ins }) = &mut self.steering else { return };
+        opt_ins.observe(slate.opt_ins, slate.cost / *limit);
         *binding_slates = if slate.is_lowered { BINDING_SLATES } else { binding_slates.saturating_sub(1) };
-        let change = STEP.max(1.0 / (*slates + FIRST_STEPS)) * (1.0 - slate.cost / *limit);
+        let change = ceiling_change(*slates, (slate.cost - slate.opt_ins.cost) / *limit);
         if change < 0.0 || *binding_slates > 0 {
-            *ceiling = (*ceiling * change.max(-FALL_MAX).exp()).max(CEILING_MIN);
+            *ceiling = (*ceiling * change.exp()).max(CEILING_MIN);
         }
         *slates += 1.0;
     }
@@ -116,6 +142,16 @@ impl CostMeter {
     /// The weight of the slates of about the last five minutes, and their mean cost.
     pub fn recent(&self, monotonic_ms: u64) -> (f64, f64) {
         (self.slates * self.kept(monotonic_ms), self.cost / self.slates.max(1.0))
+    }
+
+    /// The part of that mean cost that opt-ins caused.
+    pub fn recent_opt_in_cost(&self) -> f64 {
+        self.opt_in_cost / self.slates.max(1.0)
+    }
+
+    /// The common boost of opt-ins, if one has bid lately.
+    pub fn opt_in_ceiling(&self) -> Option<f64> {
+        self.steering?.opt_ins.active_ceiling()
     }
 
     /// The limit that the latest slate had.
@@ -140,7 +176,8 @@ mod tests {
         for slate in 0..slates {
             let (ceiling, need) = (meter.ceiling(Some(limit)).at(20), chance(slate, 1) as f64 / 2f64.powi(64));
             let cost = if need < wanted.min(ceiling) { need / 10.0 } else { 0.0 };
-            meter.observe(SlateCost { cost, is_lowered: ceiling < wanted, price_micros: 20.0 }, slate);
+            let is_lowered = ceiling < wanted;
+            meter.observe(SlateCost { cost, is_lowered, price_micros: 20.0, ..SlateCost::default() }, slate);
             sum += cost;
         }
         sum / slates as f64

@@ -17,6 +17,8 @@
 //! A campaign with a daily cap has a second plan, which spreads the cap over the day. The slower plan decides,
 //! unless the budget needs every remaining day's whole cap.
 //!
+//! An [opt-in](crate::opt_in) has no plan and no threshold. Its pacer only sets the floor factor and sizes allowances.
+//!
 //! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
 //! and in the size of allowances.
 
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use super::{
     book::{self, CampaignState, LateReserve},
     explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
+    opt_in::Uptake,
     proto::{Campaign, Control, Counters, Spec},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
@@ -112,6 +115,8 @@ pub struct Settings {
     pub plan_from_ms: u64,
     /// Money settled at that moment.
     pub plan_from_micros: u64,
+    /// Whether the campaign carries an opt-in. Its budget and its end then mean nothing to pacing.
+    pub is_opt_in: bool,
 }
 
 impl From<&Spec> for Settings {
@@ -128,6 +133,7 @@ impl From<&Spec> for Settings {
             expected_billable_share: spec.expected_billable_share,
             plan_from_ms: 0,
             plan_from_micros: 0,
+            is_opt_in: spec.opt_in.is_some(),
         }
     }
 }
@@ -158,8 +164,11 @@ impl Settings {
     }
 
     /// What should be billed by `now_ms`: what was spent at the latest change, and the money of the plan, spread over
-    /// the rest of the flight as its traffic is.
+    /// the rest of the flight as its traffic is. It is 0 for an opt-in.
     pub fn planned_micros(&self, shape: &Shape, now_ms: u64) -> u64 {
+        if self.is_opt_in {
+            return 0;
+        }
         let from_ms = self.plan_starts_ms();
         let whole = shape.mass(from_ms, self.end_ms);
         let planned_micros = match self.plan_micros() {
@@ -252,6 +261,8 @@ pub struct Pacer {
     /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
     gaps: Ratio,
     funnel: Funnel,
+    /// Only an opt-in uses it.
+    uptake: Uptake,
     /// When there were opportunities last; 0: never.
     last_seen_ms: u64,
     last: LastStep,
@@ -289,6 +300,7 @@ impl Pacer {
             flow: Ratio::default(),
             gaps: Ratio::default(),
             funnel: Funnel::default(),
+            uptake: Uptake::default(),
             last_seen_ms: 0,
             last: LastStep::default(),
             settings,
@@ -354,23 +366,18 @@ impl Pacer {
     pub fn step(&mut self, input: &StepInput) -> Weights {
         self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
-        if input.opportunities > 0
-            && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
-        {
-            self.surge.observe(input.opportunities, expected, self.unreported(input.now_ms));
-        }
-        self.traffic.observe(input.now_ms, input.opportunities);
-        if self.last.now_ms > 0 {
-            let elapsed_ms = input.now_ms.saturating_sub(self.last.now_ms) as f64;
-            let keep = (-elapsed_ms / self.settings.escrow_ms(self.life_ms()).max(1) as f64).exp();
-            self.flow.add(keep, input.taken_micros as f64, elapsed_ms);
+        if !self.settings.is_opt_in {
+            self.learn_rates(input);
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
         // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more offers.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
         self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
-        if input.opportunities > 0 {
+        if self.settings.is_opt_in {
+            self.uptake.observe(now_ms, input.floor_due, input.wins(), input.takes);
+            self.learn_gap(input);
+        } else if input.opportunities > 0 {
             self.learn(input);
             if let Some(rho_micros) = self.rho_micros(input.now_ms) {
                 self.aim(rho_micros);
@@ -384,6 +391,21 @@ impl Pacer {
         self.weights()
     }
 
+    /// Learns how fast opportunities come and tokens are taken.
+    fn learn_rates(&mut self, input: &StepInput) {
+        if input.opportunities > 0
+            && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
+        {
+            self.surge.observe(input.opportunities, expected, self.unreported(input.now_ms));
+        }
+        self.traffic.observe(input.now_ms, input.opportunities);
+        if self.last.now_ms > 0 {
+            let elapsed_ms = input.now_ms.saturating_sub(self.last.now_ms) as f64;
+            let keep = (-elapsed_ms / self.settings.escrow_ms(self.life_ms()).max(1) as f64).exp();
+            self.flow.add(keep, input.taken_micros as f64, elapsed_ms);
+        }
+    }
+
     /// Learns from opportunities.
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
@@ -393,8 +415,16 @@ impl Pacer {
         self.means.observe(count, input.value_sum, input.price_sum_micros);
         self.contests.observe(input.wins(), input.lost.contests());
         self.previews = None;
+        self.learn_gap(input);
+    }
+
+    /// Learns the usual time between opportunities.
+    fn learn_gap(&mut self, input: &StepInput) {
+        if input.opportunities == 0 {
+            return;
+        }
         if self.last_seen_ms > 0 {
-            let gap_ms = input.now_ms.saturating_sub(self.last_seen_ms) as f64 / count;
+            let gap_ms = input.now_ms.saturating_sub(self.last_seen_ms) as f64 / input.opportunities as f64;
             self.gaps.add((-1.0 / GAPS_MEMORY).exp(), 1.0, gap_ms.max(1.0).ln());
         }
         self.last_seen_ms = input.now_ms;
@@ -442,13 +472,15 @@ impl Pacer {
             relevance_floor: self.settings.relevance_floor,
             probe_chance: self.probe_chance(),
             throttle: self.throttle(),
+            floor_factor: self.uptake.floor_factor(),
         }
     }
 
     /// The probability that a track which is held back competes for a candidate anyway. The limit by the budget is needed
     /// because the threshold falls when a campaign has no other tracks.
     fn probe_chance(&self) -> f64 {
-        let Some(held_per_ms) = self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0) else { return PROBE_SHARE };
+        let held_per_ms = self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0 && !self.settings.is_opt_in);
+        let Some(held_per_ms) = held_per_ms else { return PROBE_SHARE };
         let plays_per_ms = self.plays(self.settings.budget_micros as f64) / self.settings.flight_ms() as f64;
         let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
@@ -468,9 +500,9 @@ impl Pacer {
         self.settings.price_micros
     }
 
-    /// The multiplier.
+    /// The multiplier. It is 0 for an opt-in.
     pub fn mu(&self) -> f64 {
-        self.mu
+        if self.settings.is_opt_in { 0.0 } else { self.mu }
     }
 
     /// Learned probability that a placement becomes billable.
@@ -483,14 +515,20 @@ impl Pacer {
         self.claims.mean()
     }
 
-    /// Tokens that the plan hands out within `life_ms`, at the present price.
+    /// Tokens that the plan hands out within `life_ms`, at the present price. An opt-in goes by its recent takes.
     pub fn pace_share_tokens(&self, life_ms: u64) -> u64 {
+        if self.settings.is_opt_in {
+            return self.uptake.takes_within(life_ms);
+        }
         self.plans().map(|plan| plan.tokens_within(life_ms)).fold(u64::MAX, u64::min)
     }
 
     /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities
     /// that it wins.
     pub fn mean_ms_between_takes(&self) -> f64 {
+        if self.settings.is_opt_in {
+            return self.uptake.ms_between_takes();
+        }
         let planned_ms = self.plans().map(|plan| plan.ms_between_takes()).fold(0.0, f64::max);
         planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.placed_share())
     }
@@ -511,8 +549,11 @@ impl Pacer {
         allowance_life_ms(self.settings.hold_ms, between_takes_ms as u64, self.settings.flight_left_ms(now_ms))
     }
 
-    /// Money reserved in open allowances that is not expected to be billed, micros.
+    /// Money reserved in open allowances that is not expected to be billed, micros. An opt-in reserves no money.
     pub fn stranded_micros(&self) -> u64 {
+        if self.settings.is_opt_in {
+            return 0;
+        }
         let expected = self.last.holds.expected_micros(self.share.mean());
         (self.last.open_micros as f64 - expected).max(0.0) as u64
     }
@@ -533,7 +574,8 @@ impl Pacer {
             holds_left: self.settings.flight_left_ms(now_ms) as f64 / escrow_ms as f64,
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };
-        Diagnosis::new(self.funnel, &money, counters, now_ms)
+        let diagnose = if self.settings.is_opt_in { Diagnosis::of_opt_in } else { Diagnosis::new };
+        diagnose(self.funnel, &money, counters, now_ms)
     }
 
     /// The state from which the campaign's next actor continues.

@@ -33,6 +33,8 @@ pub struct Weights {
     pub probe_chance: f64,
     /// The limit that keeps a campaign from running ahead of its plan.
     pub throttle: Throttle,
+    /// The factor on an opt-in's boost. See [`crate::opt_in`].
+    pub floor_factor: f32,
 }
 
 /// Limits the offers and slots that a cell may win until the pacer publishes new weights.
@@ -185,6 +187,7 @@ mod tests {
             relevance_floor: 0.1,
             probe_chance: 0.0,
             throttle: Throttle::OPEN,
+            floor_factor: 1.0,
         }
     }
 

@@ -3,6 +3,8 @@
 //! The slate without promotion is the *organic* one. The candidate with the highest boosted value displaces the least
 //! relevant organic track that is not protected, the next candidate displaces the next track, and so on. A candidate's
 //! *cutoff* is the value that it must beat after all other boosts.
+//!
+//! Paid campaigns compete as if no opt-in existed. Opt-ins then compete in a second round for the tracks that are left.
 
 use std::cmp::Reverse;
 
@@ -116,45 +118,15 @@ impl Organic {
                 displaceable.push((Some(rank.1), value_of(rank)));
             }
         }
-        let boosted = |bid: &Offer| relevances[bid.candidate as usize] * (1.0 + bid.score);
-        // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
-        let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
-        let highest =
-            rivals.filter_map(|rivals| rivals.iter().max_by(|a, b| a.score.total_cmp(&b.score).then(b.prevails(a))));
-        let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(bid), *bid)).collect();
-        highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
-
-        let mut places = vec![None; relevances.len()];
-        let (mut winners, mut last_in, mut best_out) = (Vec::new(), f64::INFINITY, 0.0f64);
-        for &(value, bid) in &highest {
-            if places[bid.candidate as usize].is_some() {
-                continue;
-            }
-            match displaceable.get(winners.len()) {
-                Some(&(_, relevance)) if value > relevance && winners.len() < room => {
-                    places[bid.candidate as usize] = Some(winners.len() as u16);
-                    winners.push(bid);
-                    (last_in, best_out) = (value, relevance);
-                }
-                _ => {
-                    best_out = best_out.max(value);
-                    break;
-                }
-            }
-        }
-        // Every campaign whose own boost is enough competes for the track.
-        for bid in bids {
-            if let Some(place) = places[bid.candidate as usize].map(usize::from)
-                && boosted(bid) > best_out
-                && bid.prevails(&winners[place]).is_lt()
-            {
-                winners[place] = *bid;
-            }
-        }
-        let next = displaceable.get(winners.len()).map_or(f64::INFINITY, |(_, relevance)| *relevance);
-        let cutoffs = [last_in.min(next), best_out];
-        Contest { winners, places, displaceable, protected, cutoffs, relevance: self.relevance() }
+        let (places, relevance) = (vec![None; relevances.len()], self.relevance());
+        let mut contest = Contest { places, protected, relevance, ..Contest::default() };
+        contest.cutoffs = contest.fill(relevances, bids, displaceable.iter().map(|(_, relevance)| *relevance), room);
+        Contest { paid: contest.winners.len(), opt_in_cutoffs: contest.cutoffs, displaceable, ..contest }
     }
+}
+
+fn boosted(relevances: &[f64], bid: &Offer) -> f64 {
+    relevances[bid.candidate as usize] * (1.0 + bid.score)
 }
 
 /// The result of [`Organic::contest`].
@@ -162,50 +134,169 @@ impl Organic {
 pub struct Contest {
     /// The bids that move their candidates into the slate, one for each candidate.
     pub winners: Vec<Offer>,
+    /// How many of the first winners are paid. The others are opt-ins.
+    paid: usize,
     /// For each candidate, its place in `winners`.
     places: Vec<Option<u16>>,
     /// The positions and relevances of the organic tracks, least relevant first.
     displaceable: Vec<(Option<u32>, f64)>,
     protected: Vec<(u32, f64)>,
+    /// For each displaceable track, whether opt-ins must spare it. It is empty without a second round.
+    spared: Vec<bool>,
     /// The cutoff of the candidates that stay out, and of those that enter.
     cutoffs: [f64; 2],
+    opt_in_cutoffs: [f64; 2],
     /// The summed relevance of the organic slate.
     relevance: f64,
 }
 
+/// A track that must stay in the slate.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Protection {
+    /// Its position among the candidates.
+    pub candidate: u32,
+    /// The smallest score that ranks it above all displaced tracks.
+    pub score: f64,
+    /// Whether only opt-ins must spare it.
+    pub is_against_opt_ins: bool,
+}
+
 impl Contest {
+    /// Adds winners that displace the tracks with these rising relevances, until there are `room` winners in all. Returns
+    /// the two cutoffs of this round.
+    fn fill(
+        &mut self,
+        relevances: &[f64],
+        bids: &[Offer],
+        displaceable: impl Iterator<Item = f64>,
+        room: usize,
+    ) -> [f64; 2] {
+        // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
+        let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
+        let highest =
+            rivals.filter_map(|rivals| rivals.iter().max_by(|a, b| a.score.total_cmp(&b.score).then(b.prevails(a))));
+        let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
+        highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
+
+        let Self { winners, places, .. } = self;
+        let (earlier, mut displaceable) = (winners.len(), displaceable.peekable());
+        let (mut last_in, mut best_out) = (f64::INFINITY, 0.0f64);
+        for &(value, bid) in &highest {
+            if places[bid.candidate as usize].is_some() {
+                continue;
+            }
+            let Some(relevance) = displaceable.next_if(|relevance| value > *relevance && winners.len() < room) else {
+                best_out = best_out.max(value);
+                break;
+            };
+            places[bid.candidate as usize] = Some(winners.len() as u16);
+            winners.push(bid);
+            (last_in, best_out) = (value, relevance);
+        }
+        // Every campaign whose own boost is enough competes for the track.
+        for bid in bids {
+            if let Some(place) = places[bid.candidate as usize].map(usize::from)
+                && place >= earlier
+                && boosted(relevances, bid) > best_out
+                && bid.prevails(&winners[place]).is_lt()
+            {
+                winners[place] = *bid;
+            }
+        }
+        [last_in.min(displaceable.next().unwrap_or(f64::INFINITY)), best_out]
+    }
+
+    /// Lets opt-ins take what the paid winners have left of the slate and of `room`. They displace no track that
+    /// `is_spared`.
+    ///
+    /// They also displace no track that ranks above a paid winner. A caller that sorts by boosted value would otherwise
+    /// keep that track and drop the paid one.
+    pub fn admit_opt_ins(
+        &mut self,
+        relevances: &[f64],
+        bids: &[Offer],
+        room: usize,
+        mut is_spared: impl FnMut(u32) -> bool,
+    ) {
+        self.spared = self.displaceable.iter().map(|(position, _)| position.is_some_and(&mut is_spared)).collect();
+        let lowest_paid = self.winners.iter().map(|bid| boosted(relevances, bid)).fold(f64::INFINITY, f64::min);
+        let open = self.open_to_opt_ins(self.paid).map(|at| self.displaceable[at].1);
+        let open = open.take_while(|relevance| *relevance < lowest_paid).take(room.saturating_sub(self.paid));
+        let open: Vec<f64> = open.collect();
+        self.opt_in_cutoffs = self.fill(relevances, bids, open.into_iter(), room);
+    }
+
+    /// The indices of the displaceable tracks that opt-ins may displace after this many paid winners.
+    fn open_to_opt_ins(&self, paid: usize) -> impl Iterator<Item = usize> + Clone {
+        (paid..self.spared.len()).filter(|at| !self.spared[*at])
+    }
+
     /// The bid that has won a candidate.
     pub fn winner(&self, candidate: u32) -> Option<&Offer> {
         self.places[candidate as usize].map(|place| &self.winners[usize::from(place)])
     }
 
-    /// The value that a candidate must beat, if the slate has room. It is infinite if all tracks are protected.
+    /// Whether an opt-in has won a candidate.
+    pub fn is_opt_in(&self, candidate: u32) -> bool {
+        self.places[candidate as usize].is_some_and(|place| usize::from(place) >= self.paid)
+    }
+
+    /// The value that a paid bid must beat, if the slate has room. It is infinite if all tracks are protected.
     pub fn cutoff(&self, candidate: u32) -> f64 {
-        self.cutoffs[usize::from(self.places[candidate as usize].is_some())]
+        self.cutoffs[usize::from(self.places[candidate as usize].is_some_and(|place| usize::from(place) < self.paid))]
+    }
+
+    /// The value that an opt-in must beat. It is infinite if the paid winners have left no room or no track.
+    pub fn opt_in_cutoff(&self, candidate: u32) -> f64 {
+        self.opt_in_cutoffs[usize::from(self.is_opt_in(candidate))]
+    }
+
+    /// Each of these winners with the index of the track that it displaces, in the order of those indices.
+    fn exchanges<'a>(&'a self, played: &'a [Offer]) -> impl Iterator<Item = (&'a Offer, usize)> + Clone {
+        let paid = played.iter().filter(|bid| !self.is_opt_in(bid.candidate));
+        let opt_ins = played.iter().filter(|bid| self.is_opt_in(bid.candidate));
+        paid.clone().zip(0..).chain(opt_ins.zip(self.open_to_opt_ins(paid.count())))
     }
 
     /// The share of the slate's summed relevance that is lost if these winners are played.
     pub fn cost(&self, relevances: &[f64], played: &[Offer]) -> f64 {
-        let lost =
-            played.iter().zip(&self.displaceable).map(|(bid, (_, out))| out - relevances[bid.candidate as usize]);
-        if self.relevance > 0.0 { (lost.sum::<f64>() / self.relevance).min(1.0) } else { 0.0 }
+        self.cost_of(relevances, self.exchanges(played))
     }
 
-    /// The protected tracks. Each has the smallest score that ranks it above the tracks that `entering` winners displace.
-    pub fn protections(&self, entering: usize) -> impl Iterator<Item = (u32, f64)> {
-        let highest_out = self.displaceable[..entering].last().map_or(0.0, |(_, relevance)| *relevance);
+    /// The part of that cost that the opt-ins cause.
+    pub fn opt_in_cost(&self, relevances: &[f64], played: &[Offer]) -> f64 {
+        self.cost_of(relevances, self.exchanges(played).filter(|(bid, _)| self.is_opt_in(bid.candidate)))
+    }
+
+    fn cost_of<'a>(&self, relevances: &[f64], exchanges: impl Iterator<Item = (&'a Offer, usize)>) -> f64 {
+        let lost = exchanges.map(|(bid, out)| self.displaceable[out].1 - relevances[bid.candidate as usize]);
+        if self.relevance > 0.0 { (lost.fold(0.0, |sum, lost| sum + lost) / self.relevance).min(1.0) } else { 0.0 }
+    }
+
+    /// The tracks that must stay while these winners enter. Those that only opt-ins spare are listed only if one enters.
+    pub fn protections(&self, played: &[Offer]) -> Vec<Protection> {
+        let highest_out = self.exchanges(played).last().map_or(0.0, |(_, out)| self.displaceable[out].1);
+        let paid = played.iter().filter(|bid| !self.is_opt_in(bid.candidate)).count();
+        let mut tracks: Vec<_> = self.protected.iter().map(|&(position, value)| (position, value, false)).collect();
+        if paid < played.len() {
+            let spared = self.displaceable.iter().zip(&self.spared).skip(paid).filter(|(_, is_spared)| **is_spared);
+            tracks.extend(spared.filter_map(|(&(position, value), _)| Some((position?, value, true))));
+            tracks.sort_unstable_by_key(|&(position, value, _)| Reverse(rank(position, value)));
+        }
         // The tiny steps keep the order of the tracks that need a score.
-        self.protected.iter().zip(1..).map(move |(&(position, relevance), step)| {
+        let protection = |((candidate, relevance, is_against_opt_ins), step): ((u32, f64, bool), u32)| {
             let score = highest_out * (1.0 + 1e-12 * f64::from(step)) / relevance - 1.0;
-            (position, if score.is_finite() { score.max(0.0) } else { 0.0 })
-        })
+            Protection { candidate, score: if score.is_finite() { score.max(0.0) } else { 0.0 }, is_against_opt_ins }
+        };
+        tracks.into_iter().zip(1..).map(protection).collect()
     }
 
     /// The positions of the slate's tracks if these winners are played, best first.
     pub fn slate(&self, relevances: &[f64], played: &[Offer]) -> Vec<u32> {
-        let staying =
-            self.displaceable[played.len()..].iter().filter_map(|&(position, value)| Some((position?, value)));
-        let entering = played.iter().map(|bid| (bid.candidate, relevances[bid.candidate as usize] * (1.0 + bid.score)));
+        let mut displaced = self.exchanges(played).map(|(_, out)| out).peekable();
+        let staying = self.displaceable.iter().enumerate().filter(|(at, _)| displaced.next_if_eq(at).is_none());
+        let staying = staying.filter_map(|(_, &(position, value))| Some((position?, value)));
+        let entering = played.iter().map(|bid| (bid.candidate, boosted(relevances, bid)));
         let tracks = staying.chain(self.protected.iter().copied()).chain(entering);
         let mut ranks: Vec<Rank> = tracks.map(|(position, value)| rank(position, value)).collect();
         ranks.sort_unstable();
@@ -214,101 +305,4 @@ impl Contest {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
-
-    fn bid(candidate: u32, score: f64) -> Offer {
-        Offer { candidate, place: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
-    }
-
-    fn of_length(length: usize) -> Organic {
-        Organic::new(SlateRule { length, ..SlateRule::default() }, &RELEVANCES)
-    }
-
-    #[test]
-    fn a_boosted_candidate_displaces_the_least_relevant_track_that_is_not_protected() {
-        let bids = [bid(3, 0.2), bid(4, 0.6)];
-        for (protected, room, slate, cost) in [
-            (&[][..], 9, [0, 4, 1], 0.2),
-            (&[2], 9, [0, 4, 2], 0.3),
-            (&[1, 2], 9, [0, 1, 2], 0.0),
-            (&[], 0, [0, 1, 2], 0.0),
-        ] {
-            let contest = of_length(3).contest(&RELEVANCES, &bids, room, |position| protected.contains(&position));
-            assert_eq!(contest.slate(&RELEVANCES, &contest.winners), slate, "{protected:?}");
-            assert!((contest.cost(&RELEVANCES, &contest.winners) - cost / 2.7).abs() < 1e-9, "{protected:?}");
-        }
-    }
-
-    #[test]
-    fn a_cutoff_counts_the_boosts_of_the_other_candidates() {
-        let contest = of_length(3).contest(&RELEVANCES, &[bid(3, 0.2), bid(4, 0.6)], 9, |_| false);
-        assert_eq!([3, 4, 5].map(|candidate| contest.cutoff(candidate)), [0.9, 0.7 * 1.2, 0.9]);
-        assert_eq!(of_length(3).contest(&RELEVANCES, &[], 9, |_| true).cutoff(3), f64::INFINITY);
-    }
-
-    #[test]
-    fn the_highest_price_gets_a_shared_track_only_if_its_own_boost_is_enough() {
-        for (score, winner) in [(0.15, 9), (0.14, 3)] {
-            let bids = [bid(3, 0.5), Offer { campaign: 9, price_micros: 6, ..bid(3, score) }];
-            let contest = of_length(3).contest(&RELEVANCES, &bids, 9, |_| false);
-            assert_eq!(contest.winners.iter().map(|bid| bid.campaign).collect::<Vec<_>>(), [winner]);
-        }
-    }
-
-    #[test]
-    fn the_cutoff_and_the_depth_decide_what_is_organic() {
-        for (length, cutoff, organic_depth, organic, lowest) in
-            [(2, 0.0, 0, 2, 0.9), (2, 0.7, 0, 4, 0.7), (2, 0.0, 5, 5, 0.9), (9, 0.0, 0, 6, 0.5), (3, 0.95, 0, 1, 0.95)]
-        {
-            let found = Organic::new(SlateRule { length, cutoff, organic_depth }, &RELEVANCES);
-            let count =
-                (0..).zip(RELEVANCES).filter(|(position, relevance)| found.contains(*position, *relevance)).count();
-            assert_eq!((count, found.cutoff()), (organic, lowest), "{length} {cutoff} {organic_depth}");
-        }
-    }
-
-    #[test]
-    fn a_caller_may_send_its_cutoff_without_the_tracks_of_its_slate() {
-        let organic = Organic::new(SlateRule { length: 2, cutoff: 1.2, organic_depth: 0 }, &RELEVANCES);
-        let contest = organic.contest(&RELEVANCES, &[bid(0, 0.5), bid(1, 0.5), bid(2, 0.6)], 9, |_| true);
-        assert_eq!(contest.winners, [bid(0, 0.5), bid(1, 0.5)]);
-        assert!((contest.cost(&RELEVANCES, &contest.winners) - 0.5 / 2.4).abs() < 1e-9);
-    }
-
-    proptest! {
-        #[test]
-        fn a_plain_sort_by_boosted_value_gives_the_same_slate_with_all_protected_tracks(
-            candidates in prop::collection::vec((1..20u8, any::<bool>(), prop::option::of(0.001..2.0f64)), 1..30),
-            length in 1..12usize,
-            room in 0..12usize,
-        ) {
-            let relevances: Vec<f64> = candidates.iter().map(|(relevance, ..)| f64::from(*relevance)).collect();
-            let organic = Organic::new(SlateRule { length, ..SlateRule::default() }, &relevances);
-            let is_organic = |position: u32| organic.contains(position, relevances[position as usize]);
-            let scores = (0..).zip(&candidates).filter(|(position, _)| !is_organic(*position));
-            let bids: Vec<Offer> = scores.filter_map(|(position, (.., score))| Some(bid(position, (*score)?))).collect();
-            let contest = organic.contest(&relevances, &bids, room, |position| candidates[position as usize].1);
-            let mut slate = contest.slate(&relevances, &contest.winners);
-            prop_assert!(contest.winners.len() <= room && slate.len() == length.min(relevances.len()));
-            prop_assert!((0.0..1.0).contains(&contest.cost(&relevances, &contest.winners)));
-
-            let mut values = relevances.clone();
-            let paid = contest.winners.iter().map(|bid| (bid.candidate, bid.score));
-            for (position, score) in paid.chain(contest.protections(contest.winners.len())) {
-                prop_assert!(slate.contains(&position));
-                values[position as usize] *= 1.0 + score;
-            }
-            let mut sorted: Vec<u32> = (0..values.len() as u32).collect();
-            sorted.sort_by_key(|position| rank(*position, values[*position as usize]));
-            sorted.truncate(length);
-            sorted.sort_unstable();
-            slate.sort_unstable();
-            prop_assert_eq!(sorted, slate);
-        }
-    }
-}
+mod tests;

@@ -31,12 +31,16 @@ impl RankedTrack {
     pub fn lifted(&self) -> f64 {
         self.relevance * (1.0 + self.offer.as_ref().map_or(0.0, |offer| offer.score))
     }
+
+    fn is_opt_in(&self) -> bool {
+        self.offer.as_ref().is_some_and(|offer| offer.opt_in)
+    }
 }
 
 /// Candidates in the order of relevance × (1 + score), best first. [`Ranking::top`] gives the slate.
 ///
 /// A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
-/// Promoted tracks displace the least relevant other tracks.
+/// Promoted tracks displace the least relevant other tracks. The offers of opt-ins get only what the paid ones leave.
 ///
 /// Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
 /// once appears once, with its highest relevance.
@@ -55,8 +59,9 @@ impl RankedTrack {
 #[derive(Debug, Clone, Default)]
 pub struct Ranking {
     tracks: Vec<RankedTrack>,
-    protected: HashSet<String>,
-    /// With protected tracks, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
+    /// The protected tracks, each with whether it is protected only against opt-ins.
+    protected: HashMap<String, bool>,
+    /// With protected tracks or opt-ins, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
     slates: Vec<OnceLock<Vec<RankedTrack>>>,
 }
 
@@ -79,11 +84,11 @@ impl Ranking {
                 None => tracks.push(RankedTrack { candidate, track_id, relevance, offer: None, placement: None }),
             }
         }
-        let mut protected = HashSet::new();
+        let mut protected = HashMap::new();
         for offer in offers {
             let Some(&position) = positions.get(&offer.track_id) else { continue };
             if offer.protects {
-                protected.insert(offer.track_id);
+                protected.insert(offer.track_id, offer.opt_in);
             } else {
                 tracks[position].offer = Some(offer);
             }
@@ -99,18 +104,29 @@ impl Ranking {
         &self.tracks
     }
 
-    /// Whether no promoted track may displace this one.
+    /// Whether the track has a protecting offer, so that promoted tracks should displace others.
     pub fn protects(&self, track_id: &str) -> bool {
-        self.protected.contains(track_id)
+        self.protected.contains_key(track_id)
     }
 
     /// The slate of `size` tracks, or all tracks if there are fewer. It has the protected tracks that would be in it
-    /// without promotion, and the best of the others.
+    /// without promotion, the paid tracks that would be in it without opt-ins, and the best of the others.
     pub fn top(&self, size: usize) -> &[RankedTrack] {
         let Some(slate) = self.slates.get(size) else { return &self.tracks[..size.min(self.tracks.len())] };
         slate.get_or_init(|| {
             let organic = positions(self.organic(size));
-            let stays = |track: &RankedTrack| organic.contains(&track.candidate) && self.protects(&track.track_id);
+            let protection = |track: &RankedTrack| {
+                self.protected.get(&track.track_id).copied().filter(|_| organic.contains(&track.candidate))
+            };
+            let mut without_opt_ins: Vec<&RankedTrack> = self.tracks.iter().collect();
+            let value = |track: &RankedTrack| if track.is_opt_in() { track.relevance } else { track.lifted() };
+            without_opt_ins.sort_by(|one, other| best_first(one, other, value));
+            let first =
+                positions(best_with(without_opt_ins.into_iter(), size, |track| protection(track) == Some(false)));
+            let is_paid = |track: &RankedTrack| track.offer.is_some() && !track.is_opt_in();
+            let stays = |track: &RankedTrack| {
+                first.contains(&track.candidate) && (is_paid(track) || protection(track).is_some())
+            };
             self.best_with(size, stays).cloned().collect()
         })
     }
@@ -189,12 +205,7 @@ impl Ranking {
         size: usize,
         stays: impl Fn(&RankedTrack) -> bool,
     ) -> impl Iterator<Item = &RankedTrack> {
-        let mut room = size.saturating_sub(self.tracks.iter().filter(|track| stays(track)).count());
-        self.tracks.iter().filter(move |track| {
-            let takes_room = room > 0 && !stays(track);
-            room -= usize::from(takes_room);
-            takes_room || stays(track)
-        })
+        best_with(self.tracks.iter(), size, stays)
     }
 
     /// The slate of this size without promotion.
@@ -212,7 +223,8 @@ impl Ranking {
     }
 
     fn sort(&mut self) {
-        self.slates = vec![OnceLock::new(); if self.protected.is_empty() { 0 } else { self.tracks.len() }];
+        let is_prefix = self.protected.is_empty() && !self.tracks.iter().any(RankedTrack::is_opt_in);
+        self.slates = vec![OnceLock::new(); if is_prefix { 0 } else { self.tracks.len() }];
         self.tracks.sort_unstable_by(|one, other| best_first(one, other, RankedTrack::lifted));
     }
 }
@@ -220,6 +232,20 @@ impl Ranking {
 /// The nearest valid relevance. NaN counts as 0.
 pub(super) fn clamped(relevance: f64) -> f64 {
     if relevance > 0.0 { relevance.min(RELEVANCE_MAX) } else { 0.0 }
+}
+
+/// The tracks that must stay and the first of the others, up to `size` in all.
+fn best_with<'a>(
+    tracks: impl Iterator<Item = &'a RankedTrack> + Clone,
+    size: usize,
+    stays: impl Fn(&RankedTrack) -> bool,
+) -> impl Iterator<Item = &'a RankedTrack> {
+    let mut room = size.saturating_sub(tracks.clone().filter(|track| stays(track)).count());
+    tracks.filter(move |track| {
+        let takes_room = room > 0 && !stays(track);
+        room -= usize::from(takes_room);
+        takes_room || stays(track)
+    })
 }
 
 fn positions<'a>(tracks: impl IntoIterator<Item = &'a RankedTrack>) -> HashSet<usize> {

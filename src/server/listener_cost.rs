@@ -1,8 +1,9 @@
-//! The listener cost of each surface on this node, with the ceiling that holds it at its limit.
+//! The listener cost of each surface on this node, with the ceilings that hold it at its limit.
 
 use andante_campaign::{
     key_hash::KeyState,
     listener_cost::{Ceiling, CostMeter, SlateCost},
+    opt_in::OptInTerms,
 };
 
 use crate::{learner::Learner, metrics::Metrics, records::SurfaceCost};
@@ -14,31 +15,35 @@ const OTHERS: &str = "(others)";
 /// these times are about 10 minutes and an hour.
 const SHOWN_SLATES: f64 = 0.1;
 const KEPT_SLATES: f64 = 1e-5;
+/// A meter publishes its limit or 0, the fields of its [`Ceiling`], and those of its [`OptInTerms`].
+const PUBLISHED: usize = 6;
 
 /// One surface's meter.
 struct SurfaceMeter {
     name: String,
-    /// It publishes its limit or 0, the ceiling's boost, and the usual price.
-    meter: Learner<CostMeter, 3>,
+    meter: Learner<CostMeter, PUBLISHED>,
 }
 
 /// The meters by the hash of their surface.
 #[derive(Default)]
 pub(crate) struct ListenerCosts(papaya::HashMap<u64, SurfaceMeter, KeyState>);
 
-fn summary(meter: &mut CostMeter, limit: Option<f64>) -> [f64; 3] {
+fn summary(meter: &mut CostMeter, limit: Option<f64>) -> [f64; PUBLISHED] {
     let Ceiling { boost, usual_micros } = meter.ceiling(limit);
-    [limit.unwrap_or(0.0), boost, usual_micros]
+    let OptInTerms { ceiling, floor_share, is_crowded_out } = meter.opt_in_terms().unwrap_or_default();
+    [limit.unwrap_or(0.0), boost, usual_micros, ceiling, floor_share, is_crowded_out.into()]
 }
 
 impl ListenerCosts {
-    /// The ceiling for the next slate of the surface with this hash and name.
-    pub(crate) fn ceiling(&self, surface: (u64, &str), limit: Option<f64>) -> Ceiling {
-        let [_, boost, usual_micros] = self.with_meter(surface, |meter| match meter.published() {
-            published if published[0] == limit.unwrap_or(0.0) => published,
-            _ => meter.change(|meter| summary(meter, limit)),
-        });
-        Ceiling { boost, usual_micros }
+    /// What paid campaigns and opt-ins may bid in the next slate of the surface with this hash and name.
+    pub(crate) fn ceilings(&self, surface: (u64, &str), limit: Option<f64>) -> (Ceiling, Option<OptInTerms>) {
+        let [_, boost, usual_micros, ceiling, floor_share, crowded_out] =
+            self.with_meter(surface, |meter| match meter.published() {
+                published if published[0] == limit.unwrap_or(0.0) => published,
+                _ => meter.change(|meter| summary(meter, limit)),
+            });
+        let opt_ins = limit.map(|_| OptInTerms { ceiling, floor_share, is_crowded_out: crowded_out > 0.0 });
+        (Ceiling { boost, usual_micros }, opt_ins)
     }
 
     /// Counts a slate of the surface with this hash and name.
@@ -50,7 +55,7 @@ impl ListenerCosts {
         self.with_meter(surface, |meter| meter.teach(observe));
     }
 
-    fn with_meter<T>(&self, (hash, name): (u64, &str), read: impl FnOnce(&Learner<CostMeter, 3>) -> T) -> T {
+    fn with_meter<T>(&self, (hash, name): (u64, &str), read: impl FnOnce(&Learner<CostMeter, PUBLISHED>) -> T) -> T {
         let meters = self.0.pin();
         let surface = meters.get(&hash).unwrap_or_else(|| {
             let (key, name) = if meters.len() < SURFACES_MAX { (hash, name) } else { (0, OTHERS) };
@@ -68,7 +73,15 @@ impl ListenerCosts {
             let (slates, cost) = meter.recent(monotonic_ms);
             if slates >= SHOWN_SLATES {
                 let (limit, ceiling) = (meter.limit().unwrap_or(0.0), meter.binding_ceiling().unwrap_or(0.0));
-                shown.push(SurfaceCost { surface: surface.name.clone(), slates, cost, limit, ceiling });
+                shown.push(SurfaceCost {
+                    surface: surface.name.clone(),
+                    slates,
+                    cost,
+                    limit,
+                    ceiling,
+                    opt_in_cost: meter.recent_opt_in_cost(),
+                    opt_in_ceiling: meter.opt_in_ceiling().unwrap_or(0.0),
+                });
             }
             slates >= KEPT_SLATES
         });

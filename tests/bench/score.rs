@@ -18,7 +18,7 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ids::ShardId;
-use andante_server::cell::{Block, Cell, LocalShard, ScoreQuery, track_key};
+use andante_server::cell::{Block, Cell, LocalShard, OptInAccess, ScoreQuery, track_key};
 use criterion::{Criterion, criterion_group, criterion_main};
 
 /// Candidates of a request, and campaigns that offer for each.
@@ -38,6 +38,7 @@ const WEIGHTS: Weights = Weights {
     relevance_floor: 1e-4,
     probe_chance: 0.05,
     throttle: andante_campaign::score::Throttle::OPEN,
+    floor_factor: 1.0,
 };
 
 const QUERY: ScoreQuery = ScoreQuery {
@@ -49,6 +50,7 @@ const QUERY: ScoreQuery = ScoreQuery {
     intent: Intent::Slots,
     typical_relevance: 1.0,
     skip_margin: 0.3,
+    opt_ins: OptInAccess::NoSlate,
     seed: 0,
 };
 

@@ -44,7 +44,7 @@ final class Slates {
 
     private static void aRankingIsTheSameInEveryLanguage(Path vectors) throws Exception {
         List<String> lines = Files.readAllLines(vectors);
-        Retries.check(lines.size(), 38);
+        Retries.check(lines.size(), 49);
         for (String line : lines.subList(1, lines.size())) {
             String[] cells = line.split("\t");
             int length = Integer.parseInt(cells[1]);
@@ -168,10 +168,11 @@ final class Slates {
         return node.client.slate(request, size, HoldOut.NONE, DEADLINE, DEADLINE);
     }
 
-    /** Reads paid offers such as {@code c:0.5} and protecting ones such as {@code b!0}. */
+    /** Reads paid offers such as {@code c:0.5} and protecting ones such as {@code b!0}. Opt-ins begin with ~. */
     private static List<Offer> offers(String cell) {
         return words(cell).stream()
-            .map(word -> Offers.offer(track(word), number(word)).toBuilder().setProtects(word.contains("!")).build())
+            .map(word -> Offers.offer(track(word), number(word)).toBuilder()
+                .setProtects(word.contains("!")).setOptIn(word.startsWith("~")).build())
             .toList();
     }
 
@@ -180,7 +181,7 @@ final class Slates {
     }
 
     private static String track(String word) {
-        return word.split("[:!]")[0];
+        return word.split("[:!]")[0].replace("~", "");
     }
 
     private static double number(String word) {

@@ -107,7 +107,7 @@ class Rankings(unittest.TestCase):
 
     def test_a_ranking_is_the_same_in_every_language(self):
         lines = RANKINGS.read_text(encoding="utf-8").splitlines()[1:]
-        self.assertEqual(len(lines), 37)
+        self.assertEqual(len(lines), 48)
         for line in lines:
             case, length, depth, candidates, made, *lists, cost = line.split("\t")
             claimed, refused, held_out, expected, displaced = (re.findall(r"\w+", cell) for cell in lists)
@@ -117,8 +117,8 @@ class Rankings(unittest.TestCase):
                 if math.isnan(relevances.get(track, math.nan)) or float(text) > relevances[track]:
                     relevances[track] = float(text)
             given = [
-                Offer(track_id=track, score=float(score), protects=mark == "!")
-                for track, mark, score in re.findall(r"(\w+)([:!])(\S+)", made)
+                Offer(track_id=track, score=float(score), protects=mark == "!", opt_in=kind == "~")
+                for kind, track, mark, score in re.findall(r"(~?)(\w+)([:!])(\S+)", made)
             ]
             for choose in [int(length), one_of_each_artist({track: track for track in relevances}, int(length))]:
                 with self.subTest(case=case, choose=choose):
@@ -137,6 +137,13 @@ class Rankings(unittest.TestCase):
         self.assertEqual(tracks(ranking.to_claim()), ["d"])
         ranking.record(ranking.to_claim(), [placed("d")])
         self.assertEqual((ranking.slate().tracks, ranking.slate().displaced), (["d", "b"], ["a"]))
+
+    def test_an_opt_in_never_costs_a_paid_offer_its_place_under_a_rule(self):
+        choose = one_of_each_artist({"a": 1, "b": 2, "c": 3, "d": 3, "e": 2}, 2)
+        opt_in = Offer(track_id="d", score=1, opt_in=True)
+        self.assertEqual(tracks(Ranking(RELEVANCES, [*offers(c=0.5), opt_in], choose).to_claim()), ["c"])
+        opted_in = Offer(track_id="b", protects=True, opt_in=True)
+        self.assertEqual(tracks(Ranking(RELEVANCES, [opted_in, *offers(e=9)], choose).to_claim()), ["e"])
 
     def test_a_rule_that_cannot_make_room_loses_only_the_offers_that_displace_a_protected_track(self):
         def never_b_after_d(ranked):

@@ -9,6 +9,10 @@ use crate::{
     proto::{Grant, Holder},
 };
 
+/// The leader of an opt-in gets this multiple of its expected takes, and at least this many tokens. They cost nothing.
+const OPT_IN_HEADROOM: u64 = 2;
+const OPT_IN_TOKENS_MIN: u64 = 8;
+
 /// The allowance that a holder currently issues tokens from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Current {
@@ -70,6 +74,8 @@ pub(super) fn grant(
     }
     let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
+    let tokens =
+        if spec.opt_in.is_some() { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };
     let n = grant_size(campaign.grantable_micros(today), spec.price_micros, tokens);
     (n > 0).then(|| Grant {
         campaign: campaign.key,

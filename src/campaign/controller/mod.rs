@@ -6,6 +6,7 @@
 //! | question | answered by |
 //! |---|---|
 //! | Which candidates does the campaign bid for? | the [`Pacer`] |
+//! | How far does an opt-in raise its boost, and how many takes does it expect? | [`crate::opt_in`] |
 //! | When does the leader request an allowance? When is the actor idle? When is a checkpoint due? | this file |
 //! | How large is the leader's allowance, and how long does it last? | [`grants`] |
 //! | Which other nodes get allowances, and how large are they? | [`sharing`] |

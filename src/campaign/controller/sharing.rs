@@ -31,7 +31,7 @@ const LIVES_PER_HOLD: u64 = 16;
 /// The leader's share is at least this large, because it serves the holders that run out.
 const OWN_SHARE_MIN: f64 = 0.1;
 /// Another node gets no grant when the flight has fewer than this many allowance lives left. Its unissued tokens would
-/// return too late to be used.
+/// return too late to be used. An opt-in has tokens to spare.
 const LAST_LIVES: u64 = 2;
 
 /// What a cell on another node reports to the campaign's leader.
@@ -196,7 +196,7 @@ impl Sharing {
             let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
-            let is_late = now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
+            let is_late = campaign.spec.opt_in.is_none() && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
             other.is_refused = n < TOKENS_MIN
                 || is_late
                 || campaign.open.len() + grants.len() >= OPEN_MAX

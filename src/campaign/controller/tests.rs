@@ -3,10 +3,10 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     book::Book,
-    limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_TOKENS_MAX},
+    limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_TOKENS_MAX, MICROS_MAX, TIME_MAX_MS},
     proto::{
-        CloseExpired, Command, Create, GrantStatus, Kind, Outcome, Reply, SetState, Settle, Spec, State, Tick, Update,
-        command,
+        CloseExpired, Command, Create, GrantStatus, Kind, OptIn, Outcome, Reply, SetState, Settle, Spec, State, Tick,
+        Update, command,
     },
     score::Intent,
 };
@@ -27,7 +27,11 @@ struct Stage {
 impl Stage {
     /// The budget pays for this many `deliveries`, and the controller starts at `now_ms`.
     fn new(deliveries: u64, now_ms: u64) -> Self {
-        let spec = Spec {
+        Self::with(deliveries, now_ms, |_| {})
+    }
+
+    fn with(deliveries: u64, now_ms: u64, change: fn(&mut Spec)) -> Self {
+        let mut spec = Spec {
             name: "c".into(),
             tracks: vec!["t".into()],
             start_ms: START_MS,
@@ -41,6 +45,7 @@ impl Stage {
             expected_billable_share: 0.5,
             ..Spec::default()
         };
+        change(&mut spec);
         let mut book = Book::new();
         book.apply(&Command { kind: Some(command::Kind::Create(Create { spec: Some(spec), ..Create::default() })) });
         let campaign = book.campaigns().next().expect("it was created");
@@ -108,6 +113,47 @@ fn stocked_cell(opportunities: u64, issue_until_ms: u64, runs_out: bool) -> Obse
 
 fn request(holder: Holder, opportunities: u64) -> Report {
     Report { holder, current: None, newest: (0, 0), runs_out: true, seen: traffic(opportunities) }
+}
+
+fn opt_in() -> Stage {
+    Stage::with(0, START_MS, |spec| {
+        (spec.opt_in, spec.counts_plays) = (Some(OptIn::default()), true);
+        (spec.end_ms, spec.budget_micros, spec.price_micros) = (TIME_MAX_MS, MICROS_MAX, 1);
+    })
+}
+
+#[test]
+fn a_quiet_opt_in_has_no_plan_and_one_small_allowance_an_hour_on_its_leader() {
+    let mut stage = opt_in();
+    let decision = stage.step(START_MS, &Observation { reports: vec![request(FOLLOWER, 5)], ..empty_cell(5) });
+    let [grant] = decision.grants[..] else { panic!("{decision:?}") };
+    assert_eq!((grant.n, grant.issue_until_ms, &decision.guidance.refused[..]), (8, START_MS + HOUR_MS, &[2][..]));
+    assert_eq!((decision.weights.throttle, decision.guidance.token_throttle), (Throttle::OPEN, Throttle::OPEN));
+    let status = decision.status.expect("it is due");
+    assert_eq!((status.mu, status.diagnosis.explanation, status.diagnosis.projected_plays), (0.0, None, 0.0));
+    assert_eq!(stage.controller.pacer.planned_micros(START_MS + 400 * DAY_MS), 0);
+}
+
+#[test]
+fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues() {
+    let (mut stage, mut now_ms, mut sizes) = (opt_in(), START_MS, vec![0]);
+    for _ in 0..8 {
+        let takes = u64::from(sizes[sizes.len() - 1]);
+        let seen = StepInput { takes, floor_due: takes as f64 + 1.0, ..traffic(100) };
+        let decision = stage.step(now_ms, &Observation { traffic: seen, ..empty_cell(0) });
+        sizes.push(decision.grants[0].n);
+        stage.commit(now_ms, &decision);
+        now_ms += 200;
+    }
+    assert!(sizes.windows(2).all(|pair| pair[1] >= 2 * pair[0]) && sizes[8] > 10_000, "{sizes:?}");
+
+    let (weights, checkpoint) = (stage.controller.pacer.weights(), stage.controller.checkpoint(now_ms));
+    let settings = Settings::from(stage.campaign());
+    let next = Pacer::restore(settings, Arc::new(Shape::flat()), &checkpoint.control.expect("has one"));
+    assert!(weights.floor_factor > 1.0 && next.weights() == weights, "{weights:?}");
+    assert_eq!(next.pace_share_tokens(1), stage.controller.pacer.pace_share_tokens(1));
+    stage.controller.entry_done();
+    assert_eq!(stage.step(now_ms + DAY_MS, &empty_cell(1)).grants[0].n, 8);
 }
 
 #[test]

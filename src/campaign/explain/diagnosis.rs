@@ -18,7 +18,7 @@ const TOKENS_MISSING_MAX: f64 = 0.25;
 const PLACEMENTS_MIN: u64 = 20;
 
 /// The reasons that can block a running campaign, in the order in which a candidate meets them.
-const ORDER: [LostReason; 20] = {
+const ORDER: [LostReason; 21] = {
     use LostReason::*;
     [
         NoTraffic,
@@ -26,6 +26,7 @@ const ORDER: [LostReason; 20] = {
         RelevanceFloor,
         HeldBack,
         ListenerCost,
+        PaidFirst,
         Organic,
         BoostCap,
         FrequencyCap,
@@ -92,13 +93,8 @@ impl Diagnosis {
             Some(reason) => diagnosis.block(reason),
             None => reach = diagnosis.judge_traffic(money, unbilled),
         }
-        let plays_known = counters.released + counters.expired + counters.skips.max(counters.short_streams);
-        let has_no_outcome = plays_known + counters.billed + counters.streams + counters.impressions == 0;
-        let is_unreported =
-            has_no_outcome && money.pending >= PLACEMENTS_MIN as f64 && money.running_ms > USUAL_TRACK_MS;
-        let never_bills = counters.billed == 0 && plays_known + counters.streams >= PLACEMENTS_MIN;
-        if is_unreported || never_bills {
-            diagnosis.block(if is_unreported { LostReason::NotReported } else { unbilled });
+        if let Some(reason) = without_billings(money, counters) {
+            diagnosis.block(reason);
             diagnosis.explanation = diagnosis.first();
             return diagnosis;
         }
@@ -110,6 +106,25 @@ impl Diagnosis {
         diagnosis.projected_plays = money.billed + money.expected + (left * reach.min(1.0)).min(spendable(money));
         diagnosis.explanation = diagnosis.explain(money);
         diagnosis
+    }
+
+    /// An opt-in has no plan to fall behind, so a stage blocks only if it lets almost nothing pass. The limit on listener
+    /// cost is meant to stop most of its bids. It blocks only if paid campaigns use it up.
+    pub(crate) fn of_opt_in(funnel: Funnel, money: &Money, counters: &Counters, now_ms: u64) -> Self {
+        let mut diagnosis = Self { funnel, ..Self::default() };
+        let is_severe = |reason: &LostReason| match reason {
+            LostReason::ListenerCost => false,
+            LostReason::PaidFirst => funnel.is_crowded_out(),
+            LostReason::NoAllowance => funnel.lost_share(*reason) > TOKENS_MISSING_MAX,
+            LostReason::HeldBack => funnel.lost_share(*reason) > LOSS_LARGE,
+            _ => funnel.lost_share(*reason) > CONTESTS_LOST_MAX,
+        };
+        match funnel.silence(now_ms) {
+            Some(reason) => diagnosis.block(reason),
+            None => ORDER.into_iter().filter(is_severe).for_each(|reason| diagnosis.block(reason)),
+        }
+        without_billings(money, counters).into_iter().for_each(|reason| diagnosis.block(reason));
+        Self { explanation: diagnosis.first(), ..diagnosis }
     }
 
     /// Finds the stages that block. Returns the share of the needed plays that the traffic can provide.
@@ -172,6 +187,16 @@ impl Diagnosis {
     pub fn first(&self) -> Option<LostReason> {
         ORDER.into_iter().find(|reason| self.blocks(*reason))
     }
+}
+
+/// Why none of many placements has billed, if that is so.
+fn without_billings(money: &Money, counters: &Counters) -> Option<LostReason> {
+    let plays_known = counters.released + counters.expired + counters.skips.max(counters.short_streams);
+    let has_no_outcome = plays_known + counters.billed + counters.streams + counters.impressions == 0;
+    if has_no_outcome && money.pending >= PLACEMENTS_MIN as f64 && money.running_ms > USUAL_TRACK_MS {
+        return Some(LostReason::NotReported);
+    }
+    (counters.billed == 0 && plays_known + counters.streams >= PLACEMENTS_MIN).then(|| main_unbilled(counters))
 }
 
 /// The main reason why placements did not bill.

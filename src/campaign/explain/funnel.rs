@@ -68,6 +68,11 @@ impl Funnel {
         self.lost[reason as usize].into()
     }
 
+    /// Whether most of an opt-in's recent bids have failed while paid campaigns used nearly the whole limit.
+    pub(super) fn is_crowded_out(&self) -> bool {
+        self.lost(LostReason::PaidFirst) > self.lost(LostReason::ListenerCost) + f64::from(self.wins) + ASSUMED_PASSED
+    }
+
     /// The candidates that matched the targeting.
     pub(super) fn candidates(&self) -> f64 {
         f64::from(self.opportunities) + self.lost(LostReason::RelevanceFloor) + self.lost(LostReason::Organic)

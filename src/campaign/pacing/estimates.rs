@@ -7,6 +7,7 @@ use super::{
     ratios::{self, Bin, Ratios},
 };
 use crate::{
+    opt_in::Uptake,
     proto::PacingEstimates,
     traffic::{HOURS, Parts, Ratio, SeenHour, Traffic},
 };
@@ -52,6 +53,9 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         offered: pacer.claims.offered,
         claimed: pacer.claims.claimed,
         hunger: pacer.hunger,
+        opt_in_takes: pacer.uptake.takes,
+        floor_due: pacer.uptake.due,
+        floor_deficit: pacer.uptake.deficit,
     }
     .encode_to_vec()
 }
@@ -108,6 +112,10 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     if sound(&[stored.gaps, stored.gaps_logarithms]) {
         pacer.gaps = Ratio { count: stored.gaps, mass: stored.gaps_logarithms };
         pacer.last_seen_ms = stored.last_seen_ms;
+    }
+    let PacingEstimates { opt_in_takes: takes, floor_due: due, floor_deficit: deficit, .. } = stored;
+    if sound(&[takes, due, deficit.abs()].map(f64::from)) {
+        pacer.uptake = Uptake { takes, due, deficit, at_ms: stored.last_seen_ms };
     }
     pacer.share = BillableShare::restore(pacer.settings.expected_billable_share, stored.billed, stored.known);
     let level = Ratio { count: stored.level_count, mass: stored.level_mass_ms };

@@ -32,6 +32,8 @@ pub struct StepInput {
     pub taken_micros: u64,
     /// Lost placements. Those below the relevance floor are no opportunities.
     pub lost: Losses,
+    /// The placements that the floor promises an opt-in for these opportunities.
+    pub floor_due: f64,
     /// Tokens that were billed.
     pub billed: u64,
     /// Tokens that are no longer expected to bill: skipped, released, or issued and unsettled at their closing.
@@ -97,6 +99,7 @@ impl StepInput {
         self.price_sum_micros += other.price_sum_micros;
         self.takes += other.takes;
         self.taken_micros += other.taken_micros;
+        self.floor_due += other.floor_due;
         self.lost.add(&other.lost);
     }
 }

@@ -79,7 +79,7 @@ impl Pacer {
         Plan { pacer: self, settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
     }
 
-    /// The plan for the budget, and the plan for the current day if there is a daily cap.
+    /// The plan for the budget, and the plan for the current day if there is a daily cap. An opt-in has neither.
     ///
     /// If the budget needs the whole cap of every remaining day, only the day's plan counts. No later day could make up
     /// for what the other plan holds back today.
@@ -98,7 +98,7 @@ impl Pacer {
             let caps_micros = day.left_micros() + later_days as f64 * day.settings.budget_micros as f64;
             self.plays(caps_micros - flight.left_micros()) >= 1.0
         });
-        has_slack.then_some(flight).into_iter().chain(day)
+        has_slack.then_some(flight).into_iter().chain(day).filter(|_| !self.settings.is_opt_in)
     }
 
     /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
@@ -106,9 +106,9 @@ impl Pacer {
         self.plans().filter_map(|plan| plan.rho_micros(now_ms)).reduce(f64::min)
     }
 
-    /// The rate of plays that the slower plan needs at this hour of the week.
+    /// The rate of plays that the slower plan needs at this hour of the week. It is 0 without a plan.
     pub(super) fn needed_plays_per_ms(&self) -> f64 {
-        self.plans().map(|plan| plan.needed_plays_per_ms()).fold(f64::INFINITY, f64::min)
+        self.plans().map(|plan| plan.needed_plays_per_ms()).reduce(f64::min).unwrap_or(0.0)
     }
 
     /// Limits how many bids each node may win for the campaign until the pacer's next step.

@@ -20,6 +20,7 @@ pub(super) fn settings() -> Settings {
         expected_billable_share: 1.0,
         plan_from_ms: 0,
         plan_from_micros: 0,
+        is_opt_in: false,
         daily_cap_micros: 0,
     }
 }

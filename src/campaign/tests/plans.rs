@@ -85,6 +85,7 @@ impl Flight {
             expected_billable_share: 0.5,
             plan_from_ms: 0,
             plan_from_micros: 0,
+            is_opt_in: false,
         };
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
         pacer.set_nodes(case.nodes, quiet_ms(case.flight_ms, case.nodes, case.flight_ms));

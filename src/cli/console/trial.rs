@@ -247,7 +247,7 @@ fn offer(decisions: &[&CampaignDecision]) -> String {
 fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
     use DecisionReason::{Outbid, Pacing, Promoted, RelevanceFloor};
     let (reason, needed) = (decision.reason(), decision.relevance_needed);
-    let has_threshold = matches!(reason, Promoted | Outbid | Pacing | RelevanceFloor) && needed.is_finite();
+    let has_threshold = matches!(reason, Promoted | Outbid | Pacing | RelevanceFloor) && needed < f64::MAX;
     Row {
         campaign: decision.campaign.clone(),
         link: if has_links { campaign_link(&decision.campaign) } else { String::new() },

@@ -17,3 +17,12 @@ use andante_api::v1::DeliveryCheck;
 pub(crate) fn condition(check: &DeliveryCheck) -> String {
     json::name(check.condition()).to_lowercase().replace('_', " ")
 }
+
+/// What an opt-in's floor factor says about its artist.
+pub(crate) fn floor(factor: f64) -> String {
+    if factor < 1.005 {
+        "the artist is not below the floor, so the boost is not raised".into()
+    } else {
+        format!("the artist is below the floor, so the boost is multiplied by {factor:.2}")
+    }
+}

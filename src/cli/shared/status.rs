@@ -56,12 +56,17 @@ pub(crate) fn cordoned(cordon: &Cordon) -> String {
 
 /// A surface's name, its listener cost, its limit, and the effect of that limit.
 pub(crate) fn listener_cost(surface: &SurfaceCost) -> [String; 4] {
-    let (limit, effect) = match (surface.limit > 0.0, surface.is_limiting) {
-        (false, _) => ("none".to_owned(), ""),
-        (true, false) => (percent::<2>(surface.limit), "not reached"),
-        (true, true) => (percent::<2>(surface.limit), "lowers boosts"),
+    let opt_ins = (surface.opt_in_ceiling > 0.0).then(|| {
+        format!("opt-ins use {} with a boost of {:.3}", percent::<2>(surface.opt_in_cost), surface.opt_in_ceiling)
+    });
+    let effect = match (surface.limit > 0.0, surface.is_limiting, opt_ins) {
+        (false, ..) => String::new(),
+        (true, false, opt_ins) => opt_ins.unwrap_or_else(|| "not reached".into()),
+        (true, true, None) => "lowers boosts".into(),
+        (true, true, Some(opt_ins)) => format!("lowers boosts, and {opt_ins}"),
     };
-    [surface.surface.clone(), percent::<2>(surface.cost), limit, effect.to_owned()]
+    let limit = if surface.limit > 0.0 { percent::<2>(surface.limit) } else { "none".into() };
+    [surface.surface.clone(), percent::<2>(surface.cost), limit, effect]
 }
 
 pub(crate) fn leader(shard: &ShardStatus) -> String {

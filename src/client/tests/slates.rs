@@ -34,7 +34,7 @@ fn a_ranking_is_the_same_in_every_language() {
     fn pair(word: &str) -> (&str, f64) {
         word.split_once([':', '!']).map(|(track, number)| (track, number.parse().unwrap())).unwrap()
     }
-    assert_eq!(RANKINGS.lines().count(), 38);
+    assert_eq!(RANKINGS.lines().count(), 49);
     for line in RANKINGS.lines().skip(1) {
         let cells: Vec<Vec<&str>> =
             line.split('\t').map(|cell| cell.split(' ').filter(|word| *word != "-").collect()).collect();
@@ -46,7 +46,8 @@ fn a_ranking_is_the_same_in_every_language() {
         let offers = offers.iter().map(|word| Offer {
             score: pair(word).1,
             protects: word.contains('!'),
-            ..offer(pair(word).0)
+            opt_in: word.starts_with('~'),
+            ..offer(pair(word).0.trim_start_matches('~'))
         });
         let mut ranking = Ranking::new(candidates.iter().copied().map(pair), offers.collect());
         ranking.drop_lifts_within(depth[0].parse().unwrap());

@@ -1,6 +1,7 @@
 //! Answers `ExplainCampaign`. This file collects the facts on the campaign's leader, and [`checks`] words them.
 
 mod checks;
+mod opt_in;
 
 use andante_api::v1::{self, CampaignPhase, CheckResult};
 use andante_campaign::{
@@ -16,7 +17,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::{
     Campaigns, Read, ReadError,
-    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until},
+    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
     reads::part_of,
 };
 use crate::{
@@ -90,7 +91,7 @@ impl Campaigns {
         };
         let today = crate::calendar::today(&shard.book(), &campaign, now_ms);
         let tracks_allowed = self.check_blocks(&campaign.spec, true);
-        let checks = checks::all(&Facts {
+        let facts = Facts {
             campaign: &campaign,
             pacing: &pacing,
             is_leader,
@@ -101,8 +102,23 @@ impl Campaigns {
             off_target: cell.off_target(now_ms),
             promoted_share: settings.promoted_share,
             tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
-        });
+        };
+        let checks = checks::all(&facts);
         let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
+        if campaign.spec.opt_in.is_some() {
+            let checks = opt_in::adapted(checks, &facts, why_unlimited(&campaign.spec, &settings).is_none());
+            let weights = if has_actor { cell.view().weights } else { shard.pacer(&campaign).weights() };
+            return Some(v1::ExplainCampaignResponse {
+                blocked_by: first_block(&checks),
+                checks,
+                explanation: pacing.view.explanation,
+                settled_micros,
+                tracks,
+                counts_plays: true,
+                floor_factor: Some(weights.floor_factor.into()),
+                ..v1::ExplainCampaignResponse::default()
+            });
+        }
         let projected_micros = diagnosis
             .map_or(0, |diagnosis| (diagnosis.projected_plays * campaign.spec.price_micros as f64).round() as u64);
         let cap_micros = campaign.spec.daily_cap_micros;
@@ -114,10 +130,7 @@ impl Campaigns {
                 .saturating_add(cap_micros.saturating_mul(later_days))
         });
         Some(v1::ExplainCampaignResponse {
-            blocked_by: checks
-                .iter()
-                .find(|check| check.result() == CheckResult::Blocks)
-                .map_or(0, |check| check.condition),
+            blocked_by: first_block(&checks),
             checks,
             explanation: pacing.view.explanation,
             budget_micros,
@@ -126,8 +139,14 @@ impl Campaigns {
             projected_micros: projected_micros.min(budget_micros).min(within_caps_micros).max(settled_micros),
             tracks,
             counts_plays: campaign.spec.counts_plays,
+            floor_factor: None,
         })
     }
+}
+
+/// The first condition that blocks, or 0.
+fn first_block(checks: &[v1::DeliveryCheck]) -> i32 {
+    checks.iter().find(|check| check.result() == CheckResult::Blocks).map_or(0, |check| check.condition)
 }
 
 /// The campaign's tracks that have recent plays, with the lowest quality first.

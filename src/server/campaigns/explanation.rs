@@ -16,6 +16,7 @@ use crate::{
     blocked::Blocked,
     calendar,
     cell::{Cell, HolderState, OffTarget, track_key},
+    settings::ClusterSettings,
     shard::{Role, Shard},
 };
 
@@ -102,6 +103,13 @@ pub(super) fn why_blocked(spec: &proto::Spec, blocked: &Blocked) -> Option<&'sta
         .then_some("all its tracks are blocked")
 }
 
+/// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.
+pub(super) fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
+    let is_targeted = |surface: &String| spec.surfaces.is_empty() || spec.surfaces.contains(surface);
+    let has_limit = || settings.listener_cost_limit > 0.0 || settings.surface_cost_limits.keys().any(is_targeted);
+    (spec.opt_in.is_some() && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
+}
+
 /// The current day of a campaign that has a daily cap.
 fn capped_day(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Option<Today> {
     campaign.spec.as_ref().filter(|spec| spec.daily_cap_micros > 0)?;
@@ -167,6 +175,8 @@ fn without_traffic(off_target: OffTarget) -> String {
     let elsewhere = match off_target {
         OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
         OffTarget::Surface => "on other surfaces".into(),
+        OffTarget::NoSlate => "without a slate length, which opt-ins need".into(),
+        OffTarget::NoLimit => "on surfaces without a limit on listener cost, which opt-ins need".into(),
     };
     format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
 }

@@ -371,6 +371,8 @@ impl Campaigns {
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let shard = shard.map(|shard| &**shard);
         let blocked = campaign.spec.as_ref().and_then(|spec| explanation::why_blocked(spec, &self.topology.blocked));
+        let carrier = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some());
+        let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
         let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))

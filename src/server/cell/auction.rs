@@ -8,38 +8,44 @@ use andante_campaign::{
     explain::LostReason,
     listener_cost::{Ceiling, SlateCost},
     merge::{Offer, chance},
+    opt_in::OptInSlate,
     quote::quoted_score,
-    score::{Intent, need, scattered, value_of_need},
+    score::{need, scattered, value_of_need},
     slate::Contest,
 };
 
-use super::{Bid, Cell, ScoreQuery, View, scoring::Refusal};
+use super::{
+    Bid, Cell, ScoreQuery, View,
+    scoring::{Admitted, Refusal},
+};
 
 /// What all bids of a request have in common.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SlateTerms {
     /// The lowest relevance in the slate without promotion.
     pub cutoff: f64,
-    /// The limit on all boosts.
+    /// The limit on the boosts of paid campaigns.
     pub ceiling: Ceiling,
 }
 
 /// A campaign's boost for one candidate that it may promote.
 #[derive(Debug, Clone, Copy)]
 pub struct SlateBid {
-    relevance: f64,
+    pub(super) relevance: f64,
     /// The track's quality with the random factor.
     factor: f64,
     /// The score, the score without the ceiling, and the campaign's boost cap.
     score: f64,
     wanted: f64,
-    cap: f64,
+    pub(super) cap: f64,
     /// The price in the ledger, and as money.
     price_micros: u64,
     money_micros: u64,
+    is_opt_in: bool,
+    pub(super) is_disliked: bool,
     is_held_back: bool,
     /// Why the campaign would get no placement even if its score were enough.
-    refusal: Option<Refusal>,
+    pub(super) refusal: Option<Refusal>,
 }
 
 impl SlateBid {
@@ -48,7 +54,7 @@ impl SlateBid {
     #[inline]
     pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, position: (u32, u32), campaign: u64) -> Option<Offer> {
         let (Self { score, price_micros, .. }, (candidate, place)) = (*self, position);
-        (self.refusal.is_none() && score > need(self.relevance, terms.cutoff)).then(|| Offer {
+        self.can_win(terms).then(|| Offer {
             candidate,
             place,
             campaign,
@@ -58,12 +64,23 @@ impl SlateBid {
         })
     }
 
+    /// Whether the bid would win if it were the only one, and no track were protected.
+    #[inline]
+    pub fn can_win(&self, terms: SlateTerms) -> bool {
+        self.refusal.is_none() && self.score > need(self.relevance, terms.cutoff)
+    }
+
     /// The campaign's score for the candidate.
     pub fn score(&self) -> f64 {
         self.score
     }
 
-    /// What a slate with these bids and this cost tells the meter of its surface.
+    /// Whether the bid belongs to the second round of the contest.
+    pub fn is_opt_in(&self) -> bool {
+        self.is_opt_in
+    }
+
+    /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
     pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, cost: f64) -> SlateCost {
         let (mut is_lowered, mut sum_micros, mut prices) = (false, 0.0, 0u32);
         for bid in bids {
@@ -71,7 +88,7 @@ impl SlateBid {
             sum_micros += bid.money_micros as f64;
             prices += u32::from(bid.money_micros > 0);
         }
-        SlateCost { cost, is_lowered, price_micros: sum_micros / f64::from(prices.max(1)) }
+        SlateCost { cost, is_lowered, price_micros: sum_micros / f64::from(prices.max(1)), ..SlateCost::default() }
     }
 }
 
@@ -85,24 +102,37 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// The standing of the candidate at this position.
+    /// The standing of the candidate at this position among the paid campaigns.
     #[inline]
     pub fn of(contest: &Contest, candidate: u32) -> Self {
-        Self { cutoff: contest.cutoff(candidate), winner: contest.winner(candidate).map(|bid| bid.campaign) }
+        let winner = contest.winner(candidate).filter(|_| !contest.is_opt_in(candidate));
+        Self { cutoff: contest.cutoff(candidate), winner: winner.map(|bid| bid.campaign) }
+    }
+
+    /// Its standing in the round of the opt-ins.
+    #[inline]
+    pub fn of_opt_in(contest: &Contest, candidate: u32) -> Self {
+        Self { cutoff: contest.opt_in_cutoff(candidate), winner: contest.winner(candidate).map(|bid| bid.campaign) }
     }
 }
 
-/// The score of a candidate with this factor, and the score without the ceiling. Both fit into a quote exactly.
+/// The score of a candidate with this factor, and the score without the ceiling of paid campaigns. Both fit into a quote
+/// exactly. A disliked track gets nothing from its artist's floor.
 #[inline]
-fn scores(view: &View, intent: Intent, factor: f64, ceiling: Ceiling) -> [f64; 2] {
-    let boost = view.weights.for_intent(intent).boost(view.settings.price_micros);
-    let lowered = boost.min(ceiling.at(view.settings.money(view.settings.price_micros)));
-    [lowered, boost].map(|boost| quoted_score((boost * factor).min(view.weights.boost_cap)).into())
+fn scores(view: &View, query: &ScoreQuery, (factor, is_disliked): (f64, bool), ceiling: Ceiling) -> [f64; 2] {
+    let boosts = if view.settings.is_opt_in {
+        let floor_factor = if is_disliked { 1.0 } else { f64::from(view.weights.floor_factor) };
+        [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
+    } else {
+        let boost = view.weights.for_intent(query.intent).boost(view.settings.price_micros);
+        [boost.min(ceiling.at(view.settings.money(view.settings.price_micros))), boost]
+    };
+    boosts.map(|boost| quoted_score((boost * factor).min(view.weights.boost_cap)).into())
 }
 
 impl Cell {
     /// The campaign's boost for a candidate outside the slate, or the reason why the candidate is no opportunity. Call
-    /// [`Cell::conclude`] for every bid.
+    /// [`Cell::conclude`] or [`Cell::conclude_opt_in`] for every bid.
     #[inline]
     pub fn bid_for_slate(
         &self,
@@ -112,9 +142,10 @@ impl Cell {
         is_dry_run: bool,
     ) -> Result<SlateBid, DecisionReason> {
         let view = self.view.load();
-        let (quality, is_held_back) = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let Admitted { quality, is_disliked, is_held_back } =
+            self.admit(query, &view, (track, relevance), is_dry_run)?;
         let factor = scattered(quality, query.random(self.key, track));
-        let [score, wanted] = scores(&view, query.intent, factor, terms.ceiling);
+        let [score, wanted] = scores(&view, query, (factor, is_disliked), terms.ceiling);
         let refusal = match is_held_back {
             true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
             // The checks cost more than the rest, and most candidates are out of reach.
@@ -122,11 +153,23 @@ impl Cell {
             false => None,
         };
         let (cap, price_micros) = (view.weights.boost_cap, view.settings.price_micros);
-        let money_micros = view.settings.money(price_micros);
-        Ok(SlateBid { relevance, factor, score, wanted, cap, price_micros, money_micros, is_held_back, refusal })
+        let (money_micros, is_opt_in) = (view.settings.money(price_micros), view.settings.is_opt_in);
+        Ok(SlateBid {
+            relevance,
+            factor,
+            score,
+            wanted,
+            cap,
+            price_micros,
+            money_micros,
+            is_opt_in,
+            is_disliked,
+            is_held_back,
+            refusal,
+        })
     }
 
-    /// Counts the opportunity of a bid, and what became of it. Returns the decision.
+    /// Counts the opportunity of a paid bid, and what became of it. Returns the decision.
     #[inline]
     pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing, is_dry_run: bool) -> DecisionReason {
         let need = need(bid.relevance, standing.cutoff);
@@ -150,7 +193,12 @@ impl Cell {
     pub(crate) fn bid_alone(&self, query: &ScoreQuery, terms: SlateTerms, candidate: (u64, f64)) -> Option<Bid> {
         let bid = self.bid_for_slate(query, terms, candidate, false).ok()?;
         let winner = bid.offer(query, terms, (0, 0), self.key).map(|offer| offer.campaign);
-        self.conclude(query, &bid, Standing { cutoff: terms.cutoff, winner }, false);
+        let standing = Standing { cutoff: terms.cutoff, winner };
+        if bid.is_opt_in {
+            self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default(), false);
+        } else {
+            self.conclude(query, &bid, standing, false);
+        }
         winner.map(|_| Bid { score: bid.score, price_micros: bid.price_micros })
     }
 
@@ -174,7 +222,9 @@ impl Cell {
     /// A track's score without the random factor, and the relevance from which that score beats the cutoff.
     pub(crate) fn steady_bid(&self, query: &ScoreQuery, track: u64, terms: SlateTerms) -> (f64, f64) {
         let view = self.view.load();
-        let [score, _] = scores(&view, query.intent, view.qualities.get(track).factor.into(), terms.ceiling);
+        let quality = view.qualities.get(track);
+        let [score, _] =
+            scores(&view, query, (quality.factor.into(), quality.is_held_back(query.skip_margin)), terms.ceiling);
         (score, (terms.cutoff / (1.0 + score)).max(view.floor(query)).min(f64::MAX))
     }
 }

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
 //! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
+//! | [`Cell::conclude_opt_in`] | Count an opt-in's bid towards its artist's floor. | the router |
 //! | [`Cell::claim`] | Issue a token for a quote. | the router |
 //! | [`Funds`] | Know whether the campaign has money left. | `apply`, the exchange |
 //! | [`Tokens`] | Track the holder and its allowance, and return unissued tokens. | the actor, its supervisor |
@@ -26,6 +27,7 @@ mod frequency_cap;
 mod funds;
 mod inbox;
 mod local_shard;
+mod opt_in;
 mod pending_messages;
 mod preload;
 mod schedule;
@@ -53,6 +55,7 @@ pub use self::{
     funds::Funds,
     inbox::{Inbox, LeaderAnswer},
     local_shard::{IssuedToken, LEADER_SILENCE_MS, LocalShard, WakeReason},
+    opt_in::OptInAccess,
     schedule::Schedule,
     scoring::{Bid, OffTarget, ScoreQuery, TakeRefused, Taken},
     settings::CellSettings,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cell, CellSettings, HolderState, View};
+use super::{Cell, CellSettings, HolderState, OptInAccess, View};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     controller::schedule::Moment,
@@ -31,6 +31,8 @@ pub struct ScoreQuery {
     pub typical_relevance: f64,
     /// The cluster's margin of skips, above which a track is held back.
     pub skip_margin: f64,
+    /// Whether opt-ins may bid, and on which terms.
+    pub opt_ins: OptInAccess,
     /// The seed of the request's random choices. Each request has another one.
     pub seed: u64,
 }
@@ -96,6 +98,41 @@ pub enum OffTarget {
     Market([u8; 2]),
     /// The request came from a surface that the campaign does not target.
     Surface,
+    /// The campaign carries an opt-in, and the request did not say where its slate ends.
+    NoSlate,
+    /// The campaign carries an opt-in, and the surface has no limit on listener cost.
+    NoLimit,
+}
+
+impl OffTarget {
+    /// The two letters of a market, or a number below 3 for any other cause.
+    pub(crate) fn code(self) -> u16 {
+        match self {
+            Self::Market(market) => u16::from_be_bytes(market),
+            Self::Surface => 0,
+            Self::NoSlate => 1,
+            Self::NoLimit => 2,
+        }
+    }
+
+    pub(crate) fn from_code(code: u16) -> Self {
+        match code {
+            0 => Self::Surface,
+            1 => Self::NoSlate,
+            2 => Self::NoLimit,
+            market => Self::Market(market.to_be_bytes()),
+        }
+    }
+}
+
+/// What a campaign knows about the track of an opportunity.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Admitted {
+    /// The factor on its value.
+    pub(super) quality: f64,
+    /// Whether listeners skip it too often, and whether it must stay out of this request for that reason.
+    pub(super) is_disliked: bool,
+    pub(super) is_held_back: bool,
 }
 
 /// Why a campaign does not promote a candidate: the loss that its cell counts, and the decision that callers see.
@@ -125,7 +162,7 @@ impl Cell {
         is_dry_run: bool,
     ) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
-        let (quality, is_held_back) = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let Admitted { quality, is_held_back, .. } = self.admit(query, &view, (track, relevance), is_dry_run)?;
         let (value, price_micros) = (quality * query.value(self.key, track, relevance), view.settings.price_micros);
         self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
         if is_held_back {
@@ -137,7 +174,7 @@ impl Cell {
         Ok(Bid { score, price_micros })
     }
 
-    /// Checks that a candidate is an opportunity. Returns its track's quality, and whether the track is held back.
+    /// Checks that a candidate is an opportunity.
     #[inline]
     pub(super) fn admit(
         &self,
@@ -145,7 +182,7 @@ impl Cell {
         view: &View,
         (track, relevance): (u64, f64),
         is_dry_run: bool,
-    ) -> Result<(f64, bool), DecisionReason> {
+    ) -> Result<Admitted, DecisionReason> {
         self.wake_for(query, view, track, is_dry_run)?;
         if relevance.is_nan() || relevance < view.floor(query) {
             let reason =
@@ -155,9 +192,10 @@ impl Cell {
         let quality = view.qualities.get(track);
         if quality.is_held_back(query.skip_margin) {
             // The few candidates that a disliked track keeps must be able to win, so that it can recover.
-            return Ok((1.0, query.random(!self.key, track) >= view.weights.probe_chance));
+            let is_held_back = query.random(!self.key, track) >= view.weights.probe_chance;
+            return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
         }
-        Ok((quality.factor.into(), false))
+        Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })
     }
 
     /// Checks the targeting, and has the next tick look at what the cell counts for this request.
@@ -260,13 +298,16 @@ impl Cell {
         if !settings.delivers(query.now_ms) {
             return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
         }
-        if let Some(off_target) = settings.off_target(query.market, query.surface) {
+        let off_target = settings.off_target(query.market, query.surface);
+        if let Some(off_target) = off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.is_opt_in)) {
             if query.intent != Intent::Preview {
                 self.sample_off_target(off_target, query.now_ms);
             }
             return Err(match off_target {
                 OffTarget::Market(_) => DecisionReason::OtherMarket,
                 OffTarget::Surface => DecisionReason::OtherSurface,
+                OffTarget::NoSlate => DecisionReason::NoSlateLength,
+                OffTarget::NoLimit => DecisionReason::NoCostLimit,
             });
         }
         if settings.tracks.binary_search(&track).is_err() {
@@ -346,13 +387,12 @@ impl Cell {
         Ok(Taken { number: block.number, sequence, hold_ms: block.hold_ms, price_micros: block.price_micros })
     }
 
-    /// Records the first off-target request of each minute. The two lowest bytes of the sample hold the market, or 0 if
-    /// the market matched. The higher bytes hold the minute, counted from 1.
+    /// Records the first off-target request of each minute. The two lowest bytes of the sample hold its
+    /// [code](OffTarget::code). The higher bytes hold the minute, counted from 1.
     pub(crate) fn sample_off_target(&self, off_target: OffTarget, now_ms: u64) {
         let minute = now_ms / 60_000 + 1;
         if self.activity().off_target.load(Ordering::Relaxed) >> 16 != minute {
-            let market = if let OffTarget::Market(market) = off_target { u16::from_be_bytes(market) } else { 0 };
-            self.activity().off_target.store((minute << 16) | u64::from(market), Ordering::Relaxed);
+            self.activity().off_target.store((minute << 16) | u64::from(off_target.code()), Ordering::Relaxed);
             if !self.shard.hosts_actors() {
                 self.schedule().wake();
             }
@@ -365,9 +405,6 @@ impl Cell {
         if sample == 0 || (sample >> 16) < now_ms / 60_000 {
             return None;
         }
-        Some(match sample as u16 {
-            0 => OffTarget::Surface,
-            market => OffTarget::Market(market.to_be_bytes()),
-        })
+        Some(OffTarget::from_code(sample as u16))
     }
 }

@@ -29,6 +29,8 @@ pub struct CellSettings {
     pub price_micros: u64,
     /// Whether the budget is a number of plays. The price is then 1, which callers see as 0.
     pub counts_plays: bool,
+    /// Whether it carries an opt-in.
+    pub is_opt_in: bool,
     /// The relevance floor, as a multiple of the typical relevance.
     pub relative_floor: f64,
     /// Frequency cap.
@@ -58,6 +60,7 @@ impl CellSettings {
             end_ms: spec.end_ms,
             price_micros: spec.price_micros,
             counts_plays: spec.counts_plays,
+            is_opt_in: spec.opt_in.is_some(),
             relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
             active: campaign.state == State::Active,

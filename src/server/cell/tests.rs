@@ -33,6 +33,7 @@ fn cell_of(targeting: Spec) -> Cell {
         relevance_floor: 0.25,
         probe_chance: 0.05,
         throttle: andante_campaign::score::Throttle::OPEN,
+        floor_factor: 1.0,
     };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();
@@ -79,6 +80,7 @@ fn query(monotonic_ms: u64) -> ScoreQuery {
         intent: Intent::Slots,
         typical_relevance: 1.0,
         skip_margin: 0.3,
+        opt_ins: OptInAccess::NoSlate,
         seed: 0,
     }
 }

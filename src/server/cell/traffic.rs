@@ -19,6 +19,7 @@ pub struct Traffic {
     throttled: AtomicU64,
     takes: AtomicU64,
     taken_micros: AtomicU64,
+    floor_due_bits: AtomicU64,
     /// The offers and slots that were won with the current throttle. A step does not reset this.
     wins: AtomicU64,
     lost: [AtomicU64; LostReason::COUNTED],
@@ -60,6 +61,11 @@ impl Traffic {
     fn sample(&self, position: u64, value: f64, price_micros: u64) {
         let ratio = (value / price_micros.max(1) as f64) as f32;
         self.ratios[position as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
+    }
+
+    /// Counts the placements that the floor promises an opt-in for one opportunity.
+    pub(super) fn due(&self, placements: f64) {
+        add_f64(&self.floor_due_bits, placements);
     }
 
     /// Counts an offer that is sent to a caller.
@@ -138,6 +144,7 @@ impl Traffic {
             throttled: take(&self.throttled),
             takes: take(&self.takes),
             taken_micros: take(&self.taken_micros),
+            floor_due: f64::from_bits(take(&self.floor_due_bits)),
             lost: Losses::new(self.lost.each_ref().map(take)),
             ..StepInput::default()
         }

@@ -13,7 +13,7 @@ use andante_campaign::{
 };
 
 /// Lost placements that cells count, with their fields.
-fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 12] {
+fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 13] {
     [
         (LostReason::NoSlot, &mut seen.lost_slots),
         (LostReason::SharedTrack, &mut seen.lost_tracks),
@@ -27,6 +27,7 @@ fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 12] {
         (LostReason::Organic, &mut seen.lost_organic),
         (LostReason::BoostCap, &mut seen.lost_boost_cap),
         (LostReason::ListenerCost, &mut seen.lost_listener_cost),
+        (LostReason::PaidFirst, &mut seen.lost_paid_first),
     ]
 }
 
@@ -53,6 +54,7 @@ fn report_to_wire(
         claimed: seen.claimed,
         takes: seen.takes,
         taken_micros: seen.taken_micros,
+        floor_due: seen.floor_due as f32,
         ..Default::default()
     };
     losses(&mut counts).into_iter().for_each(|(reason, count)| *count = seen.lost[reason]);
@@ -70,6 +72,7 @@ fn report_to_wire(
         off_target: off_target.map(|off_target| match off_target {
             OffTarget::Market(market) => market.into(),
             OffTarget::Surface => Vec::new(),
+            OffTarget::NoSlate | OffTarget::NoLimit => vec![off_target.code() as u8],
         }),
         qualities_digest: 0,
     }
@@ -77,7 +80,11 @@ fn report_to_wire(
 
 /// The off-target sample of a report.
 pub(super) fn off_target_from_wire(report: &v1::CellReport) -> Option<OffTarget> {
-    Some(report.off_target.as_deref()?.try_into().map_or(OffTarget::Surface, OffTarget::Market))
+    Some(match *report.off_target.as_deref()? {
+        [first, second] => OffTarget::Market([first, second]),
+        [code @ ..3] => OffTarget::from_code(code.into()),
+        _ => OffTarget::Surface,
+    })
 }
 
 /// The report of a cell on this `node`.
@@ -104,6 +111,7 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
             claimed: counts.claimed,
             takes: counts.takes,
             taken_micros: counts.taken_micros,
+            floor_due: number_or(counts.floor_due.into()),
             lost,
             ..StepInput::default()
         },
@@ -234,12 +242,15 @@ mod tests {
                 claimed: 1,
                 takes: 1,
                 taken_micros: 4,
+                floor_due: 0.25,
                 lost,
                 ..StepInput::default()
             },
         };
-        let wire = report_to_wire((5, 1), &report, &[], Some(OffTarget::Market(*b"SE")));
-        assert_eq!(off_target_from_wire(&wire), Some(OffTarget::Market(*b"SE")));
+        for off_target in [OffTarget::Market(*b"SE"), OffTarget::Surface, OffTarget::NoSlate, OffTarget::NoLimit] {
+            assert_eq!(off_target_from_wire(&report_to_wire((5, 1), &report, &[], Some(off_target))), Some(off_target));
+        }
+        let wire = report_to_wire((5, 1), &report, &[], None);
         assert_eq!((wire.campaign, wire.incarnation), (5, 1));
         assert_eq!(report_from_wire(Holder { cell_epoch: 0, ..report.holder }, wire), report);
     }

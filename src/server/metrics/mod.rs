@@ -152,6 +152,10 @@ metrics! {
         "Limit on the listener cost, by surface. It is 0 without a limit";
     boost_ceiling: ShareBy<String> = "boost_ceiling", "ratio",
         "Highest boost at the usual price, by surface. It is 0 unless the limit lowers boosts";
+    opt_in_cost: ShareBy<String> = "opt_in_listener_cost", "ratio",
+        "The part of the listener cost that opt-ins cause, by surface";
+    opt_in_ceiling: ShareBy<String> = "opt_in_ceiling", "ratio",
+        "Common boost of all opt-ins, by surface. It is 0 unless one has bid lately";
 
     outcomes: CounterBy<v1::OutcomeStatus> = "outcome", "events",
         "Outcome events answered, by status";
@@ -422,12 +426,19 @@ impl Metrics {
     /// Shows the listener cost of these surfaces, which are sorted by name, and of no others.
     pub(crate) fn set_listener_costs(&self, costs: &[SurfaceCost]) {
         let mut shown = self.surfaces.lock();
-        let gauges = [&self.listener_cost, &self.recent_slates, &self.surface_limit, &self.boost_ceiling];
+        let gauges = [
+            &self.listener_cost,
+            &self.recent_slates,
+            &self.surface_limit,
+            &self.boost_ceiling,
+            &self.opt_in_cost,
+            &self.opt_in_ceiling,
+        ];
         for name in shown.drain(..).filter(|old| costs.binary_search_by(|new| new.surface.cmp(old)).is_err()) {
             gauges.iter().for_each(|gauges| _ = gauges.remove(&[("surface", name.clone())]));
         }
-        for SurfaceCost { surface, slates, cost, limit, ceiling } in costs {
-            for (gauges, value) in gauges.iter().zip([cost, slates, limit, ceiling]) {
+        for SurfaceCost { surface, slates, cost, limit, ceiling, opt_in_cost, opt_in_ceiling } in costs {
+            for (gauges, value) in gauges.iter().zip([cost, slates, limit, ceiling, opt_in_cost, opt_in_ceiling]) {
                 gauges.get_or_create(&[("surface", surface.clone())]).set(*value);
             }
             shown.push(surface.clone());

@@ -79,6 +79,12 @@ impl Router {
             }
         }
         let (room, when_full) = self.room_for(request);
+        if open.len() > room {
+            // Paid campaigns go before opt-ins.
+            open.sort_by_cached_key(|(_, quote)| {
+                self.cell_of(quote).is_some_and(|cell| cell.view().settings.is_opt_in)
+            });
+        }
         // The quotes beyond that room get their turn if earlier ones are refused.
         let mut surplus = open.split_off(open.len().min(room));
         let (mut backoff, mut in_line) = (RETRY, Vec::new());

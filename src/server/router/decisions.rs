@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{place::Placing, score::Scoring};
 use crate::{
-    cell::{Cell, SlateTerms},
+    cell::{Cell, SlateTerms, Standing},
     topology::Entry,
 };
 use andante_api::v1::{self, DecisionReason};
@@ -75,10 +75,15 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
 fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Cell) -> (f64, f64) {
     let (query, track) = (&scoring.query, scoring.candidates.tracks[position]);
     let relevance = scoring.candidates.relevances[position];
+    let is_opt_in = cell.view().settings.is_opt_in;
+    if is_opt_in && query.opt_ins.terms().is_err() {
+        return (0.0, f64::MAX);
+    }
     let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
         return (cell.steady_score(query, track, relevance), cell.relevance_needed(query, track));
     };
-    let terms = SlateTerms { cutoff: awarded.contest.cutoff(position as u32), ..auction.terms };
+    let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
+    let terms = SlateTerms { cutoff: standing(&awarded.contest, position as u32).cutoff, ..auction.terms };
     let (score, needed) = cell.steady_bid(query, track, terms);
     (if relevance >= needed && !scoring.organic.contains(position as u32, relevance) { score } else { 0.0 }, needed)
 }
@@ -151,6 +156,8 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
         DecisionReason::Skipped => "the listener has skipped the track",
         DecisionReason::BoostCap => "even the boost cap would not move the track into the slate",
+        DecisionReason::NoSlateLength => "opt-ins bid only in requests with a slate length or a cutoff",
+        DecisionReason::NoCostLimit => "opt-ins bid only on surfaces with a limit on listener cost",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }
 }

@@ -152,6 +152,11 @@ impl<'a> FanOut<'a> {
                 cutoff: terms.map(|terms| terms.cutoff),
                 ceiling: terms.map_or(0.0, |terms| terms.ceiling.boost),
                 usual_price_micros: terms.map_or(0.0, |terms| terms.ceiling.usual_micros),
+                opt_in: self.scoring.query.opt_ins.terms().ok().map(|terms| peer::OptInTerms {
+                    ceiling: terms.ceiling,
+                    floor_share: terms.floor_share,
+                    crowded_out: terms.is_crowded_out,
+                }),
                 shards: shards.iter().map(|shard| shard.0).collect(),
                 ..Default::default()
             },
@@ -230,7 +235,11 @@ impl<'a> FanOut<'a> {
             let offer = offer(&self.scoring.query, (*candidate, place as u32), *campaign, bid);
             let route = self.routes.get(&entries[place].shard());
             if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
-                self.offers.push(offer);
+                let is_opt_in = entries[place].cell.view().settings.is_opt_in;
+                match self.scoring.auction.as_mut().filter(|_| is_opt_in) {
+                    Some(auction) => auction.opt_in_offers.push(offer),
+                    None => self.offers.push(offer),
+                }
             }
         }
     }

@@ -7,12 +7,12 @@ use tonic::Status;
 
 use super::{Router, mint::Token};
 use crate::{
-    cell::{ScoreQuery, SlateTerms},
+    cell::{OptInAccess, ScoreQuery, SlateTerms},
     exchange::Carried,
     peer::v1,
     topology::ShardSet,
 };
-use andante_campaign::{explain::LostReason, listener_cost::Ceiling, score::Intent, token::Origin};
+use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent, token::Origin};
 
 /// The most candidates in a request, which is the API's limit.
 const CANDIDATES_MAX: usize = 500;
@@ -52,7 +52,14 @@ impl Router {
         };
         let query = self.score_query(request.listener, surface, &request.market, intent);
         let skip_margin = self.settings.load().settings.skip_margin;
-        let query = ScoreQuery { typical_relevance, skip_margin, seed: request.seed, ..query };
+        let opt_ins = match (request.cutoff, request.opt_in) {
+            (None, _) => OptInAccess::NoSlate,
+            (Some(_), None) => OptInAccess::NoLimit,
+            (Some(_), Some(v1::OptInTerms { ceiling, floor_share, crowded_out })) => {
+                OptInAccess::Open(OptInTerms { ceiling, floor_share, is_crowded_out: crowded_out })
+            }
+        };
+        let query = ScoreQuery { typical_relevance, skip_margin, opt_ins, seed: request.seed, ..query };
         let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
         let terms = request.cutoff.map(|cutoff| SlateTerms { cutoff, ceiling });
         let catalog = self.topology.catalog.pin();

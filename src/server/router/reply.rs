@@ -32,7 +32,7 @@ impl Router {
                 slate = awarded.slate(scoring, &placed);
             }
             if paid_offers > 0 {
-                offers.extend(awarded.protections(scoring, paid_offers));
+                offers.extend(awarded.protections(scoring, &placing.shown));
                 offers.sort_unstable_by_key(|offer| offer.candidate);
             }
         }
@@ -104,6 +104,7 @@ impl Router {
                 price_micros: settings.money(winner.price_micros),
                 quote: quote.sign(&keys, cluster),
                 protects: false,
+                opt_in: settings.is_opt_in,
             });
             true
         });

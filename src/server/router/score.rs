@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     blocked::OwnerBlocks,
-    cell::{Bid, ScoreQuery, track_key},
+    cell::{Bid, OptInAccess, ScoreQuery, track_key},
     topology::{Entry, Route, TrackEntries},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
@@ -95,7 +95,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         self.entries(offer.candidate as usize).get(offer.place as usize)
     }
 
-    /// Appends the bids of this node's cells in the shards that `is_local` accepts.
+    /// Appends the bids of this node's cells in the shards that `is_local` accepts. The auction keeps those of opt-ins.
     pub(super) fn collect_bids(
         &mut self,
         offers: &mut Vec<Offer>,
@@ -121,7 +121,9 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (None, Some(auction)) => {
                         entry.cell.bid_for_slate(query, auction.terms, (track, relevance), is_dry_run).map(|bid| {
                             auction.bids.push((i as u32, place, bid));
-                            bid.offer(query, auction.terms, (i as u32, place), entry.key())
+                            let mut offer = bid.offer(query, auction.terms, (i as u32, place), entry.key());
+                            auction.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
+                            offer
                         })
                     }
                     (None, None) => entry
@@ -203,6 +205,9 @@ impl Router {
         let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(call));
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
+        let organic = slate::organic(request, &candidates.relevances);
+        let auction =
+            organic.has_slate().then(|| Auction::new(self, settings, (surface.hash, &request.surface), &organic));
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
                 self.sources.peek(surface.hash, &request.model, relevances)
@@ -210,6 +215,7 @@ impl Router {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
             skip_margin: settings.skip_margin,
+            opt_ins: auction.as_ref().map_or(OptInAccess::NoSlate, |auction| auction.opt_ins),
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
@@ -228,9 +234,6 @@ impl Router {
                 blocked.extend(entries.map(|entries| (position, entries.clone())));
             }
         }
-        let organic = slate::organic(request, &candidates.relevances);
-        let auction =
-            organic.has_slate().then(|| Auction::new(self, settings, (surface.hash, &request.surface), &organic));
         let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
         skipped.sort_unstable();
         let mut scoring = Scoring {
@@ -292,6 +295,7 @@ impl Router {
             intent,
             typical_relevance: 1.0,
             skip_margin: 1.0,
+            opt_ins: OptInAccess::NoSlate,
             seed: 0,
         }
     }

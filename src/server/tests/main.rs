@@ -1,5 +1,6 @@
 //! Tests of whole nodes and clusters inside one process, on stores in memory.
 
+mod allocation;
 mod api;
 mod broken_links;
 mod cluster_router;

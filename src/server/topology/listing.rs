@@ -27,6 +27,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         end_ms: settings.end_ms,
         price_micros: settings.price_micros,
         counts_plays: settings.counts_plays,
+        opt_in: settings.is_opt_in,
         frequency_cap: settings.frequency.cap,
         frequency_window_ms: settings.frequency.window_ms,
         active: settings.active,
@@ -61,6 +62,7 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         end_ms: campaign.end_ms,
         price_micros: campaign.price_micros,
         counts_plays: campaign.counts_plays,
+        is_opt_in: campaign.opt_in,
         relative_floor: campaign.relative_floor,
         frequency: FrequencyLimit { cap: campaign.frequency_cap, window_ms: campaign.frequency_window_ms },
         active: campaign.active,
@@ -75,7 +77,19 @@ pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
     let [offer_mu, preview_mu] = [weights.offer_mu, weights.preview_mu].map(|other| (other != mu).then_some(other));
     let score::Throttle { at_ms, credit, credit_per_ms } = weights.throttle;
     let throttle = (weights.throttle != score::Throttle::OPEN).then_some(Throttle { at_ms, credit, credit_per_ms });
-    Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, throttle }
+    let floor_factor = Some(weights.floor_factor).filter(|factor| *factor != 1.0);
+    Weights {
+        mu,
+        offer_mu,
+        preview_mu,
+        value_scale,
+        price_scale,
+        boost_cap,
+        relevance_floor,
+        probe_chance,
+        throttle,
+        floor_factor,
+    }
 }
 
 /// Weights from another node.
@@ -95,6 +109,7 @@ pub(crate) fn from_wire(weights: Weights) -> score::Weights {
         relevance_floor,
         probe_chance,
         throttle,
+        floor_factor: weights.floor_factor.unwrap_or(1.0),
     }
 }
 

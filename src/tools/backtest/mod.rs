@@ -266,6 +266,7 @@ impl<'a> Replay<'a> {
         let settings = Settings {
             plan_from_ms: 0,
             plan_from_micros: 0,
+            is_opt_in: false,
             start_ms: START_MS,
             end_ms,
             budget_micros,

@@ -13,7 +13,7 @@ use andante_campaign::{
     token::surface_hash,
     traffic::HOUR_MS,
 };
-use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, WaitingClaim};
+use andante_server::cell::{Bid, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim};
 
 use super::{
     Options, Report, SLOTS, START_MS,
@@ -174,6 +174,8 @@ impl<'a> Market<'a> {
             intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
             typical_relevance: scale.learn(request.relevances()),
             skip_margin: self.cluster.skip_margin(),
+            // A market has no opt-ins.
+            opt_ins: OptInAccess::NoLimit,
             seed,
         };
         let unit = self.record.unit(request, query.typical_relevance);

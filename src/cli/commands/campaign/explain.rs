@@ -4,7 +4,7 @@ use andante_api::v1::{CheckResult, ExplainCampaignRequest, ExplainCampaignRespon
 use andante_campaign::explain::Pace;
 
 use crate::shared::{
-    campaign::{condition, list::pace},
+    campaign::{condition, floor, list::pace},
     connect::Common,
     look::{self, in_line, money, percent},
     output::Output,
@@ -50,14 +50,19 @@ fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     let amount = |micros| {
         plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
     };
-    let plan = if pace == Some(Pace::Ahead) { "which is ahead of the plan of" } else { "and the plan is at" };
-    lines.push(format!("settled    {}, {plan} {}", amount(settled_micros), amount(planned_micros)));
-    let share = percent::<0>(projected_micros as f64 / budget_micros.max(1) as f64);
-    lines.push(format!(
-        "projected  {} of {} ({share}), if nothing changes",
-        amount(projected_micros),
-        plays(budget_micros).unwrap_or_else(|| money(budget_micros))
-    ));
+    if let Some(factor) = explained.floor_factor {
+        lines.push(format!("delivered  {}. An opt-in has no goal and no plan", amount(settled_micros)));
+        lines.push(format!("floor      {}", floor(factor)));
+    } else {
+        let plan = if pace == Some(Pace::Ahead) { "which is ahead of the plan of" } else { "and the plan is at" };
+        lines.push(format!("settled    {}, {plan} {}", amount(settled_micros), amount(planned_micros)));
+        let share = percent::<0>(projected_micros as f64 / budget_micros.max(1) as f64);
+        lines.push(format!(
+            "projected  {} of {} ({share}), if nothing changes",
+            amount(projected_micros),
+            plays(budget_micros).unwrap_or_else(|| money(budget_micros))
+        ));
+    }
     match explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
         Some(first) => {
             lines.push(format!("blocked    {}: {}", condition(first), in_line(&first.finding)));
@@ -124,5 +129,15 @@ advice     Change b.";
         assert!(shown.ends_with(end) && shown.contains("t\\u000a1") && shown.contains("90 %"), "{shown}");
         let ahead = describe(&ExplainCampaignResponse { planned_micros: 500_000, ..explained }, Some(Pace::Ahead));
         assert!(ahead.contains("settled    1.24, which is ahead of the plan of 0.50"), "{ahead}");
+        let opt_in = ExplainCampaignResponse {
+            settled_micros: 7,
+            counts_plays: true,
+            floor_factor: Some(1.8),
+            ..Default::default()
+        };
+        let end = "delivered  7 plays. An opt-in has no goal and no plan
+floor      the artist is below the floor, so the boost is multiplied by 1.80
+verdict    nothing blocks the campaign";
+        assert!(describe(&opt_in, None).ends_with(end));
     }
 }

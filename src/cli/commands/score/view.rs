@@ -59,7 +59,8 @@ fn offer(offer: &Offer) -> String {
     if offer.protects {
         return format!("{track} is in the slate anyway and stays there, because campaign {campaign} contains it");
     }
-    format!("offer for {track} from campaign {campaign} of {owner} at {price}\n  quote {quote}")
+    let terms = if offer.opt_in { "as an opt-in".to_owned() } else { format!("at {price}") };
+    format!("offer for {track} from campaign {campaign} of {owner} {terms}\n  quote {quote}")
 }
 
 fn scores(response: &ScoreResponse) -> String {
@@ -92,7 +93,7 @@ fn decisions(decisions: &[CampaignDecision]) -> String {
             decision.track_id.clone(),
             decision.campaign.clone(),
             money(decision.price_micros),
-            format!("{:.4}", decision.relevance_needed),
+            if decision.relevance_needed < f64::MAX { format!("{:.4}", decision.relevance_needed) } else { "-".into() },
             json::status_line(decision.reason(), &decision.detail),
         ]);
     }

@@ -30,7 +30,7 @@ use crate::{
     },
     shared::{
         campaign::{
-            changes, condition,
+            changes, condition, floor,
             list::{explanation, pace},
             lock,
         },
@@ -100,6 +100,8 @@ struct Delivery {
     verb: &'static str,
     /// `budget` or `goal`.
     limit: &'static str,
+    /// An opt-in has this sentence about its floor in place of a projection.
+    floor: Option<String>,
     held_back: Vec<String>,
 }
 
@@ -217,6 +219,7 @@ impl Delivery {
             meter: Meter::projection(settled_micros, planned_micros, projected_micros, budget_micros),
             verb: unit.verb(),
             limit: if explained.counts_plays { "goal" } else { "budget" },
+            floor: explained.floor_factor.map(|factor| text::sentence(&floor(factor))),
             held_back: held_back.map(|track| track.track_id.clone()).collect(),
         }
     }

@@ -75,7 +75,8 @@ class Ranking:
 
     A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
     Promoted tracks displace the least relevant other tracks. An offer is not claimed if your rule allows its track only
-    in place of a protected one, for example because both have the same artist.
+    in place of a protected one, for example because both have the same artist. The offers of opt-ins get only
+    what the paid ones leave.
 
     Example:
         ranking = Ranking(relevances, reply.offers, choose=10)
@@ -115,6 +116,7 @@ class Ranking:
         self._protected = {offer.track_id for offer in self._given if offer.protects}
         if self._protected:
             self._protected.intersection_update(self._organic)
+        self._open_to_paid = {offer.track_id for offer in self._given if offer.protects and offer.opt_in}
         if self._offers:
             for track in [*(self._organic if only_moved else []), *islice(self._by_relevance, organic_depth)]:
                 self._offers.pop(track, None)
@@ -179,22 +181,33 @@ class Ranking:
         return self._chosen(dict(self._by_relevance))
 
     def _tracks(self, offers: Iterable[Offer]) -> list[str]:
-        """Builds the slate with these lifts and all protected tracks. That usually runs the rule one to three times."""
+        """Builds the slate with the paid lifts, and then lets the opt-ins in."""
         lifts = {offer.track_id: offer for offer in offers}
+        paid = {track: offer for track, offer in lifts.items() if not offer.opt_in}
+        first = self._lifted(self._organic, {}, paid, self._protected - self._open_to_paid)
+        placed = {track: paid[track] for track in first if track in paid}
+        opt_ins = {track: offer for track, offer in lifts.items() if offer.opt_in}
+        return self._lifted(first, placed, opt_ins, {*placed, *self._protected.intersection(first)})
+
+    def _lifted(self, base: list[str], fixed: dict[str, Offer], lifts: dict[str, Offer], kept: set[str]) -> list[str]:
+        """Adds lifts to the slate `base`, which has the lifts `fixed`. None of them may displace a track of `kept`.
+
+        That usually runs the rule one to three times.
+        """
         while lifts:
-            ranked = apply_offers(self._relevances, lifts.values())
+            ranked = apply_offers(self._relevances, (fixed | lifts).values())
             plain = self._chosen(dict(ranked))
-            if self._protected.issubset(plain):
+            if kept.issubset(plain):
                 return plain
-            # The rule first chooses the tracks with the protected ones in front, and then orders what it has chosen.
-            members = set(self._chosen(_moved_to_front(ranked, self._protected)))
+            # The rule first chooses the tracks with the kept ones in front, and then orders what it has chosen.
+            members = set(self._chosen(_moved_to_front(ranked, kept)))
             tracks = self._chosen(_others_moved_back(ranked, members))
-            if self._protected.issubset(tracks):
+            if kept.issubset(tracks):
                 return tracks
-            # The rule still drops a protected track, so try again without the weakest lift that it used.
+            # The rule still drops a kept track, so try again without the weakest lift that it used.
             used = [track for track in ranked if track in lifts and track in plain]
             lifts = {track: lifts[track] for track in used[:-1]}
-        return list(self._organic)
+        return list(base)
 
     def _chosen(self, ranked: dict[str, float]) -> list[str]:
         return list(self._choose(ranked) if callable(self._choose) else islice(ranked, self._choose))

@@ -14,7 +14,7 @@ use tonic::service::Routes;
 
 use super::*;
 use crate::{
-    cell::{Cell, ScoreQuery, TakeRefused, Taken, track_key},
+    cell::{Cell, OptInAccess, ScoreQuery, TakeRefused, Taken, track_key},
     settings::{ClusterSettings, VersionedSettings},
     shard::BookMachine,
     topology::Catalog,
@@ -152,6 +152,7 @@ impl Stage {
             intent: Intent::Slots,
             typical_relevance: 1.0,
             skip_margin: 0.3,
+            opt_ins: OptInAccess::NoSlate,
             seed: 0,
         })
     }
@@ -427,6 +428,7 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
             intent: Intent::Slots,
             typical_relevance: 1.0,
             skip_margin: 0.3,
+            opt_ins: OptInAccess::NoSlate,
             seed: 0,
         };
         let _ = stage.cell(key).bid(&query, track_key("track"), 1.0);

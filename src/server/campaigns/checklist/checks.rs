@@ -40,7 +40,8 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         checks.extend(of_requests(facts));
     }
     let has_traffic = checks.iter().all(|check| check.result() == CheckResult::Passes);
-    if let Some(diagnosis) = facts.diagnosis.filter(|_| has_traffic) {
+    if let Some(diagnosis) = facts.diagnosis.filter(|diagnosis| has_traffic && !diagnosis.blocks(LostReason::NoTraffic))
+    {
         checks.extend(of_candidates(facts, &diagnosis));
         checks.extend(of_placements(facts, &diagnosis));
     }
@@ -59,7 +60,7 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
     conditions.into_iter().map(check_of).collect()
 }
 
-fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
+pub(super) fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
     DeliveryCheck { condition: condition.into(), result: result.into(), finding: finding.into(), advice: advice.into() }
 }
@@ -193,16 +194,17 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
             markets += &format!(" Its tracks are {also}requested in {}.", String::from_utf8_lossy(&market));
         }
         Some(OffTarget::Surface) => surfaces += &format!(" Its tracks are {also}requested on other surfaces."),
-        None => {}
+        Some(OffTarget::NoSlate | OffTarget::NoLimit) | None => {}
     }
-    let misses_markets = !is_on_target && facts.off_target != Some(OffTarget::Surface);
+    let misses_markets = !is_on_target && matches!(facts.off_target, Some(OffTarget::Market(_)));
+    let misses_surfaces = !is_on_target && facts.off_target == Some(OffTarget::Surface);
     let mut checks = vec![
         check(Condition::TracksRequested, false, "Requests contain its tracks.", ""),
         check(Condition::Markets, misses_markets, markets, "Add the markets in which its tracks are requested."),
     ];
     if !misses_markets {
         let advice = "Compare its surfaces with the ranker's names, or target all surfaces.";
-        checks.push(check(Condition::Surfaces, !is_on_target, surfaces, advice));
+        checks.push(check(Condition::Surfaces, misses_surfaces, surfaces, advice));
     }
     if is_on_target {
         let only_previews = facts.diagnosis.is_some_and(|diagnosis| diagnosis.blocks(LostReason::OnlyPreviews));

@@ -6,7 +6,6 @@ import andante.v1.Placement;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -20,7 +19,8 @@ import java.util.stream.Stream;
  * Candidates in the order of relevance × (1 + score), best first. {@link #top(int)} gives the slate.
  *
  * <p>A track whose offer has {@code protects} set stays in the slate, is never claimed, and is ordered by its own
- * relevance. Promoted tracks displace the least relevant other tracks.
+ * relevance. Promoted tracks displace the least relevant other tracks. The offers of opt-ins get only what the paid ones
+ * leave.
  *
  * <p>Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
  * once appears once, with its highest relevance. A ranking is immutable and never calls a node.
@@ -42,6 +42,10 @@ public final class Ranking {
             return offer.isEmpty() ? relevance : relevance * (1 + offer.get().getScore());
         }
 
+        private boolean isPaid() {
+            return offer.isPresent() && !offer.get().getOptIn();
+        }
+
         private Track with(Optional<Offer> newOffer, Optional<Placement> newPlacement) {
             return new Track(candidate, trackId, relevance, newOffer, newPlacement);
         }
@@ -51,11 +55,12 @@ public final class Ranking {
     static final double RELEVANCE_MAX = 1_000_000;
 
     private final List<Track> tracks;
-    private final Set<String> protectedIds;
+    /** The protecting offers by their tracks. */
+    private final Map<String, Offer> protections;
 
-    private Ranking(Stream<Track> tracks, Set<String> protectedIds) {
+    private Ranking(Stream<Track> tracks, Map<String, Offer> protections) {
         this.tracks = tracks.sorted(bestFirst(Track::lifted)).toList();
-        this.protectedIds = protectedIds;
+        this.protections = protections;
     }
 
     /**
@@ -73,16 +78,16 @@ public final class Ranking {
             Track track = new Track(i, trackIds.get(i), relevances.get(i), Optional.empty(), Optional.empty());
             tracks.merge(track.trackId(), track, Ranking::merged);
         }
-        Set<String> protectedIds = new HashSet<>();
+        Map<String, Offer> protections = new HashMap<>();
         for (Offer offer : offers) {
             if (offer.getProtects()) {
-                protectedIds.add(offer.getTrackId());
+                protections.put(offer.getTrackId(), offer);
             } else {
                 tracks.computeIfPresent(
                     offer.getTrackId(), (id, track) -> track.with(Optional.of(offer), Optional.empty()));
             }
         }
-        return new Ranking(tracks.values().stream(), protectedIds);
+        return new Ranking(tracks.values().stream(), protections);
     }
 
     /**
@@ -93,21 +98,26 @@ public final class Ranking {
         return tracks;
     }
 
-    /** Returns whether no promoted track may displace this one. */
+    /** Returns whether the track has a protecting offer, so that promoted tracks should displace others. */
     public boolean protects(String trackId) {
-        return protectedIds.contains(trackId);
+        return protections.containsKey(trackId);
     }
 
     /**
      * Returns the slate of {@code size} tracks, or all tracks if there are fewer. It has the protected tracks that
-     * would be in it without promotion, and the best of the others.
+     * would be in it without promotion, the paid tracks that would be in it without opt-ins, and the best of the others.
      */
     public List<Track> top(int size) {
-        if (protectedIds.isEmpty()) {
+        if (protections.isEmpty() && tracks.stream().allMatch(track -> track.offer().isEmpty() || track.isPaid())) {
             return tracks.subList(0, Math.min(size, tracks.size()));
         }
         Set<String> organic = ids(organic(size));
-        return bestWith(size, track -> protects(track.trackId()) && organic.contains(track.trackId()));
+        Predicate<Track> isProtected = track -> protects(track.trackId()) && organic.contains(track.trackId());
+        List<Track> withoutOptIns =
+            tracks.stream().sorted(bestFirst(track -> track.isPaid() ? track.lifted() : track.relevance())).toList();
+        Set<String> first =
+            ids(bestWith(withoutOptIns, size, isProtected.and(track -> !protections.get(track.trackId()).getOptIn())));
+        return bestWith(size, isProtected.or(Track::isPaid).and(track -> first.contains(track.trackId())));
     }
 
     /** Returns the tracks that lifts push out of a slate of this size, most relevant first. */
@@ -171,11 +181,15 @@ public final class Ranking {
             Optional<Placement> placement = Optional.ofNullable(placed.get(track.trackId())).or(track::placement);
             boolean isPaid = placement.isPresent() && !placement.get().getHoldOut();
             return track.with(isPaid ? track.offer() : Optional.empty(), placement);
-        }), protectedIds);
+        }), protections);
     }
 
     /** Returns the tracks that must stay and the best of the others, up to {@code size} in all, best first. */
     List<Track> bestWith(int size, Predicate<Track> stays) {
+        return bestWith(tracks, size, stays);
+    }
+
+    private static List<Track> bestWith(List<Track> tracks, int size, Predicate<Track> stays) {
         long room = size - tracks.stream().filter(stays).count();
         List<Track> best = new ArrayList<>();
         for (Track track : tracks) {
@@ -194,7 +208,7 @@ public final class Ranking {
     private Ranking withoutLifts(Set<String> trackIds) {
         Stream<Track> changed = tracks.stream()
             .map(track -> trackIds.contains(track.trackId()) ? track.with(Optional.empty(), track.placement()) : track);
-        return new Ranking(changed, protectedIds);
+        return new Ranking(changed, protections);
     }
 
     /** Returns the slate of this size without promotion. */

@@ -1,0 +1,139 @@
+use proptest::prelude::*;
+
+use super::*;
+
+const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
+
+fn bid(candidate: u32, score: f64) -> Offer {
+    Offer { candidate, place: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
+}
+
+fn of_length(length: usize) -> Organic {
+    Organic::new(SlateRule { length, ..SlateRule::default() }, &RELEVANCES)
+}
+
+#[test]
+fn a_boosted_candidate_displaces_the_least_relevant_track_that_is_not_protected() {
+    let bids = [bid(3, 0.2), bid(4, 0.6)];
+    for (protected, room, slate, cost) in [
+        (&[][..], 9, [0, 4, 1], 0.2),
+        (&[2], 9, [0, 4, 2], 0.3),
+        (&[1, 2], 9, [0, 1, 2], 0.0),
+        (&[], 0, [0, 1, 2], 0.0),
+    ] {
+        let contest = of_length(3).contest(&RELEVANCES, &bids, room, |position| protected.contains(&position));
+        assert_eq!(contest.slate(&RELEVANCES, &contest.winners), slate, "{protected:?}");
+        assert!((contest.cost(&RELEVANCES, &contest.winners) - cost / 2.7).abs() < 1e-9, "{protected:?}");
+    }
+}
+
+#[test]
+fn a_cutoff_counts_the_boosts_of_the_other_candidates() {
+    let contest = of_length(3).contest(&RELEVANCES, &[bid(3, 0.2), bid(4, 0.6)], 9, |_| false);
+    assert_eq!([3, 4, 5].map(|candidate| contest.cutoff(candidate)), [0.9, 0.7 * 1.2, 0.9]);
+    assert_eq!(of_length(3).contest(&RELEVANCES, &[], 9, |_| true).cutoff(3), f64::INFINITY);
+}
+
+#[test]
+fn the_highest_price_gets_a_shared_track_only_if_its_own_boost_is_enough() {
+    for (score, winner) in [(0.15, 9), (0.14, 3)] {
+        let bids = [bid(3, 0.5), Offer { campaign: 9, price_micros: 6, ..bid(3, score) }];
+        let contest = of_length(3).contest(&RELEVANCES, &bids, 9, |_| false);
+        assert_eq!(contest.winners.iter().map(|bid| bid.campaign).collect::<Vec<_>>(), [winner]);
+    }
+}
+
+#[test]
+fn the_cutoff_and_the_depth_decide_what_is_organic() {
+    for (length, cutoff, organic_depth, organic, lowest) in
+        [(2, 0.0, 0, 2, 0.9), (2, 0.7, 0, 4, 0.7), (2, 0.0, 5, 5, 0.9), (9, 0.0, 0, 6, 0.5), (3, 0.95, 0, 1, 0.95)]
+    {
+        let found = Organic::new(SlateRule { length, cutoff, organic_depth }, &RELEVANCES);
+        let count = (0..).zip(RELEVANCES).filter(|(position, relevance)| found.contains(*position, *relevance)).count();
+        assert_eq!((count, found.cutoff()), (organic, lowest), "{length} {cutoff} {organic_depth}");
+    }
+}
+
+#[test]
+fn a_caller_may_send_its_cutoff_without_the_tracks_of_its_slate() {
+    let organic = Organic::new(SlateRule { length: 2, cutoff: 1.2, organic_depth: 0 }, &RELEVANCES);
+    let contest = organic.contest(&RELEVANCES, &[bid(0, 0.5), bid(1, 0.5), bid(2, 0.6)], 9, |_| true);
+    assert_eq!(contest.winners, [bid(0, 0.5), bid(1, 0.5)]);
+    assert!((contest.cost(&RELEVANCES, &contest.winners) - 0.5 / 2.4).abs() < 1e-9);
+}
+
+#[test]
+fn opt_ins_take_only_what_paid_winners_leave() {
+    // The slate has the tracks 0 to 3, and the opt-ins raise the tracks 4 and 5 to 1.2 and 1.0.
+    let opt_ins = [Offer { campaign: 9, ..bid(4, 1.0) }, Offer { campaign: 9, ..bid(5, 1.0) }];
+    for (case, paid, spared, room, slate, costs) in [
+        ("opt-ins alone", None, &[][..], 9, [4, 0, 5, 1], [0.4, 0.4]),
+        ("an opted-in track stays", None, &[3], 9, [4, 0, 5, 3], [0.6, 0.6]),
+        ("a paid winner displaces it", Some(bid(5, 0.7)), &[3], 9, [4, 0, 1, 5], [0.4, 0.2]),
+        ("a weak paid winner is not pushed out", Some(bid(5, 0.5)), &[], 9, [0, 1, 2, 5], [0.2, 0.0]),
+        ("a paid winner takes the room", Some(bid(5, 0.7)), &[], 1, [0, 1, 5, 2], [0.2, 0.0]),
+        ("a paid bid that is too low leaves its track", Some(bid(4, 0.1)), &[], 1, [4, 0, 1, 2], [0.1, 0.1]),
+    ] {
+        let mut contest = of_length(4).contest(&RELEVANCES, paid.as_slice(), room, |_| false);
+        contest.admit_opt_ins(&RELEVANCES, &opt_ins, room, |position| spared.contains(&position));
+        let played = &contest.winners;
+        assert_eq!(contest.slate(&RELEVANCES, played), slate, "{case}");
+        let found = [contest.cost(&RELEVANCES, played), contest.opt_in_cost(&RELEVANCES, played)];
+        assert!(found.iter().zip(costs).all(|(found, cost)| (found - cost / 3.4).abs() < 1e-9), "{case}: {found:?}");
+        assert!(played.iter().all(|bid| contest.is_opt_in(bid.candidate) == (bid.campaign == 9)), "{case}");
+    }
+}
+
+/// A relevance, whether the track is protected and whether it is spared, and the scores of a paid bid and an opt-in.
+fn candidate() -> impl Strategy<Value = (u8, [bool; 2], [Option<f64>; 2])> {
+    let (flag, score) = (prop::bool::weighted(0.3), prop::option::of(0.001..2.0f64));
+    (1..20u8, [flag, flag], [score.clone(), score])
+}
+
+proptest! {
+    #[test]
+    fn a_plain_sort_gives_the_same_slate_and_opt_ins_change_nothing_for_paid_campaigns(
+        candidates in prop::collection::vec(candidate(), 1..30),
+        length in 1..12usize,
+        room in 0..12usize,
+    ) {
+        let relevances: Vec<f64> = candidates.iter().map(|(relevance, ..)| f64::from(*relevance)).collect();
+        let organic = Organic::new(SlateRule { length, ..SlateRule::default() }, &relevances);
+        let is_organic = |position: u32| organic.contains(position, relevances[position as usize]);
+        let [paid, opt_ins]: [Vec<Offer>; 2] = [0, 1].map(|kind| {
+            let outside = (0..).zip(&candidates).filter(|(position, _)| !is_organic(*position));
+            outside.filter_map(|(position, (.., scores))| Some(bid(position, scores[kind]?))).collect()
+        });
+        let alone = organic.contest(&relevances, &paid, room, |position| candidates[position as usize].1[0]);
+        let mut both = alone.clone();
+        both.admit_opt_ins(&relevances, &opt_ins, room, |position| candidates[position as usize].1[1]);
+
+        prop_assert!(both.winners.starts_with(&alone.winners));
+        prop_assert!((0..relevances.len() as u32).all(|position| both.cutoff(position) == alone.cutoff(position)));
+        let paid_cost = both.cost(&relevances, &both.winners) - both.opt_in_cost(&relevances, &both.winners);
+        prop_assert!((paid_cost - alone.cost(&relevances, &alone.winners)).abs() < 1e-9);
+        let with_opt_ins = both.slate(&relevances, &both.winners);
+        for position in alone.slate(&relevances, &alone.winners) {
+            let may_go = is_organic(position) && candidates[position as usize].1 == [false; 2];
+            prop_assert!(may_go || with_opt_ins.contains(&position));
+        }
+
+        for contest in [alone, both] {
+            let mut slate = contest.slate(&relevances, &contest.winners);
+            prop_assert!(contest.winners.len() <= room && slate.len() == length.min(relevances.len()));
+            prop_assert!((0.0..1.0).contains(&contest.cost(&relevances, &contest.winners)));
+            let mut values = relevances.clone();
+            let protected = contest.protections(&contest.winners).into_iter().map(|kept| (kept.candidate, kept.score));
+            for (position, score) in contest.winners.iter().map(|bid| (bid.candidate, bid.score)).chain(protected) {
+                prop_assert!(slate.contains(&position));
+                values[position as usize] *= 1.0 + score;
+            }
+            let mut sorted: Vec<u32> = (0..values.len() as u32).collect();
+            sorted.sort_by_key(|position| rank(*position, values[*position as usize]));
+            sorted.truncate(length);
+            sorted.sort_unstable();
+            slate.sort_unstable();
+            prop_assert_eq!(sorted, slate);
+        }
+    }
+}

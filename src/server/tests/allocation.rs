@@ -1,0 +1,172 @@
+//! How opt-ins share the listener cost that paid campaigns leave, and how they explain themselves.
+
+use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_campaign::{
+    limits::{MICROS_MAX, TIME_MAX_MS},
+    proto,
+};
+use andante_server::{node::Node, settings::ClusterSettings};
+use andante_testkit::{
+    campaign,
+    served::{Served, TIMEOUT, score_request, spec},
+    trio::Trio,
+};
+use tokio::time::Instant;
+
+fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
+}
+
+/// Opts in the tracks of one artist, each of which is a letter. Returns the name of their campaign.
+async fn opt_in(node: &Node, tracks: &str) -> String {
+    let carrier = proto::Spec {
+        tracks: tracks.chars().map(String::from).collect(),
+        end_ms: TIME_MAX_MS,
+        budget_micros: MICROS_MAX,
+        price_micros: 1,
+        counts_plays: true,
+        opt_in: Some(proto::OptIn { artist: tracks.into() }),
+        ..campaign::spec(tracks)
+    };
+    node.campaigns().create(tracks, carrier, deadline()).await.expect("creates");
+    tracks.into()
+}
+
+async fn set(node: &Node, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
+    node.change_cluster_settings(change, None, deadline()).await.expect("changes");
+}
+
+/// A slate of four has the tracks a to d without promotion.
+fn request() -> v1::ScoreRequest {
+    let tracks = [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7), ("e", 0.69), ("f", 0.6), ("g", 0.1)];
+    let candidates = tracks.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
+    v1::ScoreRequest { offers: true, explain: true, slate_length: 4, candidates, ..score_request("", 0) }
+}
+
+/// The offers, with the protected tracks in capitals and with a tilde before those of opt-ins.
+fn offers(response: &v1::ScoreResponse) -> String {
+    let shown = |offer: &v1::Offer| {
+        let track = if offer.protects { offer.track_id.to_uppercase() } else { offer.track_id.clone() };
+        format!("{}{track}", if offer.opt_in { "~" } else { "" })
+    };
+    response.offers.iter().map(shown).collect::<Vec<_>>().join(" ")
+}
+
+fn decision<'a>(response: &'a v1::ScoreResponse, campaign: &str, track: &str) -> &'a v1::CampaignDecision {
+    let is_it = |decision: &&v1::CampaignDecision| decision.campaign == campaign && decision.track_id == track;
+    response.decisions.iter().find(is_it).expect("the campaign has the track")
+}
+
+/// Repeats a request until its response meets a condition.
+async fn until(
+    node: &Node,
+    request: &v1::ScoreRequest,
+    holds: impl Fn(&v1::ScoreResponse) -> bool,
+) -> v1::ScoreResponse {
+    let until = deadline();
+    loop {
+        let response = node.router().score(request, deadline()).await;
+        if holds(&response) {
+            return response;
+        }
+        assert!(Instant::now() < until, "{response:?}");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Repeats a request until this condition is the first that blocks a campaign.
+async fn until_blocked(
+    served: &Served,
+    request: &v1::ScoreRequest,
+    name: &str,
+    (condition, finding): (DeliveryCondition, &str),
+) -> v1::ExplainCampaignResponse {
+    let until = deadline();
+    loop {
+        for _ in 0..20 {
+            served.node.router().score(request, deadline()).await;
+        }
+        let explain = v1::ExplainCampaignRequest { name: name.into() };
+        let explained = served.campaign().explain_campaign(explain).await.expect("explains").into_inner();
+        if explained.blocked_by() == condition && explained.checks.iter().any(|check| check.finding.contains(finding)) {
+            return explained;
+        }
+        assert!(Instant::now() < until, "{explained:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leave() {
+    let served = Served::start().await;
+    let node = &*served.node;
+    set(node, |settings| settings.listener_cost_limit = 0.5).await;
+    let artist = opt_in(node, "defg").await;
+    let without_slate = v1::ScoreRequest { slate_length: 0, ..request() };
+    until_blocked(&served, &without_slate, &artist, (DeliveryCondition::BillableRequests, "no slate length")).await;
+    let response = node.router().score(&without_slate, deadline()).await;
+    assert_eq!((&*offers(&response), decision(&response, &artist, "e").reason()), ("", DecisionReason::NoSlateLength));
+
+    // The ceiling rises to the boost cap, because no slate can reach this limit.
+    let response = until(node, &request(), |response| offers(response) == "~D ~e ~f").await;
+    let reasons = ["d", "e", "g"].map(|track| decision(&response, &artist, track).reason());
+    assert_eq!(reasons, [DecisionReason::Organic, DecisionReason::Promoted, DecisionReason::BoostCap]);
+    let promoted = decision(&response, &artist, "f");
+    assert!(promoted.price_micros == 0 && (0.45..0.64).contains(&promoted.relevance_needed), "{promoted:?}");
+    let slots = v1::ScoreRequest { offers: false, slots: 1, ..request() };
+    let finished = until(node, &slots, |response| !response.placements.is_empty()).await;
+    assert!(["e", "f"].contains(&&*finished.placements[0].track_id), "{finished:?}");
+    assert!(finished.slate.contains(&"d".into()) && !finished.slate.contains(&"c".into()), "{finished:?}");
+    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::Unspecified, "It shares")).await;
+    let amounts = [explained.budget_micros, explained.planned_micros, explained.projected_micros];
+    assert_eq!((amounts, explained.floor_factor, &*explained.explanation), ([0; 3], Some(1.0), ""));
+    assert!(explained.checks.iter().all(|check| check.condition() != DeliveryCondition::BudgetLeft));
+
+    // A paid campaign gets the track that both have, and it displaces an opted-in one.
+    served.create(v1::CampaignSpec { track_ids: vec!["f".into()], budget_micros: 1 << 50, ..spec("paid") }).await;
+    let both = until(node, &request(), |response| offers(response) == "~e f").await;
+    assert_eq!(decision(&both, &artist, "f").reason(), DecisionReason::Outbid);
+    set(node, |settings| settings.listener_cap = 1).await;
+    let quotes = both.offers.into_iter().map(|offer| offer.quote).collect();
+    let results = node.router().claim(&v1::ClaimRequest { quotes, ..Default::default() }, deadline()).await;
+    assert!(results.iter().map(v1::ClaimResult::status).eq([ClaimStatus::ListenerCap, ClaimStatus::Placed]));
+    let capped = until(node, &request(), |response| offers(response) == "f").await;
+    assert_eq!(decision(&capped, &artist, "e").reason(), DecisionReason::NoSlot);
+
+    set(node, |settings| (settings.listener_cap, settings.listener_cost_limit) = (0, 0.0)).await;
+    let response = node.router().score(&request(), deadline()).await;
+    assert_eq!(decision(&response, &artist, "e").reason(), DecisionReason::NoCostLimit);
+    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::ListenerCost, "None of")).await;
+    assert_eq!(explained.explanation, "no limit on listener cost is set, which opt-ins need");
+
+    // On this surface, the paid campaign alone would cost more than the limit.
+    set(node, |settings| settings.surface_cost_limits = [("mix".into(), 0.002)].into()).await;
+    let (other, mut mix) = (opt_in(node, "h").await, v1::ScoreRequest { surface: "mix".into(), ..request() });
+    mix.candidates.push(v1::Candidate { track_id: "h".into(), relevance: 0.6 });
+    until_blocked(&served, &mix, &other, (DeliveryCondition::ListenerCost, "Paid campaigns use")).await;
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_claim() {
+    let mut trio = Trio::start(2).await;
+    // The track e costs 0.3 % of each slate, and f then costs 5.9 %. So the limit leaves f a part of the slates.
+    set(trio.node(0), |settings| settings.listener_cost_limit = 0.01).await;
+    opt_in(trio.node(0), "e").await;
+    opt_in(trio.node(0), "f").await;
+    let position = trio.add_serve_only().await;
+    let node = trio.node(position);
+    let response = until(node, &request(), |response| match &response.offers[..] {
+        [near, far] => far.score > 2.0 * near.score,
+        _ => false,
+    })
+    .await;
+    assert_eq!(offers(&response), "~e ~f");
+
+    // That is more than the first allowances hold.
+    for _ in 0..100 {
+        let response = until(node, &request(), |response| !response.offers.is_empty()).await;
+        let claim = v1::ClaimRequest { quotes: vec![response.offers[0].quote.clone()], ..Default::default() };
+        let result = node.router().claim(&claim, deadline()).await.remove(0);
+        assert_eq!(result.placement.map(|placement| placement.price_micros), Some(0), "{}", result.detail);
+    }
+}
