@@ -216,7 +216,7 @@ impl Router {
             },
             skip_margin: settings.skip_margin,
             opt_ins: auction.as_ref().map_or(OptInAccess::NoSlate, |auction| auction.opt_ins),
-            seed: self.sources.seed(listener),
+            seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
         let explains = request.explain || self.topology.decisions.samples(listener);
