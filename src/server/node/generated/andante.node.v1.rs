@@ -614,6 +614,12 @@ pub struct SurfaceCost {
     /// The highest boost at the usual price, or 0 if that has lowered no boost lately.
     #[prost(double, tag = "5")]
     pub ceiling: f64,
+    /// The part of `cost` that opt-ins cause.
+    #[prost(double, tag = "6")]
+    pub opt_in_cost: f64,
+    /// The common boost of opt-ins, or 0 if none has bid lately.
+    #[prost(double, tag = "7")]
+    pub opt_in_ceiling: f64,
 }
 /// The hash of a shard's whole state after one log entry. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
