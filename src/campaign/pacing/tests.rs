@@ -338,6 +338,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         price_sum_micros: c.3 as f64,
         takes: c.4,
         taken_micros: c.5,
+        floor_due: 0.0,
         lost: Losses::new(std::array::from_fn(|reason| [r.2, 0, r.3, 0, r.4].get(reason).copied().unwrap_or(0))),
         billed: r.0,
         unbilled: r.1,
