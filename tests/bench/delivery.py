@@ -227,10 +227,10 @@ async def measure(addresses: list[str], args: argparse.Namespace) -> dict[str, A
 
 
 @contextmanager
-def cluster(program: Path, port: int) -> Iterator[list[str]]:
-    """Runs three nodes on nine loopback ports, and yields their gRPC addresses."""
+def cluster(program: Path, port: int, count: int = 3) -> Iterator[list[str]]:
+    """Runs one node or three, and yields their gRPC addresses. Each has three loopback ports: gRPC, HTTP and peers."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ANDANTE", "OTEL_"))}
-    addresses = [f"127.0.0.1:{port + 3 * node}" for node in range(3)]
+    addresses = [f"127.0.0.1:{port + 3 * node}" for node in range(count)]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="andante-delivery-")))
         nodes: dict[Path, subprocess.Popen[bytes]] = {}
@@ -265,9 +265,9 @@ def cluster(program: Path, port: int) -> Iterator[list[str]]:
         # The log proves that the port belongs to this node and not to one that was already running.
         next(_ for _ in wait("the first node did not start") if "serves gRPC" in (folder / "0.log").read_text())
         token = next(filter(None, (ask("access", "join-token") for _ in wait("there was no join token"))))
-        for node in (1, 2):
+        for node in range(1, count):
             start(node, f"--join=127.0.0.1:{port + 2}", ANDANTE_JOIN_TOKEN=token)
-        next(_ for _ in wait("the cluster did not form") if "survives 1" in ask("cluster", "status"))
+        next(_ for _ in wait("the cluster did not form") if count == 1 or "survives 1" in ask("cluster", "status"))
         yield addresses
 
 

@@ -203,7 +203,7 @@ impl<'a> Market<'a> {
         } else {
             played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
             draft.claims.extend(played.iter().map(|offer| (*offer, None)));
-            draft.boosts.extend(awarded.contest.protections(played.len()));
+            draft.boosts.extend(awarded.contest.protections(&played).iter().map(|kept| (kept.candidate, kept.score)));
         }
         self.sources.entry(source).or_default().1.observe(awarded.cost(&played), draft.query.monotonic_ms);
     }
