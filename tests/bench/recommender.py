@@ -1,8 +1,8 @@
 """Two recommenders that are trained on real listens, and requests that are drawn from them.
 
-The listens are a text file whose rows have a listener, an item and a number of plays. The data has no skips, so they are
-modelled. An item that the listener has really heard is streamed in 95 % of its plays. Any other item is streamed in 25
-to 70 %, by its nearness to those.
+The listens are a text file whose rows have a listener, an item and a number of plays. The data has no skips, so they
+are modelled. An item that the listener has really heard is streamed in 95 % of its plays. Any other item is streamed
+in 25 to 70 %, by its nearness to those.
 """
 
 from __future__ import annotations

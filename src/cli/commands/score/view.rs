@@ -151,6 +151,7 @@ mod tests {
                 price_micros: 20_000,
                 quote: vec![1, 2, 3],
                 protects: false,
+                opt_in: false,
             }],
             offers_expire_ms: 30_000,
             decisions: vec![CampaignDecision {
