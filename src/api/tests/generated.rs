@@ -38,6 +38,7 @@ const MODULES: &[Module] = &[
             "andante/v1/report.proto",
             "andante/v1/score.proto",
             "andante/v1/server.proto",
+            "andante/v1/track.proto",
         ],
         // Messages with secrets write their own Debug.
         settings: |builder| {
@@ -122,6 +123,8 @@ const MODULES: &[Module] = &[
 /// Messages of `andante.v1` that can be printed as JSON.
 const PRINTED: &[&str] = &[
     // Campaigns.
+    "Audience",
+    "BarredTrack",
     "BlockTrackResponse",
     "BlockedTrack",
     "Campaign",
@@ -156,6 +159,10 @@ const PRINTED: &[&str] = &[
     "SetCreditLimitResponse",
     "SetSuspensionResponse",
     "SetTermsResponse",
+    // The track register.
+    "GetTracksResponse",
+    "RemoveTracksResponse",
+    "Track",
     // Scores.
     "CampaignDecision",
     "CandidateScore",
@@ -276,6 +283,10 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
 const FIELDS: &[(&str, &str)] = &[
     ("Campaign.spec", r#"serialize_with = "crate::json::message""#),
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
+    ("Campaign.barred_tracks", r#"skip_serializing_if = "Vec::is_empty""#),
+    // The command line prints them among its own warnings.
+    ("ImportCampaignsResponse.warned", "skip"),
+    ("ImportCampaignsResponse.warnings", "skip"),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),
@@ -285,6 +296,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
     ("OutcomeEvent.stream_ms", "default"),
     ("OutcomeEvent.last", "default"),
+    ("OutcomeEvent.new_listener", "default"),
     ("AccessToken.roles", r#"serialize_with = "crate::json::by_name::serialize_all::<Role, _>""#),
     ("CreateTokenResponse.access_token", r#"serialize_with = "crate::json::message""#),
     ("RevokeTokenResponse.access_token", r#"rename = "revoked", serialize_with = "crate::json::message""#),

@@ -2,6 +2,7 @@
 
 mod allocation;
 mod api;
+mod audience;
 mod broken_links;
 mod cluster_router;
 mod connections;
