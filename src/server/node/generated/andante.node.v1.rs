@@ -531,6 +531,9 @@ pub struct BackupRecords {
     /// The keys that hash listeners for the feed, each of 32 bytes, with the current one first.
     #[prost(bytes = "vec", tag = "5")]
     pub listener_keys: ::prost::alloc::vec::Vec<u8>,
+    /// Tracks of the register, each an encoded `andante.book.v1.Track`.
+    #[prost(bytes = "vec", repeated, tag = "10")]
+    pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// Empty.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -185,7 +185,10 @@ pub struct Taken {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "read_campaigns_request::Read",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15"
+    )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -220,7 +223,73 @@ pub mod read_campaigns_request {
         /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
         #[prost(string, tag = "9")]
         LowestBudget(::prost::alloc::string::String),
+        /// Tracks of one shard's part of the register. Feature level 5.
+        #[prost(message, tag = "15")]
+        Register(super::ReadRegister),
     }
+}
+/// Selects tracks of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRegister {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The tracks with these ids.
+    #[prost(string, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks with these ISRCs, which are separated by spaces.
+    #[prost(string, tag = "3")]
+    pub isrcs: ::prost::alloc::string::String,
+    /// The tracks that pass a filter.
+    #[prost(message, optional, tag = "4")]
+    pub list: ::core::option::Option<ListTracks>,
+    /// Asks which rights have changed since the shard had this stamp.
+    #[prost(fixed64, optional, tag = "5")]
+    pub changed_since: ::core::option::Option<u64>,
+}
+/// Which tracks to list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTracks {
+    /// Only those with ids after this one.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// The list ends with the page in which it reaches this many tracks.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    /// If this is not empty, only those of these rights owners.
+    #[prost(string, repeated, tag = "3")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If this is not empty, only those of this artist.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// Only the eligible ones, or only the others.
+    #[prost(bool, optional, tag = "5")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Only those with all words of this text.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+}
+/// Tracks of one shard.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterPart {
+    /// The tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<::andante_campaign::proto::Track>,
+    /// The last id that a list has read, if more may follow.
+    #[prost(string, optional, tag = "2")]
+    pub until: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of tracks in the shard.
+    #[prost(uint64, tag = "3")]
+    pub registered: u64,
+    /// The stamp of the shard's rights.
+    #[prost(fixed64, tag = "4")]
+    pub stamp: u64,
+    /// Whether the replica remembers all changes since `changed_since`.
+    #[prost(bool, tag = "5")]
+    pub knows_changes: bool,
+    /// The hashes of the tracks whose rights have changed since then.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub changed: ::prost::alloc::vec::Vec<u64>,
 }
 /// Selects the latest campaigns with a name, including removed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -265,6 +334,15 @@ pub struct ReadReport {
     /// Whether to read the lift instead of rows.
     #[prost(bool, tag = "10")]
     pub lift: bool,
+    /// If this is set, only the campaigns with this label count. It is `key` or `key=value`. Feature level 5.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to read the audience too. Feature level 5.
+    #[prost(bool, tag = "12")]
+    pub audience: bool,
+    /// The owners to which the caller's token is bound. They decide what it sees of the register. Feature level 5.
+    #[prost(string, repeated, tag = "13")]
+    pub bound_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -289,6 +367,34 @@ pub struct ReportPart {
     /// The sums for lift, if the request asked for them.
     #[prost(double, repeated, tag = "3")]
     pub lift: ::prost::alloc::vec::Vec<f64>,
+    /// The listeners of the rows that other parts may have too. Feature level 5.
+    #[prost(message, repeated, tag = "4")]
+    pub audiences: ::prost::alloc::vec::Vec<RowAudience>,
+    /// The listeners of the whole part. Feature level 5.
+    #[prost(message, optional, tag = "5")]
+    pub audience: ::core::option::Option<RowAudience>,
+    /// If this is set, the part is empty because the register could not be read. It says why. Feature level 5.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// The listeners of one row of a report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowAudience {
+    /// The row's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The row's campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The row's artist. It is empty if that is unknown, or if the report is not by artist.
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    /// The listeners. It is unset if they cannot be told apart from those of another row.
+    #[prost(message, optional, tag = "4")]
+    pub sketches: ::core::option::Option<::andante_campaign::proto::Audience>,
+    /// Whether some of the row's plays were not counted.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// Selects a part of one shard's feed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -427,6 +533,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
+    /// A part of the track register, if the request asked for it. Feature level 5.
+    #[prost(message, optional, tag = "20")]
+    pub register: ::core::option::Option<RegisterPart>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
