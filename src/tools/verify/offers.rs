@@ -131,6 +131,7 @@ mod tests {
             price_micros: 10,
             quote: vec![1; 70],
             protects: false,
+            opt_in: false,
         }
     }
 
