@@ -10,7 +10,7 @@
 //! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
-//!   [`statement`] decides when a period is final.
+//!   [`statement`] decides when a period is final. [`opt_in`] names the campaigns that carry opt-ins.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
@@ -27,6 +27,7 @@ pub mod limits;
 pub mod listener_cost;
 pub mod markets;
 pub mod merge;
+pub mod opt_in;
 pub mod pacing;
 mod packed;
 pub mod quality;

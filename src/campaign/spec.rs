@@ -7,6 +7,7 @@ use super::{
     book::safe::is_billable,
     limits::*,
     markets::{is_market, suggest},
+    opt_in::is_carrier_name,
     proto::{Kind, Spec},
 };
 pub use crate::book::safe::{check_safe, is_name};
@@ -49,6 +50,7 @@ pub fn normalise(spec: &mut Spec) {
 pub fn validate_new(spec: &Spec, now_ms: u64) -> Result<(), Vec<FieldError>> {
     let mut errors = Errors::default();
     validate_fields(spec, None, &mut errors);
+    errors.check("name", !is_carrier_name(&spec.name), || "has the form that is reserved for opt-ins".into());
     if validate_flight(spec, now_ms, &mut errors) {
         errors.check("end_ms", spec.end_ms > now_ms, || "must be in the future".into());
     }
@@ -162,7 +164,8 @@ pub fn wrong_track(track: &str) -> Option<String> {
     (!is_track).then(|| format!("{} is not a track id of 1 to {TRACK_BYTES_MAX} bytes", shown(track)))
 }
 
-fn wrong_surface(surface: &str) -> Option<String> {
+/// What is wrong with a surface.
+pub fn wrong_surface(surface: &str) -> Option<String> {
     let form = || {
         let allowed = "lowercase letters, digits, underscores or hyphens";
         format!("{} is not a valid surface: use 1 to {SURFACE_BYTES_MAX} {allowed}", shown(surface))
@@ -170,7 +173,8 @@ fn wrong_surface(surface: &str) -> Option<String> {
     (!is_surface(surface)).then(form)
 }
 
-fn wrong_market(market: &str) -> Option<String> {
+/// What is wrong with a market.
+pub fn wrong_market(market: &str) -> Option<String> {
     if is_market(market) {
         return None;
     }

@@ -80,6 +80,7 @@ mod history;
 mod hold_out;
 mod home;
 mod itemized;
+mod opt_in;
 mod outage;
 mod outcome;
 mod pool;

@@ -57,6 +57,7 @@
 //!     ledgers of other owners. The directory holds the terms, credit, blocks and suspensions of owners.
 //!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
 //!     and the feed's opening rows are split by owner.
+//!   - Opt-ins ([`OPT_INS`]): the campaigns that carry them, with their fences, their renewals and their logs.
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
@@ -87,6 +88,9 @@ use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
 pub const FEATURE_LEVEL: u32 = 5;
+
+/// From this level on owners can opt in tracks.
+pub const OPT_INS: u32 = 5;
 
 /// From this level on campaigns are deleted by a command after which the book still remembers their latest requests,
 /// the deletion included, and the outcomes of their tokens.

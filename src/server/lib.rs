@@ -50,6 +50,7 @@ pub mod peer;
 mod records;
 pub mod router;
 pub mod rpc;
+mod selection;
 pub mod settings;
 pub mod shard;
 pub mod status;

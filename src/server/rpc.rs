@@ -164,6 +164,12 @@ impl Method {
                 | UnblockTrack
                 | ListBlockedTracks
                 | GetOwner
+                | ChangeSelection
+                | WithdrawTracks
+                | GetSelection
+                | ListSelectedArtists
+                | ListSelectedTracks
+                | ExportOptIns
                 | GetServerInfo
         )
     }
@@ -206,6 +212,14 @@ rpcs! {
         SetCreditLimit: Some(Role::Operator), WRITES, Calls;
         RecordPayment: Some(Role::Operator), WRITES, Calls;
         SetSuspension: Some(Role::Operator), WRITES, Calls;
+    }
+    OptInService {
+        ChangeSelection: Some(Role::Campaign), WRITES, Imports;
+        WithdrawTracks: Some(Role::Campaign), WRITES, Calls;
+        GetSelection: Some(Role::Reader), READS, Queries;
+        ListSelectedArtists: Some(Role::Reader), READS, Queries;
+        ListSelectedTracks: Some(Role::Reader), READS, Queries;
+        ExportOptIns: Some(Role::Reader), READS, Queries;
     }
     FeedService {
         CreateFeedReader: Some(Role::Feed), WRITES, Calls;

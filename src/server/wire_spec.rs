@@ -54,7 +54,7 @@ pub(crate) fn to_book(spec: &v1::CampaignSpec, now_ms: u64) -> proto::Spec {
     spec
 }
 
-/// Settings for the API.
+/// Settings for the API. The goal and the end of a carrier exist only for the book, so they are left out.
 pub(crate) fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
     let billable = match spec.billable() {
         proto::Kind::Impression => v1::BillableKind::Impression,
@@ -69,11 +69,11 @@ pub(crate) fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
         surfaces: spec.surfaces.clone(),
         markets: spec.markets.clone(),
         start_ms: spec.start_ms,
-        end_ms: spec.end_ms,
+        end_ms: if spec.opt_in.is_some() { 0 } else { spec.end_ms },
         budget_micros: money(spec, spec.budget_micros),
         price_micros: money(spec, spec.price_micros),
         daily_cap_micros: money(spec, spec.daily_cap_micros),
-        goal_plays: plays(spec, spec.budget_micros),
+        goal_plays: if spec.opt_in.is_some() { 0 } else { plays(spec, spec.budget_micros) },
         daily_cap_plays: plays(spec, spec.daily_cap_micros),
         time_zone: spec.time_zone.clone(),
         display_name: spec.display_name.clone(),

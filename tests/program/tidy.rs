@@ -123,6 +123,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "actor",
             "peer",
             "decision_log",
+            "selection",
             "status",
             "topology",
             "exchange",

@@ -33,6 +33,7 @@ const MODULES: &[Module] = &[
             "andante/v1/feed.proto",
             "andante/v1/lift.proto",
             "andante/v1/operation.proto",
+            "andante/v1/opt_in.proto",
             "andante/v1/outcome.proto",
             "andante/v1/owner.proto",
             "andante/v1/report.proto",
@@ -121,6 +122,17 @@ const MODULES: &[Module] = &[
 
 /// Messages of `andante.v1` that can be printed as JSON.
 const PRINTED: &[&str] = &[
+    // Opt-ins.
+    "MonthDifference",
+    "MonthSelection",
+    "OptInRecord",
+    "OptInTargets",
+    "RefusedTrack",
+    "SelectedArtist",
+    "SelectedTrack",
+    "Selection",
+    "SelectionDifference",
+    "TrackDifference",
     // Campaigns.
     "BlockTrackResponse",
     "BlockedTrack",
@@ -244,6 +256,7 @@ const ENUMS: &[(&str, &str, &str)] = &[
     ("ReversalStatus", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
     ("Role", "serde::Serialize", "snake_case"),
     ("StepState", "serde::Serialize", "snake_case"),
+    ("TrackChange", "serde::Serialize", "snake_case"),
 ];
 
 /// Fields with an enum, which are numbers in Rust and names in JSON.
@@ -266,6 +279,8 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
     ("ReplaceAuthorityResponse.stage", "AuthorityStage"),
     ("ReportRow.kind", "ReportRowKind"),
     ("ReversalResult.status", "ReversalStatus"),
+    ("TrackDifference.next_month", "TrackChange"),
+    ("TrackDifference.this_month", "TrackChange"),
     ("WatchPacingResponse.phase", "CampaignPhase"),
     ("WatchPacingResponse.state", "CampaignState"),
 ];
@@ -274,6 +289,8 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
 const FIELDS: &[(&str, &str)] = &[
     ("Campaign.spec", r#"serialize_with = "crate::json::message""#),
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
+    ("Campaign.opt_in_artist", r#"skip_serializing_if = "Option::is_none""#),
+    ("TrackChange.TRACK_CHANGE_UNSPECIFIED", r#"rename = "none""#),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),

@@ -7,6 +7,7 @@ use andante_machine::mutant;
 use crate::{
     book::{
         Book, CampaignState, Effect, backup,
+        carriers::NOT_ONE_BY_ONE,
         heard::groups::Heard,
         keys::campaign_key,
         late::LateReserve,
@@ -75,6 +76,8 @@ impl Book {
             Some(Kind::Tick(tick)) => self.tick(tick),
             Some(Kind::Recall(recall)) => self.recall(recall),
             Some(Kind::Fence(fence)) => self.raise_fence(fence),
+            Some(Kind::FenceOptIn(fence)) => self.fence_opt_in(fence),
+            Some(Kind::SetCarriers(set)) => self.set_carriers(set),
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
@@ -96,7 +99,7 @@ impl Book {
         }
     }
 
-    fn create(&mut self, create: &Create, asked: Asked<'_>) -> Reply {
+    pub(super) fn create(&mut self, create: &Create, asked: Asked<'_>) -> Reply {
         let Some(spec) = &create.spec else {
             return refused(Refusal::Invalid, "settings are missing");
         };
@@ -175,6 +178,7 @@ impl Book {
         self.changes.meta = true;
         let at = self.insert(state);
         self.feed_change(at, FeedEvent::Created, None, asked.caller);
+        self.record_opt_in(at, asked.caller, now_ms);
         self.after_change(at)
     }
 
@@ -188,7 +192,7 @@ impl Book {
         Reply { not_created: (0..).zip(&many.campaigns).filter_map(create).collect(), ..Reply::default() }
     }
 
-    fn update(&mut self, update: &Update, asked: Asked<'_>) -> Reply {
+    pub(super) fn update(&mut self, update: &Update, asked: Asked<'_>) -> Reply {
         let Some(spec) = &update.spec else {
             return refused(Refusal::Invalid, "settings are missing");
         };
@@ -206,6 +210,9 @@ impl Book {
         }
         if self.is_fenced(asked) {
             return Err(Refused::new(Refusal::Fenced, FENCED));
+        }
+        if spec.opt_in.is_some() != state.spec.opt_in.is_some() {
+            return Err(Refused::new(Refusal::Invalid, NOT_ONE_BY_ONE));
         }
         if spec.billable != state.spec.billable {
             return Err(Refused::new(
@@ -348,7 +355,11 @@ impl Book {
         let is_logged = asked.caller.is_some() || self.feed.has_readers();
         let (revision, before) = (state.revision, is_logged.then(|| state.clone()));
         let current = Version { incarnation: state.incarnation, revision };
-        let done = if expected.admits(current) {
+        // An operator can pause, resume and delete a carrier.
+        let is_bound = asked.caller.is_some_and(|caller| !caller.owners.is_empty());
+        let done = if state.spec.opt_in.is_some() && (is_bound || operation == Operation::End) {
+            Err(Refused::new(Refusal::Invalid, NOT_ONE_BY_ONE))
+        } else if expected.admits(current) {
             change(self, at)
         } else if (Version { revision: 0, ..expected }).admits(current) {
             let detail = format!("the campaign has changed: its revision is {revision}, not {}", expected.revision);
@@ -369,6 +380,7 @@ impl Book {
                         if self.state(at).state == State::Deleting { FeedEvent::Deleted } else { FeedEvent::Updated };
                     self.feed_change(at, event, Some(&before), asked.caller);
                 }
+                self.record_opt_in(at, asked.caller, self.state(at).updated_ms);
                 self.after_change(at)
             }
             Err(Refused { refusal, detail, lowest_budget_micros, loss_micros }) => {

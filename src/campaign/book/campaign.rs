@@ -10,7 +10,7 @@ use crate::{
         history::Tally,
         late::LateReserve,
         ledger::Ledger,
-        limits::{RECALL_MS, REQUESTS_REMEMBERED},
+        limits::{RECALL_MS, REQUESTS_REMEMBERED, TIME_MAX_MS},
         request::{Asked, Known},
     },
     proto::{self, Author, Control, Counters, CutReserve, Operation, Request, Spec, State, TokenTerms, TrackPlays},
@@ -170,8 +170,12 @@ impl CampaignState {
     }
 
     /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its
-    /// flight, plus its longest late window. It is never before the end of a token's window.
+    /// flight, plus its longest late window. It is never before the end of a token's window, and never comes for a
+    /// carrier that awaits its next month.
     pub fn over_since_ms(&self) -> u64 {
+        if self.spec.next_month().is_some() {
+            return TIME_MAX_MS;
+        }
         let ended_ms = if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms };
         (ended_ms + self.longest_late_window_ms).max(self.late_until_ms())
     }

@@ -13,7 +13,7 @@ use crate::{
         safe::check_safe,
         tails::Tails,
     },
-    proto::State,
+    proto::{OptInLog, State},
 };
 
 impl Book {
@@ -22,7 +22,7 @@ impl Book {
     /// # Errors
     /// The invariant that is broken, and where.
     pub fn check(&self) -> Result<(), String> {
-        let mut found = [0; 6];
+        let mut found = [0; 7];
         let mut totals = Totals::default();
         if let Some((name, _)) = self.by_name.iter().find(|(name, at)| self.by_key.get(&campaign_key(name)) != Some(at))
         {
@@ -45,6 +45,7 @@ impl Book {
             found[3] += usize::from(self.purges.contains(&(state.over_since_ms(), state.key)));
             found[4] += usize::from(!state.heard.is_empty());
             found[5] += usize::from(state.removal().is_some_and(|removal| self.removals.contains(&removal)));
+            found[6] += usize::from(state.carrier_due().is_some_and(|due| self.carriers_due.contains(&due)));
         }
         let indexed = [
             self.by_key.len(),
@@ -53,6 +54,7 @@ impl Book {
             self.purges.len(),
             self.listener_expiries.len(),
             self.removals.len(),
+            self.carriers_due.len(),
         ];
         if found != indexed || self.by_name.len() != found[0] || found[0] + self.free_slots.len() != self.slots.len() {
             return Err(format!("indexes hold {indexed:?} entries, not {found:?}"));
@@ -151,6 +153,7 @@ impl Book {
 /// Checks the history of a removed campaign by itself, and returns it.
 pub(super) fn removed_history(id: CampaignId, records: &Records) -> Result<History, String> {
     let history = histories::read(None, records)?;
+    OptInLog::of(records)?;
     history.check()?;
     let campaign = &history.campaign;
     let key = campaign.spec.as_ref().map(|spec| campaign_key(&spec.name));
@@ -165,6 +168,7 @@ impl CampaignState {
             return Ok(None);
         }
         let history = histories::read(Some(self), records)?;
+        OptInLog::of(records)?;
         history.check().map(|()| Some(history))
     }
 

@@ -16,6 +16,7 @@ impl Book {
         self.final_ledgers.expire(now_ms, close.purge_after_ms, &mut self.changes);
         let forgotten = self.removed.expire(now_ms, close.purge_after_ms, &mut self.archive);
         self.unlist_unused(forgotten);
+        self.renew_carriers();
 
         let mut closed = 0;
         while closed < CLOSINGS_PER_COMMAND_MAX
@@ -125,6 +126,7 @@ impl Book {
         for at in 0..self.slots.len() as u32 {
             if self.slots[at as usize].is_some() {
                 self.move_back(at, now_ms);
+                self.move_carrier_back(at, now_ms);
             }
         }
         self.deletions.move_back(now_ms);

@@ -12,13 +12,14 @@ use crate::{
         history::{
             Dimension, History, Tally,
             buckets::Count,
-            recent::{Entry, Recent, add_to_past},
-            rows::{RowKey, Rows},
+            recent::{Entry, Recent, add_to_past, fold_days},
+            rows::{OTHER, RowKey, Rows},
         },
         keys::{TRACK_MASK, campaign_key, track_key},
-        limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
+        day::DAY_MS,
+        limits::{CARRIER_KEPT_MS, CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
     },
-    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
+    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, OptInLog, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
 };
 
 /// The rows of a [`PastHistory`], without its other fields.
@@ -45,6 +46,30 @@ impl StoredHistory {
         (read(state.as_deref(), &self.records).expect(CHECKED), state)
     }
 
+    /// The present or the last state of the campaign, without its history.
+    pub fn campaign(&self) -> Campaign {
+        self.state().map_or_else(|| removed(&self.records).expect(CHECKED), |state| state.to_proto())
+    }
+
+    /// The log of a carrier as of this time.
+    pub fn opt_in_log(&self, now_ms: u64) -> OptInLog {
+        let mut log = OptInLog::of(&self.records).expect(CHECKED);
+        if let Some(state) = self.state() {
+            log.enter_next_month(&state, now_ms);
+        }
+        log
+    }
+
+    /// The size of a carrier's log.
+    pub fn opt_in_log_bytes(&self) -> usize {
+        self.records.decode::<ChangeLog>(Section::Changes).expect(CHECKED).opt_ins.len()
+    }
+
+    /// How many former tracks it remembers.
+    pub fn former_tracks(&self) -> usize {
+        self.records.decode::<PastHistory>(Section::Past).expect(CHECKED).former_tracks.len()
+    }
+
     /// The campaign's complete state, unless it was removed. This does not decode the history.
     pub fn state(&self) -> Option<Arc<CampaignState>> {
         self.campaign.as_ref().map(StoredCampaign::state)
@@ -59,7 +84,7 @@ pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<H
         (None, Some(removed)) => removed,
         _ => return Err("its history must have its final state exactly if it was removed".into()),
     };
-    let ChangeLog { changes } = records.decode(Section::Changes)?;
+    let ChangeLog { changes, .. } = records.decode(Section::Changes)?;
     History::new(campaign, past, records.recent()?, changes)
 }
 
@@ -164,7 +189,14 @@ impl Book {
         let (id, owner) = (state.id(), other_owner.unwrap_or(&state.spec.owner));
         match (self.archive.recent_mut(id).map(|recent| recent.add(owner, entry)), begins_ms) {
             (Some(Some(older)), _) => {
-                self.change_past(id, |past| add_to_past(past, &older, entry.hour).expect(CHECKED))
+                // A carrier has no last day, so its oldest days are folded into one row.
+                let horizon_ms = state.spec.opt_in.as_ref().map(|_| self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS));
+                self.change_past(id, |past| {
+                    add_to_past(past, &older, entry.hour).expect(CHECKED);
+                    if let Some(horizon_ms) = horizon_ms {
+                        fold_days(past, (horizon_ms / DAY_MS) as u32).expect(CHECKED);
+                    }
+                });
             }
             (None, Some(now_ms)) => {
                 let state = state.clone();
@@ -251,6 +283,24 @@ impl Book {
                 is_kept
             });
         });
+    }
+
+    /// Forgets the former tracks that are not kept, and adds their totals to the row of all other tracks.
+    pub(super) fn forget_former_tracks(&mut self, id: CampaignId, is_kept: impl Fn(&str) -> bool) {
+        let past: PastHistory = self.archive.records(id).decode(Section::Past).expect(CHECKED);
+        let forgotten = past.former_tracks.iter().filter(|track| !is_kept(track));
+        let keys: Vec<RowKey> =
+            forgotten.map(|track| RowKey::new(Dimension::Track, track_key(track) & TRACK_MASK)).collect();
+        if keys.is_empty() {
+            return;
+        }
+        self.change_past(id, |past| past.former_tracks.retain(|track| is_kept(track)));
+        if let Some(recent) = self.archive.recent_mut(id) {
+            let tally = recent.rows.extract(|key| keys.contains(&key)).sum(Dimension::Track);
+            if !tally.is_empty() {
+                recent.rows.add(RowKey::new(Dimension::Track, OTHER), &tally);
+            }
+        }
     }
 
     /// Keeps the history of a campaign that is being removed, if it has one.

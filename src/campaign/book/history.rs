@@ -32,6 +32,9 @@ use crate::{
     proto::{Campaign, Change, PastHistory, Plan},
 };
 
+/// The day whose row has the sum of a carrier's days that are no longer kept one by one.
+pub const FOLDED_DAY: u32 = 0;
+
 /// The history of one campaign, which may have been removed.
 #[derive(Debug, Clone)]
 pub struct History {

@@ -68,6 +68,15 @@ pub const TOKEN_TERMS_MAX: usize = 256;
 pub const ADJUSTMENTS_MAX: usize = 4_096;
 /// Bytes of each text of an adjustment.
 pub const ADJUSTMENT_TEXT_BYTES_MAX: usize = 200;
+/// Tracks of a carrier in one month.
+pub const CARRIER_TRACKS_MAX: usize = 500;
+/// How long a carrier remembers single days, former tracks and the times of its tracks. The history of a removed
+/// campaign lasts as long with the default purge age.
+pub const CARRIER_KEPT_MS: u64 = HISTORY_KEPT_MS + 90 * 24 * 3_600_000;
+/// A carrier whose log has more bytes can only lose tracks. Replacing all of them every month needs half as many.
+pub const OPT_IN_LOG_BYTES_MAX: usize = 2 << 20;
+/// Owners with a fence of their own. A change of an opt-in must begin again if as many others have begun meanwhile.
+pub const OPT_IN_FENCES_MAX: usize = 64;
 /// Readers of the feed.
 pub const FEED_READERS_MAX: usize = 8;
 /// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.

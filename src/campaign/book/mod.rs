@@ -17,6 +17,7 @@
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
 //! | `token_terms` | Remembers the owner and the daily cap under which tokens were issued. |
 //! | `journal` | Keeps adjustments, and the times that a restore or a recovery has lost. |
+//! | `carriers` | Changes and renews the campaigns that carry opt-ins, and logs their tracks. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
@@ -63,6 +64,7 @@ mod billing;
 mod bitmap;
 mod by_owner;
 mod campaign;
+pub mod carriers;
 mod check;
 mod close;
 mod cuts;
@@ -116,7 +118,7 @@ use crate::{
         ledger::{Ledger, Totals},
         limits::TIME_MAX_MS,
     },
-    proto::{Deletion, LateCounts, Restoration},
+    proto::{Deletion, LateCounts, OptInFence, Restoration},
 };
 use stored::Slot;
 
@@ -128,6 +130,8 @@ pub struct Book {
     next_incarnation: u32,
     /// Writes with a stamp up to this one are refused.
     fence: u64,
+    /// The highest fences of the owners' opt-ins, sorted by stamp.
+    opt_in_fences: Vec<OptInFence>,
     /// The backup from which the book is being restored, or was restored.
     restoration: Option<Restoration>,
     /// The campaigns. A campaign keeps its position, and a freed position is reused.
@@ -157,6 +161,8 @@ pub struct Book {
     purges: BTreeSet<(u64, u64)>,
     /// Deleted campaigns that await late plays, by the end of their last late window.
     removals: BTreeSet<(u64, u64)>,
+    /// Carriers by the time at which they are renewed, or deleted for lack of tracks.
+    carriers_due: BTreeSet<(u64, u64)>,
     /// Campaigns with recorded plays, by the time at which they next forget some.
     listener_expiries: BTreeSet<(u64, u64)>,
     removed: removed::RemovedHistories,
@@ -193,6 +199,7 @@ impl Book {
             shard_time_ms: 0,
             next_incarnation: 1,
             fence: 0,
+            opt_in_fences: Vec::new(),
             restoration: None,
             slots: Vec::new(),
             deletions: delete::Deletions::default(),
@@ -211,6 +218,7 @@ impl Book {
             closed_expiries: BTreeSet::new(),
             purges: BTreeSet::new(),
             removals: BTreeSet::new(),
+            carriers_due: BTreeSet::new(),
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             effects: Effects::default(),
@@ -301,7 +309,8 @@ impl Book {
         let history = self.removed.due_ms(purge_after_ms);
         let tail = self.tails.due_ms().map(|until_ms| until_ms.saturating_add(skew_margin_ms));
         let removal = self.removals.first().map(|(until_ms, _)| until_ms.saturating_add(skew_margin_ms));
-        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal].into_iter().flatten().min()
+        let carrier = self.carriers_due.first().map(|(due_ms, _)| *due_ms);
+        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal, carrier].into_iter().flatten().min()
     }
 
     /// The longest late window of its campaigns. The keys of their tokens are needed for that long.
@@ -384,7 +393,9 @@ impl Book {
     fn index(&mut self, at: u32) {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
-        self.removals.extend(state.removal());
+        let (removal, carrier_due) = (state.removal(), state.carrier_due());
+        self.removals.extend(removal);
+        self.carriers_due.extend(carrier_due);
         self.purges.insert((over_since_ms, key));
         self.listener_expiries.extend(forgets_ms.map(|at_ms| (at_ms, key)));
     }
@@ -393,8 +404,12 @@ impl Book {
     fn unindex(&mut self, at: u32) {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
-        if let Some(removal) = state.removal() {
+        let (removal, carrier_due) = (state.removal(), state.carrier_due());
+        if let Some(removal) = removal {
             self.removals.remove(&removal);
+        }
+        if let Some(due) = carrier_due {
+            self.carriers_due.remove(&due);
         }
         self.purges.remove(&(over_since_ms, key));
         if let Some(at_ms) = forgets_ms {

@@ -6,9 +6,9 @@ use crate::{
 };
 
 impl Plan {
-    /// The plan that a campaign follows now. It has none unless it is active.
+    /// The plan that a campaign follows now. It has none unless it is active, and a carrier never has one.
     pub fn of(campaign: &Campaign) -> Option<Self> {
-        let spec = campaign.spec.as_ref().filter(|_| campaign.state() == State::Active)?;
+        let spec = campaign.spec.as_ref().filter(|spec| campaign.state() == State::Active && spec.opt_in.is_none())?;
         let from_ms = starts_ms(campaign.plan_from_ms, spec.start_ms, spec.end_ms);
         let rest_micros = spec.budget_micros.saturating_sub(campaign.plan_from_micros);
         let micros = micros(rest_micros, spec.daily_cap_micros, spec.end_ms - from_ms);

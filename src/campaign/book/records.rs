@@ -342,6 +342,7 @@ impl Book {
             shard_time_ms: self.shard_time_ms,
             next_incarnation: self.next_incarnation,
             fence: self.fence,
+            opt_in_fences: self.opt_in_fences.clone(),
             format: FORMAT,
             restoration: self.restoration.clone(),
             feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),

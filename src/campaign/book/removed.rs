@@ -32,7 +32,7 @@ pub(super) struct RemovedHistories {
 impl RemovedHistories {
     /// Adds a removed campaign. To stay within the limit, it may forget an older one, whose name it returns.
     pub(super) fn add(&mut self, removed: &Campaign, archive: &mut Archive) -> Option<Arc<str>> {
-        let is_full = removed.settled_micros == 0 && self.unbilled.len() >= FINAL_LEDGERS_KEPT;
+        let is_full = !is_billed(removed) && self.unbilled.len() >= FINAL_LEDGERS_KEPT;
         let forgotten = if is_full { self.forget_oldest(false, archive) } else { None };
         self.load(removed);
         forgotten
@@ -42,7 +42,7 @@ impl RemovedHistories {
     pub(super) fn load(&mut self, removed: &Campaign) {
         let name: Arc<str> = removed.spec.as_ref().map_or("", |spec| &spec.name).into();
         self.by_name.entry(name.clone()).or_default().insert(removed.incarnation);
-        let by_age = if removed.settled_micros > 0 { &mut self.billed } else { &mut self.unbilled };
+        let by_age = if is_billed(removed) { &mut self.billed } else { &mut self.unbilled };
         by_age.insert((removed.deleted_ms, name, removed.incarnation));
     }
 
@@ -95,4 +95,9 @@ impl RemovedHistories {
         }
         Some(name)
     }
+}
+
+/// A carrier counts as billed, because a royalty system needs its log.
+fn is_billed(removed: &Campaign) -> bool {
+    removed.settled_micros > 0 || removed.spec.as_ref().is_some_and(|spec| spec.opt_in.is_some())
 }

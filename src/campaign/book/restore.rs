@@ -129,6 +129,7 @@ impl Reader {
         let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
         let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
         book.fence = meta.fence;
+        book.opt_in_fences = meta.opt_in_fences;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }

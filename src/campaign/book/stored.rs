@@ -54,6 +54,14 @@ impl StoredCampaign {
         }
     }
 
+    /// Whether it carries a part of an opt-in.
+    pub fn is_carrier(&self) -> bool {
+        match &self.0 {
+            Form::Whole(state) => state.spec.opt_in.is_some(),
+            Form::Packed(packed) => packed.decode::<CarrierHead>(Part::Settings).expect(OWN_BYTES).opt_in.is_some(),
+        }
+    }
+
     /// Whether it promotes this track.
     pub fn has_track(&self, track: &str) -> bool {
         let is_in = |tracks: &[String]| tracks.iter().any(|own| own == track);
@@ -112,6 +120,13 @@ struct SpecHead {
     owner: String,
     #[prost(btree_map = "string, string", tag = "3")]
     labels: BTreeMap<String, String>,
+}
+
+/// The field of [`Spec`] that marks a carrier, without its content.
+#[derive(Message)]
+struct CarrierHead {
+    #[prost(message, optional, tag = "25")]
+    opt_in: Option<()>,
 }
 
 /// The fields of [`proto::Campaign`] that are read without the others.

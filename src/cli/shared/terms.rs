@@ -78,6 +78,7 @@ pub(crate) const TERMS: &[Term] = &[
         value::whole,
         "The most campaigns, with ended ones. 0 means no limit."
     ),
+    term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
 ];
 
 fn plain(value: impl std::fmt::Display) -> String {

@@ -267,6 +267,7 @@ impl List {
             label: given(list.label).map(|label| (label, list.label_value)),
             owners: list.owners,
             any_spelling: list.any_spelling,
+            with_opt_ins: list.with_opt_ins,
             track: given(list.track),
             search: given(list.search),
         };
@@ -289,6 +290,7 @@ impl List {
             state: filter.state.unwrap_or_default().into(),
             owners: filter.owners,
             any_spelling: filter.any_spelling,
+            with_opt_ins: filter.with_opt_ins,
             track: filter.track.unwrap_or_default(),
             search: filter.search.unwrap_or_default(),
             phase: filter.phase.unwrap_or_default().into(),

@@ -7,9 +7,11 @@
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `counts` reads what an owner has booked.
+//! - `carriers` reads and writes the campaigns that carry opt-ins.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
+mod carriers;
 mod checklist;
 mod counts;
 mod daily_cap;
@@ -123,6 +125,8 @@ pub struct ListFilter {
     pub search: Option<String>,
     /// Only those in this phase. Nodes before feature level 4 ignore it.
     pub phase: Option<CampaignPhase>,
+    /// Whether the campaigns that carry opt-ins are listed too.
+    pub with_opt_ins: bool,
 }
 
 /// Why a read failed.

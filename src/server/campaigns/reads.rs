@@ -61,6 +61,7 @@ pub(crate) enum Read {
     LowestBudget(String),
     List(List),
     Changes(v1::ReadChanges),
+    Carriers(v1::ReadCarriers),
     Report(v1::ReadReport),
     Feed(v1::ReadFeed),
     Decisions(v1::TakeDecisions),
@@ -75,6 +76,7 @@ impl Read {
             Wire::Checklist(name) => Read::Checklist(name),
             Wire::LowestBudget(name) => Read::LowestBudget(name),
             Wire::Changes(changes) => Read::Changes(changes),
+            Wire::Carriers(carriers) => Read::Carriers(carriers),
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
             Wire::Decisions(take) => Read::Decisions(take),
@@ -84,7 +86,7 @@ impl Read {
 
     /// The pool in which the read takes its place when another node asks for it.
     pub(crate) fn pool(&self) -> Pool {
-        if matches!(self, Read::List(_) | Read::Report(_)) { Pool::PeerScans } else { Pool::PeerReads }
+        if matches!(self, Read::List(_) | Read::Report(_) | Read::Carriers(_)) { Pool::PeerScans } else { Pool::PeerReads }
     }
 
     pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
@@ -95,6 +97,7 @@ impl Read {
             Read::Checklist(name) => Wire::Checklist(name.clone()),
             Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
             Read::Changes(changes) => Wire::Changes(changes.clone()),
+            Read::Carriers(carriers) => Wire::Carriers(carriers.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
             Read::Decisions(take) => Wire::Decisions(take.clone()),
@@ -235,6 +238,7 @@ impl Campaigns {
                 &[self.shard_of(name)][..]
             }
             Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
+            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
             Read::Decisions(take) => {
@@ -272,6 +276,10 @@ impl Campaigns {
             }
             Read::LowestBudget(name) => {
                 response.lowest_budget_micros = self.lowest_budget_here(name);
+                Vec::new()
+            }
+            Read::Carriers(carriers) => {
+                response.carriers = self.carriers_here(carriers).await;
                 Vec::new()
             }
             Read::Changes(changes) => {

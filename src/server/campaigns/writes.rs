@@ -290,7 +290,7 @@ impl Campaigns {
     }
 
     /// Refuses new campaigns when memory or disk is short. Writes that free either are never refused.
-    fn admit_new_campaigns(&self, count: usize) -> Result<(), WriteError> {
+    pub(crate) fn admit_new_campaigns(&self, count: usize) -> Result<(), WriteError> {
         if self.topology.host.disk_low() {
             let reason = "the node's disk is nearly full; end or delete campaigns, or add space".into();
             return Err(WriteError::Full { reason });
@@ -306,6 +306,17 @@ impl Campaigns {
     /// Proposes a write, and returns the reply unless it is a refusal. One with an id is retried until its result is
     /// known: the book applies it once, and what an earlier try did does not count as repeated.
     pub(super) async fn write(
+        &self,
+        shard: ShardId,
+        kind: Kind,
+        request_id: &str,
+        deadline: Instant,
+    ) -> Result<proto::Reply, WriteError> {
+        WriteError::unless_applied(self.propose(shard, kind, request_id, deadline).await?)
+    }
+
+    /// Like [`Campaigns::write`], but it also returns a reply that is a refusal.
+    pub(super) async fn propose(
         &self,
         shard: ShardId,
         kind: Kind,
@@ -341,6 +352,13 @@ impl Campaigns {
             WriteError::Unknown
         })?;
         reply.repeated &= !maybe_applied;
+        Ok(reply)
+    }
+}
+
+impl WriteError {
+    /// Turns a refusal into an error.
+    pub(super) fn unless_applied(reply: proto::Reply) -> Result<proto::Reply, Self> {
         match reply.refusal() {
             Refusal::Unspecified => Ok(reply),
             Refusal::LossNotAccepted => Err(WriteError::LossNotAccepted { loss_micros: reply.loss_micros }),

@@ -195,10 +195,15 @@ impl Deadline {
             Method::Score => (settings.score_deadline_ms, SCORE_DEADLINE_MAX),
             Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
-            Method::ImportCampaigns => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
+            Method::ImportCampaigns | Method::ChangeSelection => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
             Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms | Method::SetCreditLimit => {
                 (REPORT_DEADLINE_MS, DEADLINE_MAX)
             }
+            Method::WithdrawTracks
+            | Method::GetSelection
+            | Method::ListSelectedArtists
+            | Method::ListSelectedTracks
+            | Method::ExportOptIns => (REPORT_DEADLINE_MS, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };
         let timeout = timeout(metadata)?.unwrap_or(Duration::from_millis(default_ms)).min(max);

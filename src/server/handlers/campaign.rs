@@ -32,6 +32,7 @@ use crate::{
 };
 use andante_api::{settings, v1};
 use andante_campaign::{
+    book::carriers::NOT_ONE_BY_ONE,
     proto::{self, Caller, Content},
     request::Asked,
     spec::{validate_new, validate_update},
@@ -415,6 +416,7 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
         state: spec::state_from_wire(request.state()),
         owners,
         any_spelling: false,
+        with_opt_ins: request.with_opt_ins,
         track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
         search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
         phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
@@ -453,6 +455,9 @@ async fn update(
         };
         // Every campaign in the book has settings.
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
+        if old.opt_in.is_some() {
+            return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE));
+        }
         let now_ms = api.node.agreed_ms();
         let old_wire = spec::to_wire(old);
         let mut given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));

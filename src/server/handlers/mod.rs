@@ -10,7 +10,7 @@
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`,
-//!   `owner`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
+//!   `owner`, `opt_in`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
 //! - `admission`: holds the writes of campaigns to their owners' terms and credit.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
@@ -41,6 +41,7 @@ mod lift;
 mod mask;
 mod monitor;
 mod operation;
+mod opt_in;
 mod outcome;
 mod owner;
 mod page;

@@ -22,6 +22,7 @@ use super::{
     call::Api,
     campaign::check_owner,
     error::ApiError,
+    opt_in,
     spec::to_wire,
 };
 use crate::{
@@ -101,6 +102,9 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
                 };
                 owners::change(api.node.host(), &name, deadline, set).await?;
                 tracing::info!(owner = name, terms = ?request.terms, by = caller(&extensions), "terms set");
+                // The terms are set, so a failure must not say that nothing changed.
+                let passed = Box::pin(opt_in::pass_on_terms(api, &name, &book_caller(&extensions), deadline)).await;
+                passed.map_err(|_| WriteError::Unknown)?;
             }
             Ok(response)
         })

@@ -30,6 +30,7 @@ use super::{
     jobs::JobsLayer,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
+    opt_in::OptInHandler,
     pages::{self, Pages},
     score::ScoreLayer,
     server::ServerHandler,
@@ -40,7 +41,7 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
+        opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
         server_service_server::ServerServiceServer,
     },
 };
@@ -172,6 +173,7 @@ pub async fn serve<'a>(
         .layer(JobsLayer::new(Arc::clone(node.workload())))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(service!(OptInServiceServer::new(OptInHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(FeedHandler(Arc::clone(&api)))
         .add_service(service!(ClusterServiceServer::new(ClusterHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))

@@ -95,6 +95,7 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         phase: view.phase(now_ms) as i32,
         deleted_ms: view.campaign.deleted_ms,
         pause_locked: view.campaign.pause_locked,
+        opt_in_artist: spec.as_ref().and_then(|spec| Some(spec.opt_in.as_ref()?.artist.clone())),
         planned_micros: view.planned_micros.map(in_money),
         planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }

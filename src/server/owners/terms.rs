@@ -129,6 +129,7 @@ pub(crate) fn in_force(
         min_frequency_window_ms: FREQUENCY_WINDOW_DEFAULT_MS,
         allows_goals: false,
         max_campaigns: MAX_CAMPAIGNS,
+        max_opt_in_tracks: 0,
     })
 }
 
@@ -147,6 +148,7 @@ pub(crate) fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
     let above_lowest = format!("must be 0 or at least the lowest price, which is {}", words::amount(min_price));
     let boosts = format!("must be above 0 and at most {BOOST_CAP_MAX}");
     let caps = format!("must be at most {FREQUENCY_CAP_MAX}");
+    let opt_ins = format!("must be at most {OPT_IN_TRACKS_MAX}");
     let faults = [
         ("min_price_micros", unless((1..=MICROS_MAX).contains(&min_price), prices)),
         ("max_price_micros", unless(max_price == 0 || max_price >= min_price, above_lowest)),
@@ -158,6 +160,7 @@ pub(crate) fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
         ("min_relevance_floor", number(terms.min_relevance_floor(), RELEVANCE_MAX)),
         ("min_relative_floor", number(terms.min_relative_floor(), RELATIVE_FLOOR_MAX)),
         ("max_frequency_cap", unless(terms.max_frequency_cap() <= FREQUENCY_CAP_MAX, caps)),
+        ("max_opt_in_tracks", unless(terms.max_opt_in_tracks() <= OPT_IN_TRACKS_MAX, opt_ins)),
         ("min_frequency_window_ms", length(window_ms, FREQUENCY_WINDOW_MIN_MS, FREQUENCY_WINDOW_MAX_MS)),
     ];
     faults.into_iter().filter_map(|(field, why)| Some(FieldViolation::new(format!("terms.{field}"), why?))).collect()

@@ -7,6 +7,7 @@ use crate::{
         Book, CampaignState,
         allowance::Note,
         archive::CHECKED,
+        carriers::changes::{self as carried, TRACK_FIELDS},
         histories::{self, changed_fields},
         history::{Dimension, Tally},
     },
@@ -89,8 +90,9 @@ impl Book {
         let mut changes =
             before.map_or_else(|| first_settings(&after.spec), |before| changed_fields(before, after, caller));
         // The caller has shortened the lists of tracks for the change log.
-        changes.retain(|change| change.field != "track_ids");
-        changes.extend(changed_tracks(before.map_or(&[], |before| &before.spec.tracks), &after.spec.tracks));
+        changes.retain(|change| !TRACK_FIELDS.contains(&change.field.as_str()));
+        let nothing = Spec::default();
+        changes.extend(carried::tracks(before.map_or(&nothing, |before| &before.spec), &after.spec, |ids| ids.join("\n")));
         changes.iter_mut().for_each(|change| change.before_hash = 0);
         let author = caller.and_then(|caller| Some(caller.author.as_ref()?.name.clone())).unwrap_or_default();
         self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });
@@ -204,6 +206,9 @@ fn row(event: FeedEvent, state: &CampaignState, at_ms: u64) -> FeedRow {
 
 /// The flight and the money of a new campaign, under their names in the API.
 fn first_settings(spec: &Spec) -> Vec<FieldChange> {
+    if spec.opt_in.is_some() {
+        return carried::first(spec);
+    }
     let Spec { start_ms, end_ms, budget_micros, price_micros, daily_cap_micros, .. } = *spec;
     let money = match spec.counts_plays {
         true => vec![("goal_plays", budget_micros), ("daily_cap_plays", daily_cap_micros)],
@@ -216,17 +221,4 @@ fn first_settings(spec: &Spec) -> Vec<FieldChange> {
     let set = [("start_ms", start_ms), ("end_ms", end_ms)].into_iter().chain(money).filter(|(_, value)| *value > 0);
     set.map(|(field, value)| FieldChange { field: field.into(), after: value.to_string(), ..FieldChange::default() })
         .collect()
-}
-
-/// The removed and the added tracks, one on each line. Both lists are sorted.
-fn changed_tracks(before: &[String], after: &[String]) -> Option<FieldChange> {
-    let only_in = |one: &[String], other: &[String]| {
-        one.iter()
-            .filter(|track| other.binary_search(track).is_err())
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
-    let (removed, added) = (only_in(before, after), only_in(after, before));
-    (before != after).then(|| FieldChange { field: "track_ids".into(), before: removed, after: added, before_hash: 0 })
 }

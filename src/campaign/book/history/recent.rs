@@ -5,6 +5,7 @@ use andante_machine::mutant;
 use crate::{
     book::{
         history::{
+            FOLDED_DAY,
             buckets::Buckets,
             rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally},
         },
@@ -117,6 +118,17 @@ pub(crate) fn add_to_past(past: &mut PastHistory, older: &Rows, hour: u32) -> Re
     let mut rows = if mutant!(PastHistoryOverwritten) { Rows::default() } else { Rows::decode(&past.rows)? };
     rows.merge(older);
     rows.extract(|key| key.is(Dimension::Hour) && u64::from(key.period().abs_diff(hour)) > HISTORY_HOURS);
+    past.rows = rows.encode();
+    Ok(())
+}
+
+/// Adds up all days before `first_kept` in each owner's row of [`FOLDED_DAY`].
+pub(crate) fn fold_days(past: &mut PastHistory, first_kept: u32) -> Result<(), String> {
+    let mut rows = Rows::decode(&past.rows)?;
+    let old = rows.extract(|key| key.is(Dimension::Day) && key.period() < first_kept);
+    for (key, tally) in old.of(Dimension::Day) {
+        rows.add(RowKey::of_period(Dimension::Day, key.owner(), FOLDED_DAY), tally);
+    }
     past.rows = rows.encode();
     Ok(())
 }

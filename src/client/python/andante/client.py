@@ -12,6 +12,7 @@ from andante.campaign_calls import DEADLINE_S, CampaignCalls
 from andante.channels import AsyncNodes, BlockingNodes
 from andante.feed_calls import FeedCalls
 from andante.nodes import Method, Nodes
+from andante.opt_in_calls import OptInCalls
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
@@ -26,7 +27,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, OptInCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -115,6 +116,13 @@ class Client:
     suspend_owner = _blocking(OwnerCalls.suspend_owner)
     reinstate_owner = _blocking(OwnerCalls.reinstate_owner)
     book_adjustment = _blocking(OwnerCalls.book_adjustment)
+
+    change_selection = _blocking(OptInCalls.change_selection)
+    withdraw_tracks = _blocking(OptInCalls.withdraw_tracks)
+    get_selection = _blocking(OptInCalls.get_selection)
+    list_selected_artists = _iterating(OptInCalls.list_selected_artists)
+    list_selected_tracks = _iterating(OptInCalls.list_selected_tracks)
+    export_opt_ins = _blocking(OptInCalls.export_opt_ins)
 
     create_feed_reader = _blocking(FeedCalls.create_feed_reader)
     delete_feed_reader = _blocking(FeedCalls.delete_feed_reader)

@@ -1,0 +1,169 @@
+//! `OptInService`. `request` checks a change and finds its tracks, `change` makes it, `lists` shows a selection, and
+//! `export` says what was opted in when.
+
+mod change;
+mod export;
+mod lists;
+mod request;
+
+use std::sync::Arc;
+
+use andante_api::v1::{self, SelectionAction};
+use andante_campaign::proto::Caller;
+use futures::StreamExt as _;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+pub(super) use self::change::pass_on_terms;
+use super::{
+    access::book_caller,
+    auth::Credential,
+    blocked::read_directory,
+    call::{Api, work_for},
+    campaign::check_owner,
+    error::ApiError,
+    owner,
+};
+use crate::{feature, owners, rpc::Method, selection::Selection, work::Job};
+
+/// The entries of one change. A list may name a track more than once.
+const ENTRIES_MAX: usize = 200_000;
+/// The tracks of one `WithdrawTracks`.
+const WITHDRAWN_MAX: usize = 10_000;
+/// The texts of one change, which the node holds in memory.
+const ENTRIES_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) struct OptInHandler(pub(crate) Arc<Api>);
+
+#[tonic::async_trait]
+impl v1::opt_in_service_server::OptInService for OptInHandler {
+    async fn change_selection(
+        &self,
+        request: Request<Streaming<v1::ChangeSelectionRequest>>,
+    ) -> Result<Response<v1::ChangeSelectionResponse>, Status> {
+        let (api, (metadata, extensions, requests)) = (&*self.0, request.into_parts());
+        let (credential, caller) = (Credential::of(&api.node, &metadata, &extensions), book_caller(&extensions));
+        api.answer(Method::ChangeSelection, &metadata, "", |deadline| async move {
+            let (asked, tracks) = receive(requests).await?;
+            // The token may have been revoked while the tracks arrived.
+            credential.check()?;
+            let difference = Box::pin(change::run(api, &caller, asked, tracks, deadline)).await?;
+            Ok(v1::ChangeSelectionResponse { difference: Some(difference) })
+        })
+        .await
+    }
+
+    async fn withdraw_tracks(
+        &self,
+        request: Request<v1::WithdrawTracksRequest>,
+    ) -> Result<Response<v1::WithdrawTracksResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::WithdrawTracks, &metadata, "", |deadline| async move {
+            let v1::WithdrawTracksRequest { owner, tracks } = request;
+            if !(1..=WITHDRAWN_MAX).contains(&tracks.len()) {
+                let why = format!("must have 1 to {WITHDRAWN_MAX} entries, but has {}", tracks.len());
+                return Err(ApiError::invalid("tracks", why));
+            }
+            let asked = v1::SelectionChange { owner, action: SelectionAction::Remove.into(), ..Default::default() };
+            let tracks = tracks.into_iter().map(|track| v1::OptInTrack { track, artist: String::new() }).collect();
+            let difference = Box::pin(change::run(api, &book_caller(&extensions), asked, tracks, deadline)).await?;
+            Ok(v1::WithdrawTracksResponse { difference: Some(difference) })
+        })
+        .await
+    }
+
+    async fn get_selection(
+        &self,
+        request: Request<v1::GetSelectionRequest>,
+    ) -> Result<Response<v1::GetSelectionResponse>, Status> {
+        let (api, owner, caller) = (&*self.0, &request.get_ref().owner, &book_caller(request.extensions()));
+        work_for(owner, caller);
+        api.answer(Method::GetSelection, request.metadata(), "", |deadline| async move {
+            let selection = Box::pin(read(api, owner, caller, deadline)).await?;
+            Ok(v1::GetSelectionResponse { selection: Some(lists::summary(api, caller, &selection).await) })
+        })
+        .await
+    }
+
+    async fn list_selected_artists(
+        &self,
+        request: Request<v1::ListSelectedArtistsRequest>,
+    ) -> Result<Response<v1::ListSelectedArtistsResponse>, Status> {
+        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        work_for(&asked.owner, caller);
+        api.answer(Method::ListSelectedArtists, request.metadata(), "", |deadline| async move {
+            lists::artists(&Box::pin(read(api, &asked.owner, caller, deadline)).await?, asked).await
+        })
+        .await
+    }
+
+    async fn list_selected_tracks(
+        &self,
+        request: Request<v1::ListSelectedTracksRequest>,
+    ) -> Result<Response<v1::ListSelectedTracksResponse>, Status> {
+        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        work_for(&asked.owner, caller);
+        api.answer(Method::ListSelectedTracks, request.metadata(), "", |deadline| async move {
+            let selection = Box::pin(read(api, &asked.owner, caller, deadline)).await?;
+            Box::pin(lists::tracks(api, caller, &selection, asked, deadline)).await
+        })
+        .await
+    }
+
+    async fn export_opt_ins(
+        &self,
+        request: Request<v1::ExportOptInsRequest>,
+    ) -> Result<Response<v1::ExportOptInsResponse>, Status> {
+        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        work_for(&asked.owner, caller);
+        api.answer(Method::ExportOptIns, request.metadata(), "", |deadline| Box::pin(export::page(api, asked, caller, deadline)))
+            .await
+    }
+}
+
+/// Reads all messages of a change. Nothing is changed before the last one, so a broken stream withdraws no track.
+async fn receive(
+    mut requests: Streaming<v1::ChangeSelectionRequest>,
+) -> Result<(v1::SelectionChange, Vec<v1::OptInTrack>), ApiError> {
+    let (job, mut asked, mut tracks, mut bytes) = (Job::current().ok_or(ApiError::Internal)?, None, Vec::new(), 0);
+    while let Some(request) = job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })? {
+        let unreadable = |status: Status| ApiError::invalid("tracks", format!("can't be read: {}", status.message()));
+        let request = request.map_err(unreadable)?;
+        if request.change.is_some() == asked.is_some() {
+            return Err(ApiError::invalid("change", "is required in the first message, and not allowed in later ones"));
+        }
+        asked = asked.or(request.change);
+        bytes += request.tracks.iter().map(|entry| entry.track.len() + entry.artist.len()).sum::<usize>();
+        tracks.extend(request.tracks);
+        if tracks.len() > ENTRIES_MAX || bytes > ENTRIES_BYTES_MAX {
+            let why = format!("must have at most {ENTRIES_MAX} entries and {} MiB", ENTRIES_BYTES_MAX >> 20);
+            return Err(ApiError::invalid("tracks", why));
+        }
+    }
+    let asked: v1::SelectionChange = asked.ok_or_else(|| ApiError::invalid("change", "is required"))?;
+    match asked.track_count {
+        Some(count) if count != tracks.len() as u64 => {
+            Err(ApiError::invalid("change.track_count", format!("is {count}, but {} tracks arrived", tracks.len())))
+        }
+        _ => Ok((asked, tracks)),
+    }
+}
+
+/// The owner that a call concerns, in its normal form. It also checks the feature level.
+fn owner_of(api: &Api, given: &str, caller: &Caller) -> Result<String, ApiError> {
+    api.require_level(feature::OPT_INS, "opt-ins")?;
+    let mut bound = caller.owners.iter().map(|owner| owners::normal(owner));
+    let only = bound.next().filter(|only| bound.all(|other| other == *only));
+    let name = match only {
+        _ if !given.is_empty() => owner::name(given)?,
+        Some(only) => owner::name(&only)?,
+        None => return Err(ApiError::invalid("owner", "is required. Name whose tracks are opted in")),
+    };
+    check_owner("owner", &name, caller).map(|()| name)
+}
+
+async fn read(api: &Api, owner: &str, caller: &Caller, deadline: Instant) -> Result<Selection, ApiError> {
+    let owner = owner_of(api, owner, caller)?;
+    read_directory(api, deadline).await?;
+    Ok(api.node.campaigns().selection(&owner, api.node.agreed_ms(), deadline).await?)
+}

@@ -1,0 +1,255 @@
+//! Makes a change of a selection: it raises the owner's fence, reads the carriers, plans, and writes.
+//!
+//! The steps are repeated if a carrier or the terms have changed meanwhile, or if a later change has overtaken this one.
+//! Every write leaves a valid selection, so a failure at any point only leaves the change incomplete.
+
+use std::collections::BTreeSet;
+
+use andante_api::v1::{CampaignSpec, OptInTrack, OwnerTerms, SelectionAction, SelectionChange, SelectionDifference};
+use andante_campaign::{
+    limits::{MICROS_MAX, OPT_IN_TRACKS_MAX},
+    proto::{Caller, Spec},
+};
+use andante_files::value::fold;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{
+    lists::{self, NO_LIMIT},
+    owner_of,
+    request::{self, Resolved, Resolver},
+};
+use crate::{
+    campaigns::WriteError,
+    handlers::{admission, blocked::read_directory, call::Api, error::ApiError},
+    owners::terms,
+    peer::v1::CarriersPart,
+    selection::{self, Change, Plan, Room, Selection},
+    wire_spec,
+    work::checkpoint,
+};
+
+/// The attempts of one change. A raised fence, a round of writes and each interference take one.
+const ROUNDS_MAX: u32 = 12;
+/// Clients may retry after this time if other changes kept interfering.
+const RETRY_AFTER_MS: u64 = 500;
+/// The artists of one owner that get carriers of their own, and the part of a node's campaigns that they may be.
+const ARTISTS_MAX: u64 = 10_000;
+const ARTISTS_PART: u64 = 20;
+/// The records that an owner may cause, as a base and for each track that it may opt in. That is enough to replace all
+/// tracks and artists every month for as long as records are kept.
+const RECORDED_BASE_BYTES: u64 = 4 << 20;
+const RECORDED_TRACK_BYTES: u64 = 2 << 10;
+const RECORDED_ARTIST_BYTES: u64 = 20 << 10;
+/// The names that a warning lists.
+const NAMED_MAX: usize = 5;
+
+pub(super) async fn run(
+    api: &Api,
+    caller: &Caller,
+    asked: SelectionChange,
+    tracks: Vec<OptInTrack>,
+    deadline: Instant,
+) -> Result<SelectionDifference, ApiError> {
+    let owner = &owner_of(api, &asked.owner, caller)?;
+    request::check(&asked, &tracks)?;
+    read_directory(api, deadline).await?;
+    let terms = terms_in_force(api, owner);
+    let resolved = Resolver { api, caller, owner, terms: terms.as_ref(), deadline }.resolve(&asked, &tracks).await?;
+    drop(tracks);
+    let job = Job { api, caller, owner, change: &resolved.change, etag: &asked.etag, deadline };
+    let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
+    let mut difference = selection::difference(&before, &plan.after).await;
+    difference.before = Some(lists::summary(api, caller, &before).await);
+    difference.after = Some(lists::summary(api, caller, &plan.after).await);
+    difference.warnings = warnings(api, &resolved, &before, &plan).await;
+    if !asked.dry_run && !difference.is_unchanged {
+        let by = caller.author.as_ref().map_or("", |author| &author.name);
+        tracing::info!(owner, changed_tracks = difference.changed_count, by, "selection changed");
+    }
+    Ok(SelectionDifference { refused: resolved.refused, refused_count: resolved.refused_count, ..difference })
+}
+
+/// Gives an owner's carriers its present terms, or those of all owners for an empty name.
+pub(in crate::handlers) async fn pass_on_terms(
+    api: &Api,
+    owner: &str,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let owners = Mutex::new(BTreeSet::new());
+    let take = |part: CarriersPart| {
+        owners.lock().extend(part.carriers.into_iter().filter_map(|view| Some(view.campaign?.spec?.owner)));
+    };
+    api.node.campaigns().for_each_part_of_carriers(owner, &take, deadline).await?;
+    let change = &Change { action: SelectionAction::Add, ..Change::default() };
+    for owner in &owners.into_inner() {
+        let job = Job { api, caller, owner, change, etag: "", deadline };
+        if !job.plan(&job.room(0), false).await?.1.writes.is_empty() {
+            job.make().await?;
+        }
+    }
+    Ok(())
+}
+
+fn terms_in_force(api: &Api, owner: &str) -> Option<OwnerTerms> {
+    admission::terms_of(api, &admission::record(api, owner))
+}
+
+/// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
+pub(super) fn max_tracks(api: &Api, caller: &Caller, owner: &str) -> u64 {
+    let terms = terms_in_force(api, owner).filter(|_| !caller.owners.is_empty());
+    terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
+}
+
+struct Job<'a> {
+    api: &'a Api,
+    caller: &'a Caller,
+    owner: &'a str,
+    change: &'a Change,
+    etag: &'a str,
+    deadline: Instant,
+}
+
+impl Job<'_> {
+    /// Makes the change. Returns the selection that it found, and the plan that completed the change.
+    async fn make(&self) -> Result<(Selection, Plan), ApiError> {
+        let mut has_written = false;
+        self.rounds(&mut has_written).await.map_err(|error| match error {
+            ApiError::Conflict(why) if has_written => ApiError::Conflict(format!("{why}. A part of this change was made")),
+            ApiError::Write(WriteError::Full { reason } | WriteError::Limited { reason }) if has_written => {
+                ApiError::TooMany(format!("{reason}. A part of this change was made"))
+            }
+            _ if has_written => WriteError::Unknown.into(),
+            error => error,
+        })
+    }
+
+    async fn rounds(&self, has_written: &mut bool) -> Result<(Selection, Plan), ApiError> {
+        let (campaigns, Self { owner, deadline, .. }) = (self.api.node.campaigns(), *self);
+        let (mut stamp, mut is_fenced, mut is_admitted) = (self.api.node.agreed_ms(), false, false);
+        let (mut found, mut taken) = (None, BTreeSet::new());
+        for _ in 0..ROUNDS_MAX {
+            if !is_fenced {
+                (is_fenced, is_admitted) = (campaigns.fence_opt_in(owner, &mut stamp, deadline).await?, false);
+                continue;
+            }
+            // Tracks that the first half has released must not be refused as new ones.
+            let room = Room { taken: taken.clone(), ..self.room(stamp) };
+            let (before, mut plan) = self.plan(&room, !is_admitted).await?;
+            let (found_first, writes) = (found.take().unwrap_or(before), std::mem::take(&mut plan.writes));
+            is_admitted = true;
+            *has_written |= !writes.is_empty();
+            let unwritten = campaigns.set_carriers(owner, stamp, writes, self.caller.author.as_ref(), deadline).await?;
+            // New terms can have missed the carriers that were created meanwhile.
+            read_directory(self.api, deadline).await?;
+            let is_done = !unwritten.is_overtaken && !unwritten.is_stale && unwritten.taken.is_empty();
+            if is_done && !plan.is_first_half && self.room(stamp).terms == room.terms {
+                return Ok((found_first, plan));
+            }
+            found = Some(found_first);
+            taken.extend(unwritten.taken);
+            if unwritten.is_overtaken {
+                (is_fenced, stamp) = (false, self.api.node.agreed_ms().max(stamp + 1));
+            }
+        }
+        let reason = "other changes of the selection kept interfering".to_owned();
+        Err(WriteError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }.into())
+    }
+
+    /// Reads the selection and plans the change.
+    async fn plan(&self, room: &Room, admits: bool) -> Result<(Selection, Plan), ApiError> {
+        let node = &self.api.node;
+        let before = Box::pin(node.campaigns().selection(self.owner, node.agreed_ms(), self.deadline)).await?;
+        if admits && !self.etag.is_empty() && before.etag(self.change.request_hash).await != self.etag {
+            let why = "the selection has changed, or a new month has begun, since the difference was shown. Look at the \
+                       difference again";
+            return Err(ApiError::Conflict(why.to_owned()));
+        }
+        let plan = Box::pin(selection::plan(&before, self.change, room)).await;
+        if admits {
+            self.admit(&before, &plan, room)?;
+        }
+        Ok((before, plan))
+    }
+
+    /// What the owner's terms and the node's limits leave for the carriers.
+    fn room(&self, stamp: u64) -> Room {
+        let (node, free) = (&self.api.node, CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() });
+        let mut spec = match terms_in_force(self.api, self.owner) {
+            Some(terms) => terms::complete(&terms, &free, None),
+            None => free,
+        };
+        spec.late_window_ms.get_or_insert(node.cluster_settings().late_window_ms);
+        let terms: Spec = selection::terms_of(&wire_spec::to_book(&spec, 0));
+        let artists_max = max_tracks(self.api, self.caller, self.owner).min(ARTISTS_MAX);
+        let artists_max = artists_max.min(node.settings().max_campaigns / ARTISTS_PART) as usize;
+        Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp }
+    }
+
+    /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
+    fn admit(&self, before: &Selection, plan: &Plan, room: &Room) -> Result<(), ApiError> {
+        let (Self { api, caller, owner, .. }, widened) = (*self, plan.widened_months(before));
+        let Some(count) = widened.into_iter().map(|month| plan.after.len(month)).max() else { return Ok(()) };
+        let max = max_tracks(api, caller, owner);
+        let recorded_max = RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
+        let reason = if !caller.owners.is_empty() && api.node.campaigns().blocked().is_suspended(owner) {
+            format!("the owner {owner:?} is suspended, so it can only withdraw tracks. Ask the operator")
+        } else if count > OPT_IN_TRACKS_MAX {
+            format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but this one would have {count}")
+        } else if count > max {
+            format!(
+                "the terms of {owner:?} allow {max} opted-in tracks, but the selection would have {count}. Ask the \
+                 operator to raise the term max-opt-in-tracks"
+            )
+        } else if !lists::has_cost_limit(api) {
+            let remedy = "An operator sets one with `andante cluster settings --set listener_cost_limit=0.01`";
+            return Err(ApiError::Impossible(format!("{NO_LIMIT}. {remedy}")));
+        } else if before.recorded_bytes > recorded_max {
+            "the selection has been changed too often, so tracks can only be withdrawn until older records have \
+             expired. Ask the operator"
+                .to_owned()
+        } else {
+            let new = plan.after.carriers.len() - before.carriers.len();
+            return if new > 0 { Ok(api.node.campaigns().admit_new_campaigns(new)?) } else { Ok(()) };
+        };
+        Err(WriteError::Limited { reason }.into())
+    }
+}
+
+async fn warnings(api: &Api, resolved: &Resolved, before: &Selection, plan: &Plan) -> Vec<String> {
+    let (mut warnings, change) = (resolved.warnings.clone(), &resolved.change);
+    if change.action == SelectionAction::Remove {
+        let (homes, mut unknown) = (before.homes().await, Vec::new());
+        for (name, ids) in &resolved.removed {
+            checkpoint().await;
+            unknown.extend(ids.iter().all(|id| !homes.contains_key(id.as_str())).then_some(name));
+        }
+        let mut artists: BTreeSet<String> = change.tracks.values().map(|artist| fold(artist)).collect();
+        artists.extend(before.carriers.iter().map(|carrier| fold(&carrier.artist)));
+        unknown.extend(change.artists.iter().filter(|artist| !artists.contains(*artist)));
+        if !unknown.is_empty() {
+            let named = unknown.iter().take(NAMED_MAX).map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
+            let more = unknown.len().saturating_sub(NAMED_MAX);
+            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            warnings.push(format!("the selection does not have {named}{more}"));
+        }
+        return warnings;
+    }
+    if plan.sharing_artists > 0 {
+        warnings.push(format!(
+            "the selection has more artists than one owner can have, so the tracks of {} artists count as those of one \
+             unknown artist",
+            plan.sharing_artists
+        ));
+    }
+    if plan.after.has_mixed_targets() {
+        warnings.push("a change of the markets or surfaces was interrupted. Set them again".to_owned());
+    }
+    let settings = api.node.cluster_settings();
+    if settings.listener_cost_limit == 0.0 && !settings.surface_cost_limits.is_empty() {
+        let surfaces = settings.surface_cost_limits.keys().cloned().collect::<Vec<_>>().join(", ");
+        warnings.push(format!("opt-ins are promoted only on the surfaces with a limit on listener cost: {surfaces}"));
+    }
+    warnings
+}

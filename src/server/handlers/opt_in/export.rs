@@ -1,0 +1,142 @@
+//! `ExportOptIns`: turns the logs of carriers into records, one shard after the other.
+
+use andante_api::v1::{self, OptInRecord};
+use andante_campaign::{
+    day::DAY_MS,
+    limits::CARRIER_KEPT_MS,
+    proto::{Caller, OptInTargets},
+};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{
+    lists::{PAGE_BYTES, wrong_token},
+    owner_of,
+};
+use crate::{
+    calendar, feature,
+    handlers::{call::Api, error::ApiError},
+    peer::v1::{CarrierView, ReadCarriers},
+    register::{self, NAME_BYTES_MAX},
+    work::checkpoint,
+};
+
+/// The parts of shards that one page reads at most.
+const PAGE_PARTS: usize = 64;
+/// A change can be applied this long after the time that it records, which is the longest deadline and the skew margin.
+const FINAL_AFTER_MS: u64 = 15 * 60_000;
+
+/// Where a page begins.
+struct Position {
+    /// The time of the first page.
+    now_ms: u64,
+    shard: u32,
+    /// The name and the incarnation of the last carrier that is complete.
+    after: (String, u32),
+    /// The records of the next carrier that earlier pages had.
+    skipped: usize,
+}
+
+impl Position {
+    fn parse(token: &str) -> Option<Self> {
+        let [now_ms, shard, name, incarnation, skipped] = token.split('/').collect::<Vec<_>>()[..] else { return None };
+        let (now_ms, shard, skipped) = (now_ms.parse().ok()?, shard.parse().ok()?, skipped.parse().ok()?);
+        Some(Self { now_ms, shard, after: (name.to_owned(), incarnation.parse().ok()?), skipped })
+    }
+
+    fn token(&self) -> String {
+        let Self { now_ms, shard, after: (name, incarnation), skipped } = self;
+        format!("{now_ms}/{shard}/{name}/{incarnation}/{skipped}")
+    }
+}
+
+pub(super) async fn page(
+    api: &Api,
+    asked: &v1::ExportOptInsRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<v1::ExportOptInsResponse, ApiError> {
+    api.require_level(feature::OPT_INS, "opt-ins")?;
+    let campaigns = api.node.campaigns();
+    let owner = match &*asked.owner {
+        // A token that is bound to several owners reads all carriers, and gets the records of its own.
+        "" => owner_of(api, "", caller).unwrap_or_default(),
+        given => owner_of(api, given, caller)?,
+    };
+    let mut at = match &*asked.page_token {
+        "" => Position { now_ms: api.node.agreed_ms(), shard: 0, after: Default::default(), skipped: 0 },
+        token => Position::parse(token).ok_or_else(wrong_token)?,
+    };
+    let days = calendar::period(&asked.period, (at.now_ms / DAY_MS) as u32).map_err(|why| ApiError::invalid("period", why))?;
+    let (from_ms, ends_ms) = (u64::from(*days.start()) * DAY_MS, (u64::from(*days.end()) + 1) * DAY_MS);
+    if from_ms > at.now_ms {
+        return Err(ApiError::invalid("period", "has not begun yet. The selection itself shows the next month"));
+    }
+    let mut page = v1::ExportOptInsResponse {
+        from_ms,
+        until_ms: ends_ms.min(at.now_ms),
+        is_final: ends_ms + FINAL_AFTER_MS <= at.now_ms,
+        may_be_incomplete: from_ms + CARRIER_KEPT_MS < at.now_ms,
+        ..Default::default()
+    };
+    // The register can add a title and an artist to each record.
+    let (added_bytes, mut bytes) = (if campaigns.may_have_register() { 2 * NAME_BYTES_MAX } else { 0 } + 32, 0);
+    'page: for _ in 0..PAGE_PARTS {
+        if at.shard >= campaigns.shard_count() {
+            break;
+        }
+        let ((after, after_incarnation), logs_at_ms) = (at.after.clone(), Some(at.now_ms));
+        let query = ReadCarriers { shard: at.shard, owner: owner.clone(), after, after_incarnation, logs_at_ms };
+        let part = campaigns.carriers(&query, deadline).await?;
+        page.may_be_incomplete |= part.lost.iter().any(|lost| lost.from_ms < page.until_ms && from_ms < lost.until_ms);
+        for CarrierView { campaign, log, .. } in part.carriers {
+            checkpoint().await;
+            let (campaign, log) = (campaign.unwrap_or_default(), log.unwrap_or_default());
+            let Some(spec) = campaign.spec.filter(|spec| caller.covers(&spec.owner)) else { continue };
+            let (artist, until_ms) = (spec.opt_in.unwrap_or_default().artist, page.until_ms);
+            let spans = log.spans().into_iter().filter(|span| span.from_ms < until_ms && from_ms < span.until_ms);
+            for span in spans.skip(at.skipped) {
+                checkpoint().await;
+                let OptInTargets { markets, surfaces } = span.targets.clone();
+                let record = OptInRecord {
+                    track_id: span.track.to_owned(),
+                    artist: artist.clone(),
+                    owner: spec.owner.clone(),
+                    author: span.author.to_owned(),
+                    markets,
+                    surfaces,
+                    from_ms: span.from_ms.max(from_ms),
+                    until_ms: span.until_ms.min(until_ms),
+                    ..OptInRecord::default()
+                };
+                bytes += record.encoded_len() + added_bytes;
+                if bytes > PAGE_BYTES {
+                    break 'page;
+                }
+                page.records.push(record);
+                at.skipped += 1;
+            }
+            (at.after, at.skipped) = ((spec.name, campaign.incarnation), 0);
+        }
+        match part.next {
+            Some(next) => at.after = (next.after, next.after_incarnation),
+            None => (at.shard, at.after) = (at.shard + 1, Default::default()),
+        }
+    }
+    if at.shard < campaigns.shard_count() {
+        page.next_page_token = at.token();
+    }
+    // A royalty system needs the ISRCs, so the page fails if the register does not answer.
+    let ids: Vec<&str> = page.records.iter().map(|record| record.track_id.as_str()).collect();
+    let lookup = campaigns.look_up_ids(&ids, deadline).await?;
+    for record in &mut page.records {
+        checkpoint().await;
+        let known = lookup.track(&record.track_id).filter(|known| register::is_visible(&caller.owners, known.borrowed()));
+        let Some(known) = known else { continue };
+        (record.isrc, record.title) = (known.isrc.clone(), known.title.clone());
+        if !known.artist.is_empty() {
+            record.artist.clone_from(&known.artist);
+        }
+    }
+    Ok(page)
+}

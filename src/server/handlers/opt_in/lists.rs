@@ -1,0 +1,137 @@
+//! Shows a selection: its summary, and pages of its artists and its tracks. A page token is the last name of the page.
+
+use std::{collections::BTreeMap, ops::Bound};
+
+use andante_api::v1::{self, SelectedArtist, SelectedTrack};
+use andante_campaign::{proto::Caller, token::track_key};
+use andante_files::value::{clean, fold};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::change::max_tracks;
+use crate::{
+    handlers::{call::Api, error::ApiError},
+    selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH},
+    work::checkpoint,
+};
+
+const PAGE_SIZE_DEFAULT: u32 = 1_000;
+const PAGE_SIZE_MAX: u32 = 5_000;
+/// The bytes of a page. gRPC clients refuse answers above 4 MiB by default.
+pub(super) const PAGE_BYTES: usize = 3 << 20;
+/// What a page token begins with, because the artist of a page's last entry can be empty.
+const AFTER: &str = "after:";
+
+pub(super) const NO_LIMIT: &str = "opt-ins need a limit on listener cost, and the cluster has none";
+
+/// Whether any surface has a limit on its listener cost.
+pub(super) fn has_cost_limit(api: &Api) -> bool {
+    let settings = api.node.cluster_settings();
+    settings.listener_cost_limit > 0.0 || !settings.surface_cost_limits.is_empty()
+}
+
+pub(super) async fn summary(api: &Api, caller: &Caller, selection: &Selection) -> v1::Selection {
+    let (owner, mut stopped_tracks) = (&selection.owner, 0);
+    for carrier in &selection.carriers {
+        checkpoint().await;
+        let tracks = carrier.months[THIS_MONTH].tracks.iter();
+        stopped_tracks += tracks.filter(|track| why_stopped(api, owner, carrier, track).is_some()).count() as u64;
+    }
+    let stopped = match (api.node.campaigns().blocked().is_suspended(owner), has_cost_limit(api)) {
+        (true, _) => "the owner is suspended",
+        (false, false) => NO_LIMIT,
+        (false, true) => "",
+    };
+    let max_tracks = max_tracks(api, caller, owner);
+    v1::Selection { max_tracks, stopped_tracks, stopped: stopped.to_owned(), ..selection.summary().await }
+}
+
+fn why_stopped(api: &Api, owner: &str, carrier: &Carrier, track: &str) -> Option<String> {
+    let blocked = api.node.campaigns().blocked();
+    match carrier.bars.binary_search_by(|bar| bar.track.as_str().cmp(track)) {
+        Ok(at) => Some(carrier.bars[at].why()),
+        Err(_) if carrier.is_paused => Some("paused by the operator".to_owned()),
+        Err(_) => (blocked.stops(owner, track_key(track)) && !blocked.is_suspended(owner)).then(|| "blocked".to_owned()),
+    }
+}
+
+/// The size of a page, and the name after which it begins.
+fn page(size: u32, token: &str) -> Result<(usize, Bound<&str>), ApiError> {
+    if size > PAGE_SIZE_MAX {
+        return Err(ApiError::invalid("page_size", format!("must be at most {PAGE_SIZE_MAX}")));
+    }
+    let after = match token.strip_prefix(AFTER) {
+        Some(name) => Bound::Excluded(name),
+        None if token.is_empty() => Bound::Unbounded,
+        None => return Err(wrong_token()),
+    };
+    Ok((if size == 0 { PAGE_SIZE_DEFAULT } else { size } as usize, after))
+}
+
+pub(super) fn wrong_token() -> ApiError {
+    ApiError::invalid("page_token", "must be the `next_page_token` of the previous page")
+}
+
+pub(super) async fn artists(
+    selection: &Selection,
+    asked: &v1::ListSelectedArtistsRequest,
+) -> Result<v1::ListSelectedArtistsResponse, ApiError> {
+    let ((size, after), mut all) = (page(asked.page_size, &asked.page_token)?, BTreeMap::new());
+    for Carrier { name, artist, months: [this, next], .. } in &selection.carriers {
+        checkpoint().await;
+        if this.tracks.len() + next.tracks.len() > 0 {
+            let new = || SelectedArtist { artist: artist.clone(), ..SelectedArtist::default() };
+            let entry = all.entry(artist.as_str()).or_insert_with(new);
+            entry.this_month += this.tracks.len() as u64;
+            entry.next_month += next.tracks.len() as u64;
+            entry.campaigns.push(name.clone());
+        }
+    }
+    let mut rest = all.range::<str, _>((after, Bound::Unbounded)).map(|(_, artist)| artist);
+    let artists: Vec<SelectedArtist> = rest.by_ref().take(size).cloned().collect();
+    let last = artists.last().filter(|_| rest.next().is_some());
+    let next_page_token = last.map(|last| format!("{AFTER}{}", last.artist)).unwrap_or_default();
+    Ok(v1::ListSelectedArtistsResponse { artists, next_page_token })
+}
+
+pub(super) async fn tracks(
+    api: &Api,
+    caller: &Caller,
+    selection: &Selection,
+    asked: &v1::ListSelectedTracksRequest,
+    deadline: Instant,
+) -> Result<v1::ListSelectedTracksResponse, ApiError> {
+    let ((size, after), wanted) = (page(asked.page_size, &asked.page_token)?, fold(&clean(&asked.artist)));
+    let (homes, mut tracks, mut has_more) = (selection.homes().await, Vec::new(), false);
+    for (track, homes) in homes.range::<str, _>((after, Bound::Unbounded)) {
+        checkpoint().await;
+        let is_wanted = |carrier: &&Carrier| wanted.is_empty() || fold(&carrier.artist) == wanted;
+        let Some(carrier) = homes.iter().copied().flatten().find(is_wanted) else { continue };
+        has_more = tracks.len() == size;
+        if has_more {
+            break;
+        }
+        tracks.push(SelectedTrack {
+            track_id: track.to_string(),
+            artist: carrier.artist.clone(),
+            this_month: homes[THIS_MONTH].is_some(),
+            next_month: homes[NEXT_MONTH].is_some(),
+            campaign: carrier.name.clone(),
+            stopped: why_stopped(api, &selection.owner, carrier, track).unwrap_or_default(),
+            ..SelectedTrack::default()
+        });
+    }
+    let ids: Vec<&str> = tracks.iter().map(|track| track.track_id.as_str()).collect();
+    let (mut known, mut bytes) = (api.node.campaigns().titles(&ids, &caller.owners, deadline).await, 0);
+    let count = tracks.len();
+    tracks.retain_mut(|track| {
+        if let Some(known) = known.remove(&track.track_id) {
+            (track.isrc, track.title) = (known.isrc, known.title);
+        }
+        bytes += track.encoded_len();
+        bytes <= PAGE_BYTES
+    });
+    let last = tracks.last().filter(|_| has_more || tracks.len() < count);
+    let next_page_token = last.map(|last| format!("{AFTER}{}", last.track_id)).unwrap_or_default();
+    Ok(v1::ListSelectedTracksResponse { tracks, next_page_token })
+}
