@@ -189,6 +189,7 @@ fn load(dice: &Dice) -> Load {
         forgets_nodes: false,
         balances: false,
         restores: false,
+        opt_ins: false,
     }
 }
 

@@ -89,6 +89,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("executor-crashed-as-a-step-arrived", "the node that executes operations stopped right after a step was done"),
     ("node-forgotten-and-rejoined", "a node was removed from the cluster and came back as a new one"),
     ("shard-backed-up", "a whole shard was read for a backup"),
+    ("opt-in-renewed", "a carrier switched to the tracks of its next month"),
+    ("opt-in-renewed-late", "a carrier was renewed more than five seconds after its month had begun"),
     ("backup-restored", "a backup was restored into a cluster during faults"),
     ("all-moved-with-one-hint-each", "all nodes restarted at new addresses, and each was given at most one of them"),
     ("more-lost-than-survives", "more disks were lost than shards are sure to survive"),
@@ -101,6 +103,7 @@ pub const OTHERS: &[(&str, &str)] = &[
         "executor-crashed-as-a-step-went-back",
         "the node that executes operations stopped right after a step was cancelled, given up or reverted",
     ),
+    ("opt-in-change-overtaken", "a write of carriers was refused because a later change had begun"),
     ("history-not-decided", "the check of a campaign's history ran out of steps"),
 ];
 

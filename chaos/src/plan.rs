@@ -103,6 +103,10 @@ pub struct Load {
     /// The cluster begins with the backup of another one, which is restored while faults come.
     #[serde(default)]
     pub restores: bool,
+    /// Clients change opt-ins, and the run crosses the end of a month. No clock of such a plan may be off by more than
+    /// the skew margin.
+    #[serde(default)]
+    pub opt_ins: bool,
 }
 
 /// One fault.

@@ -20,7 +20,7 @@ use crate::{
     plan::{Plan, ZONES},
     report::Report,
     workloads::{campaigns, feed},
-    world::{World, client::Stage, clock::EPOCH_MS},
+    world::{World, client::Stage, clock::{begin_before_month_end, epoch_ms}},
 };
 
 /// Time limit for forming the cluster and creating all campaigns.
@@ -46,6 +46,9 @@ pub fn run(plan: &Plan, root: &Path) -> Report {
     oracles::watch_panics();
     if plan.queue_places != 0 {
         limit_queues(plan.queue_places as usize);
+    }
+    if plan.load.opt_ins {
+        begin_before_month_end();
     }
     let mut run = Run { world: World::new(plan, root.to_owned()), ends: Vec::new() };
     let faults_ms = run.play();
@@ -327,7 +330,7 @@ fn can_deliver(shard: &Shard, campaign: &CampaignState) -> bool {
 
 /// The open allowances on the first replica that has any, for error messages.
 fn describe_open(world: &World) -> String {
-    let now_ms = EPOCH_MS + world.now_ms();
+    let now_ms = epoch_ms() + world.now_ms();
     let describe = |shard: &Shard| {
         let book = shard.book();
         let described: Vec<_> = book
@@ -383,7 +386,7 @@ fn nothing_open(world: &World) -> bool {
     if world.is_majority_lost() {
         return true;
     }
-    let now_ms = EPOCH_MS + world.now_ms();
+    let now_ms = epoch_ms() + world.now_ms();
     let is_returned = |campaign: &CampaignState| {
         campaign.ledger.open_micros() == 0 || campaign.open.values().all(|allowance| allowance.granted_ms > now_ms)
     };

@@ -20,6 +20,7 @@ pub(crate) mod man;
 pub(crate) mod market;
 pub(crate) mod node;
 mod operation;
+pub(crate) mod opt_in;
 pub(crate) mod outcome;
 pub(crate) mod owner;
 mod progress;

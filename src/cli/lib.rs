@@ -15,7 +15,7 @@ pub use self::shared::exit_code;
 use self::{
     commands::{
         access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man,
-        market, node, outcome, owner, replay, report, reverse, score, server, track,
+        market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
 };
@@ -42,6 +42,10 @@ enum Command {
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),
+    /// Opt in an owner's tracks, which are then promoted without a budget.
+    ///
+    /// The selection renews each month until it is changed. Opt-ins share the listener cost that paid campaigns leave.
+    OptIn(opt_in::Args),
     /// Report spend, plan and outcomes, or print a statement.
     ///
     /// A play counts for the day on which its track was placed, in the campaign's time zone. Money counts for the owner
@@ -201,6 +205,7 @@ impl Command {
         match self {
             Command::Node(args) => Box::pin(node::run(args, commit)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
+            Command::OptIn(args) => Box::pin(opt_in::run(args)).await,
             Command::Report(args) => Box::pin(report::run(args)).await,
             Command::Lift(args) => Box::pin(lift::run(args)).await,
             Command::Track(args) => Box::pin(track::run(args)).await,
@@ -231,6 +236,7 @@ impl Command {
         match self {
             Command::Node(args) => args.json,
             Command::Campaign(args) => args.json(),
+            Command::OptIn(args) => args.json(),
             Command::Report(args) => args.json(),
             Command::Lift(args) => args.common.json,
             Command::Track(args) => args.common().json,

@@ -10,6 +10,7 @@ pub(crate) mod json;
 pub(crate) mod lift;
 pub(crate) mod look;
 pub(crate) mod operation;
+pub(crate) mod opt_in;
 pub(crate) mod output;
 pub(crate) mod report;
 pub(crate) mod score;

@@ -138,6 +138,7 @@ mod tests {
             forgets_nodes: false,
             balances: false,
             restores: false,
+            opt_ins: false,
         };
         Plan {
             seed: 1,

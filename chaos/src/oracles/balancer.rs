@@ -9,7 +9,7 @@ use crate::{
     markers::Markers,
     plan::Plan,
     workloads::BALANCE_AFTER_MS,
-    world::{World, client::Stage, clock::EPOCH_MS},
+    world::{World, client::Stage, clock::epoch_ms},
 };
 
 const CHECK_EVERY_MS: u64 = 20;
@@ -44,7 +44,7 @@ impl Balancer {
                 return Err(format!("automatic balancing is off, but it began {operation:?}"));
             }
             self.markers.hit("balancer-moved");
-            let calm_from_ms = operation.begun_ms.saturating_sub(EPOCH_MS + BALANCE_AFTER_MS);
+            let calm_from_ms = operation.begun_ms.saturating_sub(epoch_ms() + BALANCE_AFTER_MS);
             let was_down = |node: &&NodeId| self.running_ms.get(node).is_some_and(|at_ms| *at_ms < calm_from_ms);
             if let Some(node) = directory.nodes.keys().find(was_down).filter(|_| self.are_clocks_right) {
                 return Err(format!("node {node} is down, but the balancer began {operation:?}"));

@@ -17,6 +17,7 @@ mod identities;
 mod late;
 mod linearizable;
 mod operations;
+mod opt_ins;
 mod overspend;
 mod placements;
 mod plays;
@@ -49,6 +50,7 @@ use andante_cluster::{
 pub use self::{
     credit::{CREDIT_LIMIT_MICROS, CREDIT_OWNER},
     endings::watch_panics,
+    opt_ins::SelectionChanged,
     quote::QuoteId,
     token::TokenId,
 };
@@ -274,6 +276,10 @@ pub enum ClientEvent<'a> {
     Deleting(&'a str),
     /// An edit or a read of a campaign has ended: its outcome is known, or the client gave up.
     Operation(&'a Operation),
+    /// A change of a selection has succeeded.
+    SelectionChanged(SelectionChanged<'a>),
+    /// A client has received a whole export of the opt-ins.
+    OptInsExported(&'a v1::ExportOptInsResponse),
 }
 
 /// A claim and its reply. Times are true, simulated milliseconds.
@@ -392,6 +398,7 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(overspend::Overspend),
         Box::new(days::Days::new(markers.clone())),
         Box::new(credit::Credit::default()),
+        Box::new(opt_ins::OptIns::new(plan, markers.clone())),
         Box::new(claims::Claims::new(plan, markers.clone())),
         Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),

@@ -15,7 +15,7 @@ use crate::{
     markers::Markers,
     plan::Plan,
     workloads::campaigns,
-    world::{TICK, World, client::Stage, clock::EPOCH_MS},
+    world::{TICK, World, client::Stage, clock::epoch_ms},
 };
 
 /// Time until all nodes know the campaigns that were created before.
@@ -145,9 +145,9 @@ impl Replies {
         let Some(token) = TokenId::read(&event.token) else { return Ok(()) };
         let Some((called_ms, expires_ms)) = self.expiries.get(&token) else { return Ok(()) };
         let clocks_agreed = self.clocks_differed_ms.is_none_or(|differed_ms| differed_ms < *called_ms);
-        let late = EPOCH_MS + returned_ms >= *expires_ms;
+        let late = epoch_ms() + returned_ms >= *expires_ms;
         if matches!(status, Status::RefusedClosed | Status::ClosedUnknown) && !late && clocks_agreed {
-            let early_ms = expires_ms - EPOCH_MS - returned_ms;
+            let early_ms = expires_ms - epoch_ms() - returned_ms;
             return Err(format!("{token:?} was answered {}, {early_ms} ms before its expiry", status.as_str_name()));
         }
         Ok(())

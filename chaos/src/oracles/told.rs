@@ -13,7 +13,7 @@ use andante_campaign::{
 use andante_server::shard::Role;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId};
-use crate::world::{World, clock::EPOCH_MS};
+use crate::world::{World, clock::epoch_ms};
 
 /// Walking all ledgers costs something.
 const CHECK_EVERY_MS: u64 = 1_000;
@@ -111,7 +111,7 @@ impl Oracle for Told {
         if !self.is_majority_lost || !world.now_ms().is_multiple_of(CHECK_EVERY_MS) {
             return Ok(());
         }
-        let now_ms = EPOCH_MS + world.now_ms();
+        let now_ms = epoch_ms() + world.now_ms();
         let mut leading = world.replicas().into_iter().filter(|(_, shard)| shard.role() == Role::Leading);
         leading.try_for_each(|(_, shard)| {
             let book = shard.book();

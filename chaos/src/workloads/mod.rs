@@ -13,6 +13,7 @@ mod fresh;
 mod listeners;
 mod offline;
 mod operations;
+mod opt_ins;
 mod orderly;
 mod outcomes;
 mod reads;
@@ -36,6 +37,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         tokio::join!(
             campaigns::create(client.clone()),
             bookings::book(client.clone()),
+            opt_ins::select(client.clone()),
             edits::edit(client.clone()),
             reads::read(client.clone()),
             scarce::deliver(client.clone()),

@@ -19,7 +19,7 @@ use crate::{
     oracles::ClientEvent,
     world::{
         client::{Client, Stage},
-        clock::EPOCH_MS,
+        clock::epoch_ms,
     },
 };
 
@@ -117,7 +117,7 @@ async fn step<Q: Clone, R>(
 
 /// A campaign that has delivered before, and has set money aside: encoded, as a backup has it.
 fn campaign(client: &Client, number: u32) -> Vec<u8> {
-    let (dice, now_ms) = (&client.dice, EPOCH_MS + client.true_ms());
+    let (dice, now_ms) = (&client.dice, epoch_ms() + client.true_ms());
     let deliveries = campaigns::deliveries(client) + SET_ASIDE + EARLIER_DAYS;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);

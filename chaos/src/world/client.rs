@@ -18,7 +18,7 @@ use tonic::{
 };
 
 use super::{
-    clock::{EPOCH_MS, Skew, SkewedClock, true_elapsed},
+    clock::{epoch_ms, Skew, SkewedClock, true_elapsed},
     network::SimulatedNetwork,
     node::API_PORT,
     traffic::Traffic,
@@ -163,7 +163,7 @@ impl Client {
 
     /// When all flights end, UTC milliseconds.
     pub fn flight_end_ms(&self) -> u64 {
-        EPOCH_MS + FLIGHT_MS
+        epoch_ms() + FLIGHT_MS
     }
 
     /// The position of a random node.

@@ -2,15 +2,28 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicI64, Ordering},
+    atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
 use andante_cluster::env::Clock;
 use tokio::time::{Duration, Instant};
 
-/// The simulation's first moment on a correct clock, UTC milliseconds. It is 30 seconds before midnight in Los Angeles,
-/// so that a day and an hour end while faults come.
-pub const EPOCH_MS: u64 = 1_799_999_970_000;
+/// The start of February 2027, UTC milliseconds. A run with opt-ins begins 50 seconds before it.
+pub const MONTH_END_MS: u64 = 1_801_440_000_000;
+const BEFORE_MONTH_END_MS: u64 = 50_000;
+
+/// Any other run begins 30 seconds before midnight in Los Angeles, so that a day and an hour end while faults come.
+static EPOCH_MS: AtomicU64 = AtomicU64::new(1_799_999_970_000);
+
+/// The simulation's first moment on a correct clock, UTC milliseconds.
+pub fn epoch_ms() -> u64 {
+    EPOCH_MS.load(Ordering::Relaxed)
+}
+
+/// Lets the run of this process begin shortly before [`MONTH_END_MS`].
+pub fn begin_before_month_end() {
+    EPOCH_MS.store(MONTH_END_MS - BEFORE_MONTH_END_MS, Ordering::Relaxed);
+}
 
 /// How a host's clock differs from the truth; restarts of the host do not change it. Faults do.
 #[derive(Debug, Default)]
@@ -74,7 +87,7 @@ pub fn true_elapsed() -> Duration {
 
 /// The true time, UTC milliseconds.
 pub fn true_now_ms() -> u64 {
-    EPOCH_MS + true_elapsed().as_millis() as u64
+    epoch_ms() + true_elapsed().as_millis() as u64
 }
 
 /// The clock of a host between two restarts. Its monotonic time is true and begins anew with each start.
@@ -96,7 +109,7 @@ impl Clock for SkewedClock {
         let true_micros = true_elapsed().as_micros() as i64;
         self.skew.read_micros.store(true_micros, Ordering::Relaxed);
         let shown_ms = self.skew.shown_micros(true_micros) / 1_000;
-        EPOCH_MS.saturating_add_signed(shown_ms)
+        epoch_ms().saturating_add_signed(shown_ms)
     }
 
     fn monotonic_micros(&self) -> u64 {

@@ -25,7 +25,7 @@ use turmoil::Sim;
 use self::{
     addresses::Addresses,
     client::{Client, Stage, StageClock},
-    clock::{EPOCH_MS, Skew},
+    clock::{epoch_ms, Skew},
     disks::Image,
     node::{Errand, NodeSlot},
     sabotage::Sabotage,
@@ -463,7 +463,7 @@ impl World {
         self.is_majority_lost = true;
         self.witness.majority_lost(self.now_ms());
         (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
-        self.nodes[left].send(Errand::GoOn { lost_ms: EPOCH_MS + self.now_ms() });
+        self.nodes[left].send(Errand::GoOn { lost_ms: epoch_ms() + self.now_ms() });
     }
 
     /// Whether most nodes were lost for good, so that one went on.

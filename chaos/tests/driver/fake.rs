@@ -34,6 +34,7 @@ pub(super) fn plan() -> Plan {
         forgets_nodes: false,
         balances: false,
         restores: false,
+        opt_ins: false,
     };
     let fault = |fault: &str, at_ms| Injection { fault: fault.to_owned(), at_ms, for_ms: 800, on: vec![0], amount: 1 };
     Plan {

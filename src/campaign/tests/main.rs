@@ -3,6 +3,7 @@
 mod accountant;
 mod archive;
 mod backup;
+mod carriers;
 mod cuts;
 mod driver;
 mod feed;

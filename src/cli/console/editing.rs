@@ -3,6 +3,7 @@
 //! - [`form`] creates and edits one campaign. [`draft`] decides what its inputs mean, and [`command`] writes the
 //!   same change as a command.
 //! - [`upload`] imports a sheet.
+//! - [`opt_in`] changes an owner's selection with a file.
 //! - [`terms`] shows and changes the terms and the credit of owners.
 //! - [`control`] draws inputs and their errors.
 
@@ -10,6 +11,7 @@ pub(super) mod command;
 pub(super) mod control;
 mod draft;
 mod form;
+mod opt_in;
 mod terms;
 mod upload;
 
@@ -33,6 +35,7 @@ pub(super) fn routes() -> Routes {
         .route("/campaigns/new", get(form::new).post(form::send_new))
         .route("/campaign/edit", get(form::edit).post(form::send_edit))
         .route("/campaigns/upload", get(upload::ask).post(upload::send))
+        .route("/opt-ins", get(opt_in::ask).post(opt_in::send))
         .route("/terms", get(terms::show).post(terms::send))
         .route("/campaign/pause", post(|visit, form| set_state(visit, form, CampaignState::Paused)))
         .route("/campaign/resume", post(|visit, form| set_state(visit, form, CampaignState::Active)))

@@ -1,11 +1,11 @@
 //! Draws logs in which a few campaigns meet all commands, with retries, wrong clocks and mistakes.
 
 use andante_campaign::{
-    book::Book,
+    book::{Book, carriers::owner_key},
     day::DAY_MS,
     proto::{
         Adjustment, Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete,
-        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome, OwnerCommand, Recall, Restore,
+        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, NextMonth, OptIn, OptInFence, OptInTargets, SetCarriers, Outcome, OwnerCommand, Recall, Restore,
         RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State,
         Tick, Update, command::Kind, feed_command::Action, owner_command, restore::Step,
     },
@@ -108,6 +108,7 @@ impl Draw {
                 57..62 if level >= 4 => self.feed(),
                 62 if level >= 4 => self.recall(),
                 63 if level >= 5 => self.adjust(),
+                96..99 if level >= 5 => self.opt_in(),
                 99 if level >= 5 => drop(self.recorder.apply(Kind::Fence(Fence { stamp: self.recorder.now_ms }))),
                 _ => {
                     let settle = self.settle();
@@ -365,6 +366,27 @@ impl Draw {
             at_ms: self.recorder.now_ms,
         };
         self.recorder.apply(Kind::Adjust(adjustment));
+    }
+
+    /// Raises the fence of an opt-in, or creates or changes a carrier.
+    fn opt_in(&mut self) {
+        let (name, now_ms, owner) = (self.pick(&NAMES[2..]), self.recorder.now_ms, OWNERS[0]);
+        let fence = OptInFence { owner: owner_key(owner), stamp: now_ms - self.pick(&[0, 0, 0, DAY_MS]) };
+        if self.one_in(5) {
+            return drop(self.recorder.apply(Kind::FenceOptIn(fence)));
+        }
+        let existing = self.recorder.book.campaign_by_name(name).cloned().filter(|_| !self.one_in(12));
+        let mut spec = existing.as_ref().map_or_else(|| self.spec(name), |state| (*state.spec).clone());
+        let [tracks, next] = [(); 2].map(|()| TRACKS[self.rng.random_range(0..=5)..].iter().map(|id| (*id).into()).collect());
+        let (from_ms, markets) = (now_ms + self.pick(&[0, HOUR_MS, DAY_MS]), self.one_in(3).then(|| "SE".into()));
+        let targets = Some(OptInTargets { markets: Vec::from_iter(markets), surfaces: Vec::new() });
+        let next = self.one_in(2).then(|| NextMonth { from_ms, tracks: next, targets, ..NextMonth::default() });
+        (spec.tracks, spec.opt_in) = (tracks, Some(OptIn { artist: "Ada".into(), next, ..OptIn::default() }));
+        (spec.owner, spec.counts_plays, spec.price_micros) = (owner.into(), true, 1);
+        let (expected_incarnation, expected_revision) = existing.map_or((0, 0), |state| (state.incarnation, state.revision));
+        let carriers = vec![Update { spec: Some(spec), expected_incarnation, expected_revision, ..Update::default() }];
+        let author = Some(Author { name: self.pick(&["ann", "bob"]).into(), token_id: 7, imports: false });
+        self.recorder.apply(Kind::SetCarriers(SetCarriers { fence: Some(fence), carriers, author, now_ms }));
     }
 
     fn recall(&mut self) {

@@ -3,7 +3,7 @@
 //! The dry run's form carries a fingerprint of the file, the options and the versions of the campaigns. The import runs
 //! only if the fingerprint is still the same. Otherwise the visitor gets a new dry run.
 
-mod sent;
+pub(super) mod sent;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -311,7 +311,7 @@ fn created<'a>(
 }
 
 /// A message with quotation marks in place of the backticks that a terminal shows.
-fn in_form(message: &str) -> String {
+pub(super) fn in_form(message: &str) -> String {
     message.replace('`', "\"")
 }
 

@@ -25,28 +25,26 @@ use crate::{
 
 /// The largest file. It holds several thousand campaigns.
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
-/// The largest form. It has room for a new file and for the one that is carried.
-const FORM_BYTES_MAX: usize = 4 << 20;
 /// A larger form is still read up to this size and dropped, because a browser shows no answer until it has sent all.
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// The other inputs, and the most bytes that each name and each value may have.
 const INPUTS_MAX: usize = 16;
 const INPUT_BYTES_MAX: usize = 1 << 10;
 
-/// What the form has sent.
+/// What a form has sent whose file can have `FILE_BYTES`.
 #[derive(Debug, Clone, Default)]
-pub(in crate::console::editing) struct Sent {
-    pub(super) fields: Fields,
-    pub(super) file: Option<File>,
+pub(in crate::console::editing) struct Sent<const FILE_BYTES: usize = FILE_BYTES_MAX> {
+    pub(in crate::console::editing) fields: Fields,
+    pub(in crate::console::editing) file: Option<File>,
     /// Whether the visitor chose a file that is too large.
-    pub(super) is_too_large: bool,
+    pub(in crate::console::editing) is_too_large: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct File {
+pub(in crate::console::editing) struct File {
     /// The file name that the browser has sent. It is only displayed, and never used as a path.
-    pub(super) title: String,
-    pub(super) bytes: Vec<u8>,
+    pub(in crate::console::editing) title: String,
+    pub(in crate::console::editing) bytes: Vec<u8>,
 }
 
 impl File {
@@ -56,19 +54,20 @@ impl File {
     }
 
     /// The content for the hidden input.
-    pub(super) fn carried(&self) -> String {
+    pub(in crate::console::editing) fn carried(&self) -> String {
         token_to_text(&self.bytes)
     }
 }
 
-impl<S: Sync> FromRequest<S> for Sent {
+impl<S: Sync, const FILE_BYTES: usize> FromRequest<S> for Sent<FILE_BYTES> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let damaged = || Problem::new(StatusCode::BAD_REQUEST, "The upload was cut off or is not the console's form.");
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let boundary = kind.and_then(|kind| multer::parse_boundary(kind).ok()).ok_or_else(damaged)?;
-        let Some(form) = whole(visit::body(request)).await.map_err(|_| damaged())? else {
+        // A form has room for a new file and for the one that is carried.
+        let Some(form) = whole(visit::body(request), 3 * FILE_BYTES + (1 << 20)).await.map_err(|_| damaged())? else {
             return Ok(Self { is_too_large: true, ..Self::default() });
         };
         let parts = Multipart::new(stream::iter([Ok::<_, Infallible>(form)]), boundary);
@@ -78,20 +77,20 @@ impl<S: Sync> FromRequest<S> for Sent {
 
 /// The body of a form, or `None` if it is too large. The parser gets it in one piece, because it would otherwise search
 /// all that it holds for the end of a header whenever another byte arrives.
-async fn whole(body: Body) -> Result<Option<Vec<u8>>, axum::Error> {
+async fn whole(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, axum::Error> {
     let (mut chunks, mut form, mut bytes) = (body.into_data_stream(), Vec::new(), 0);
     while bytes <= BODY_BYTES_MAX
         && let Some(chunk) = chunks.try_next().await?
     {
         bytes += chunk.len();
-        if bytes <= FORM_BYTES_MAX {
+        if bytes <= bytes_max {
             form.extend_from_slice(&chunk);
         }
     }
-    Ok((bytes <= FORM_BYTES_MAX).then_some(form))
+    Ok((bytes <= bytes_max).then_some(form))
 }
 
-impl Sent {
+impl<const FILE_BYTES: usize> Sent<FILE_BYTES> {
     /// Returns `None` if an input breaks its limits.
     async fn read(mut parts: Multipart<'static>) -> multer::Result<Option<Self>> {
         let (mut sent, mut carried) = (Self::default(), None);
@@ -99,11 +98,11 @@ impl Sent {
             let (name, title) = (part.name().unwrap_or_default().to_owned(), part.file_name().map(str::to_owned));
             match (name.as_str(), title.filter(|title| !title.is_empty())) {
                 ("file", Some(title)) => {
-                    sent.file = content(part, FILE_BYTES_MAX).await?.map(|bytes| File::new(&title, bytes));
+                    sent.file = content(part, FILE_BYTES).await?.map(|bytes| File::new(&title, bytes));
                     sent.is_too_large = sent.file.is_none();
                 }
                 ("carried", _) => {
-                    let text = content(part, FILE_BYTES_MAX.div_ceil(3) * 4).await?;
+                    let text = content(part, FILE_BYTES.div_ceil(3) * 4).await?;
                     carried = text.and_then(|text| token_from_text(str::from_utf8(&text).ok()?).ok());
                 }
                 _ => match content(part, INPUT_BYTES_MAX).await? {

@@ -1,0 +1,118 @@
+//! In plans with opt-ins, clients change selections before, at and after the end of a month, and export them.
+//!
+//! All clients add and withdraw tracks of their own for one owner, so their changes overtake each other. Each client also
+//! replaces the whole selection of an owner of its own. Tracks often get another artist, which moves them between shards.
+//! A client repeats each change until it succeeds.
+
+use std::{sync::Arc, time::Duration};
+
+use andante_api::v1::{
+    self, SelectionAction, cluster_service_client::ClusterServiceClient, opt_in_service_client::OptInServiceClient,
+};
+use tonic::Status;
+
+use crate::{
+    oracles::{ClientEvent, SelectionChanged},
+    world::{
+        client::{Client, Stage},
+        clock::true_now_ms,
+    },
+};
+
+const SHARED_OWNER: &str = "distributor";
+const TRACKS: u64 = 24;
+const ARTISTS: u64 = 8;
+/// Both months of a run.
+const PERIOD: &str = "2027-01..2027-02";
+const DEADLINE: Duration = Duration::from_secs(3);
+const PAUSE_MS: u64 = 2_000;
+const RETRY_MS: u64 = 300;
+
+pub(super) async fn select(client: Arc<Client>) {
+    if !client.plan.load.opt_ins {
+        return;
+    }
+    let _under_way = client.begin();
+    until_done(&client, "listener cost", async || set_limit(&client).await).await;
+    let own = format!("label-{}", client.position);
+    tokio::join!(keep_changing(&client, SHARED_OWNER), keep_changing(&client, &own));
+    let export = until_done(&client, "export", async || export(&client).await).await;
+    client.witness.client_event(&ClientEvent::OptInsExported(&export));
+}
+
+async fn until_done<T>(client: &Client, what: &str, attempt: impl AsyncFn() -> Result<T, Status>) -> T {
+    loop {
+        match attempt().await {
+            Ok(done) => {
+                client.failures.lock().remove(what);
+                return done;
+            }
+            Err(status) => client.failures.lock().insert(what.to_owned(), status.message().to_owned()),
+        };
+        client.pause(RETRY_MS).await;
+    }
+}
+
+async fn set_limit(client: &Client) -> Result<(), Status> {
+    let mut request = v1::UpdateClusterSettingsRequest::default();
+    request.settings.get_or_insert_default().listener_cost_limit = 0.01;
+    request.update_mask.get_or_insert_default().paths.push("listener_cost_limit".into());
+    let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
+    client.call(DEADLINE, request, async |request| service.update_cluster_settings(request).await).await.map(drop)
+}
+
+async fn keep_changing(client: &Client, owner: &str) {
+    while client.stage.now() < Stage::Quiet {
+        change(client, owner).await;
+        if client.dice.one_in(4)
+            && let Ok(export) = export(client).await
+        {
+            client.witness.client_event(&ClientEvent::OptInsExported(&export));
+        }
+        client.pause(PAUSE_MS).await;
+    }
+}
+
+async fn change(client: &Client, owner: &str) {
+    use SelectionAction::{Add, Remove, Replace};
+    let (dice, from_next_month) = (&client.dice, client.dice.one_in(2));
+    let action = *dice.pick(if owner == SHARED_OWNER { &[Add, Add, Remove] } else { &[Replace, Add, Remove] });
+    let all: Vec<String> = (0..TRACKS).map(|number| format!("opted-{}-{number}", client.position)).collect();
+    let first = dice.pick(&all);
+    let named = all.iter().filter(|track| *track == first || dice.one_in(if action == Replace { 2 } else { 6 }));
+    let entry = |track: &String| v1::OptInTrack { track: track.clone(), artist: format!("artist-{}", dice.within(1..=ARTISTS)) };
+    let tracks: Vec<v1::OptInTrack> = named.map(entry).collect();
+    let is_named = |track: &String| tracks.iter().any(|entry| entry.track == *track);
+    let decided = all.iter().filter(|track| action == Replace || is_named(track));
+    let selected: Vec<(&str, bool)> = decided.map(|track| (track.as_str(), action != Remove && is_named(track))).collect();
+    let change = v1::SelectionChange {
+        owner: owner.to_owned(),
+        action: action.into(),
+        from_next_month,
+        track_count: Some(tracks.len() as u64),
+        ..Default::default()
+    };
+    let (request, called_ms) = (v1::ChangeSelectionRequest { change: Some(change), tracks }, true_now_ms());
+    let attempt = async || {
+        let (mut service, messages) =
+            (OptInServiceClient::new(client.channel(client.any_node())), futures::stream::iter([request.clone()]));
+        client.call(DEADLINE, messages, async |request| service.change_selection(request).await).await
+    };
+    until_done(client, owner, attempt).await;
+    let changed = SelectionChanged { owner, selected: &selected, from_next_month, called_ms, returned_ms: true_now_ms() };
+    client.witness.client_event(&ClientEvent::SelectionChanged(changed));
+}
+
+/// All pages of an export as one.
+async fn export(client: &Client) -> Result<v1::ExportOptInsResponse, Status> {
+    let (mut request, mut records) = (v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() }, Vec::new());
+    loop {
+        let mut service = OptInServiceClient::new(client.channel(client.any_node()));
+        let page = client.call(DEADLINE, request.clone(), async |request| service.export_opt_ins(request).await).await?;
+        records.extend(page.records.iter().cloned());
+        if page.next_page_token.is_empty() {
+            return Ok(v1::ExportOptInsResponse { records, ..page });
+        }
+        request.page_token = page.next_page_token;
+    }
+}

@@ -1,0 +1,237 @@
+//! The campaigns that carry opt-ins: fences, renewals, removals and the log for a royalty system.
+
+use andante_campaign::{
+    book::{Book, carriers::owner_key},
+    day::DAY_MS,
+    history::{Dimension, FOLDED_DAY, Member},
+    limits::{CARRIER_KEPT_MS, MICROS_MAX, OPT_IN_FENCES_MAX, OPT_IN_LOG_BYTES_MAX, TIME_MAX_MS},
+    proto::{
+        Author, Bar, CampaignBars, NextMonth, OptIn, OptInFence, OptInTargets, Refusal, Reply, SetBars, SetCarriers,
+        SetShardTime, SetState, Spec, State, Update, command::Kind, feed_command::Action, owner_command::Command,
+    },
+    traffic::HOUR_MS,
+};
+
+use crate::stage::{self, FIRST_DAY, Stage, TRACKS};
+
+const START_MS: u64 = FIRST_DAY as u64 * DAY_MS;
+
+/// The carrier `a`, whose next month begins after so many days.
+fn carrier(tracks: &[&str], next: Option<(u64, &[&str])>) -> Spec {
+    let list = |tracks: &[&str]| tracks.iter().map(ToString::to_string).collect();
+    let next = next.map(|(days, tracks)| NextMonth {
+        from_ms: START_MS + days * DAY_MS,
+        tracks: list(tracks),
+        targets: Some(OptInTargets::default()),
+        ..NextMonth::default()
+    });
+    let opt_in = Some(OptIn { artist: "Ada".into(), next, ..OptIn::default() });
+    Spec { tracks: list(tracks), budget_micros: MICROS_MAX, price_micros: 1, counts_plays: true, opt_in, ..stage::spec(0) }
+}
+
+impl Stage {
+    fn without_campaign() -> Self {
+        Self { book: Book::new(), now_ms: START_MS, archives: true }
+    }
+
+    fn fence(&mut self, owner: &str, stamp: u64) -> Refusal {
+        self.apply(Kind::FenceOptIn(OptInFence { owner: owner_key(owner), stamp })).refusal()
+    }
+
+    fn try_to_carry(&mut self, author: &str, stamp: u64, spec: Spec) -> Refusal {
+        let version = self.book.campaign_by_name("a").map_or((0, 0), |state| (state.incarnation, state.revision));
+        let carrier =
+            Update { spec: Some(spec), expected_incarnation: version.0, expected_revision: version.1, ..Update::default() };
+        let reply = self.apply(Kind::SetCarriers(SetCarriers {
+            fence: Some(OptInFence { owner: owner_key("north"), stamp }),
+            carriers: vec![carrier],
+            author: Some(Author { name: author.into(), ..Author::default() }),
+            now_ms: self.now_ms,
+        }));
+        reply.not_created.first().map_or(reply.refusal(), |refused| refused.refusal())
+    }
+
+    #[track_caller]
+    fn carry(&mut self, author: &str, spec: Spec) {
+        assert_eq!(self.try_to_carry(author, 0, spec), Refusal::Unspecified);
+    }
+
+    fn set_state(&mut self, owners: &[&str], state: State) -> Reply {
+        let set = SetState { name: "a".into(), state: state.into(), now_ms: self.now_ms, ..SetState::default() };
+        self.ask(owners, Command::SetState(set))
+    }
+
+    /// The spans of all carriers with the name, as `track author first-day..last-day markets`.
+    fn spans(&self) -> Vec<String> {
+        let day = |ms: u64| if ms == u64::MAX { String::new() } else { ((ms - START_MS) / DAY_MS).to_string() };
+        let mut spans = Vec::new();
+        for log in self.book.histories_of("a").iter().map(|stored| stored.opt_in_log(self.now_ms)) {
+            spans.extend(log.spans().into_iter().map(|span| {
+                let (from, until, markets) = (day(span.from_ms), day(span.until_ms), span.targets.markets.concat());
+                format!("{} {} {from}..{until} {markets}", span.track, span.author).trim().to_owned()
+            }));
+        }
+        spans
+    }
+}
+
+#[test]
+fn a_next_month_counts_from_its_start_however_late_the_renewal_comes() {
+    let mut stage = Stage::without_campaign();
+    stage.feed("reader", Action::Create(false));
+    stage.carry("ann", carrier(&["t-0", "t-1"], None));
+    assert_eq!(stage.campaign().spec.end_ms, TIME_MAX_MS);
+    stage.wait(DAY_MS);
+    stage.carry("bob", carrier(&["t-0", "t-1"], Some((10, &["t-1", "t-2"]))));
+    stage.carry("cy", carrier(&["t-0", "t-1"], Some((10, &["t-1", "t-2", "t-3"]))));
+    assert_eq!(stage.book.next_maintenance_due_ms(0, 0, DAY_MS), Some(START_MS + 10 * DAY_MS));
+    let (rows, ..) = stage.read("reader");
+    let fields: Vec<_> = rows.iter().flat_map(|row| &row.changes).map(|one| (&*one.field, &*one.after)).collect();
+    let fed = [("opt_in_artist", "Ada"), ("track_ids", "t-0\nt-1"), ("next_track_ids", "t-2"), ("next_track_ids", "t-3")];
+    assert_eq!(fields, fed);
+
+    // The cluster is down for longer than the purge age, and comes back from a backup.
+    stage.now_ms += 200 * DAY_MS;
+    let expected = ["t-0 ann 0..10", "t-1 ann 0..", "t-2 bob 10..", "t-3 cy 10.."];
+    assert_eq!(stage.spans(), expected);
+    stage.restore_backup();
+    assert!(stage.grant(1).is_empty(), "it promotes nothing before its renewal");
+    stage.wait(0);
+    assert_eq!(stage.spans(), expected);
+    assert_eq!((&stage.campaign().spec.tracks[..], stage.campaign().spec.end_ms), (&TRACKS.map(String::from)[1..4], TIME_MAX_MS));
+    assert_eq!(stage.bill(1), 1);
+}
+
+#[test]
+fn a_change_between_the_start_of_a_month_and_its_renewal_keeps_the_past() {
+    for change in 0..3 {
+        let mut stage = Stage::without_campaign();
+        stage.carry("ann", carrier(&["t-0"], Some((10, &["t-1"]))));
+        stage.now_ms += 12 * DAY_MS;
+        let late = stage.try_to_carry("bob", 0, carrier(&["t-0"], Some((10, &["t-2"]))));
+        assert_eq!(late, Refusal::StaleRevision, "that month has begun");
+        match change {
+            0 => stage.carry("bob", carrier(&[], None)),
+            1 => drop(stage.set_state(&[], State::Paused)),
+            _ => drop(stage.delete(&[], "a")),
+        }
+        stage.wait(DAY_MS);
+        assert_eq!(stage.spans(), ["t-0 ann 0..10", "t-1 ann 10..12"], "change {change}");
+    }
+}
+
+#[test]
+fn pauses_bars_and_targets_end_a_span_and_a_label_changes_no_single_carrier() {
+    let mut stage = Stage::without_campaign();
+    stage.carry("ann", carrier(&["t-0", "t-1"], None));
+    let refusals = [
+        stage.set_state(&["north"], State::Paused),
+        stage.delete(&["north"], "a"),
+        stage.update(&["north"], |spec| spec.boost_cap = 9.0),
+        stage.update(&[], |spec| spec.opt_in = None),
+        stage.set_state(&[], State::Ended),
+    ];
+    assert_eq!(refusals.map(|reply| reply.refusal()), [Refusal::Invalid; 5]);
+    let bar = |stage: &mut Stage, tracks: &[&str]| {
+        stage.wait(DAY_MS);
+        let bars = tracks.iter().map(|track| Bar { track: track.to_string(), ..Bar::default() }).collect();
+        let state = stage.campaign();
+        let asked = CampaignBars { campaign: state.key, incarnation: state.incarnation, revision: state.revision, bars };
+        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: stage.now_ms }));
+    };
+    for state in [State::Paused, State::Active] {
+        stage.wait(DAY_MS);
+        stage.set_state(&[], state);
+    }
+    bar(&mut stage, &["t-1"]);
+    bar(&mut stage, &[]);
+    stage.wait(DAY_MS);
+    stage.carry("bob", Spec { markets: vec!["SE".into()], ..carrier(&["t-0"], Some((10, &["t-0", "t-4"]))) });
+    bar(&mut stage, &["t-4"]);
+    stage.wait(9 * DAY_MS);
+    let expected =
+        ["t-0 ann 0..1", "t-0 ann 2..5", "t-0 bob 5..10 SE", "t-0 bob 10..", "t-1 ann 0..1", "t-1 ann 2..3", "t-1 ann 4..5"];
+    assert_eq!(stage.spans(), expected);
+    assert_eq!(stage.campaign().promotable_tracks().collect::<Vec<_>>(), ["t-0"]);
+}
+
+#[test]
+fn an_empty_carrier_awaits_its_late_plays_and_its_log_outlasts_it() {
+    let mut stage = Stage::without_campaign();
+    let with_window = |tracks| Spec { late_window_ms: 3 * DAY_MS, ..carrier(tracks, None) };
+    stage.carry("ann", with_window(&["t-0"]));
+    let outcomes = stage.grant(1);
+    stage.wait(DAY_MS);
+    stage.carry("ann", with_window(&[]));
+    stage.wait(DAY_MS);
+    assert_eq!(stage.settle(outcomes), [andante_campaign::proto::OutcomeStatus::BilledLate]);
+    stage.carry("bob", with_window(&["t-1"]));
+    stage.wait(DAY_MS);
+    stage.carry("bob", with_window(&[]));
+    stage.wait(2 * DAY_MS);
+    assert!(stage.book.is_empty());
+    stage.carry("cy", carrier(&["t-0"], Some((6, &[]))));
+    for _ in 0..3 {
+        stage.wait(100 * DAY_MS);
+    }
+    assert!(stage.book.is_empty());
+    stage.restore_backup();
+    assert_eq!(stage.spans(), ["t-0 ann 0..1", "t-1 bob 2..3", "t-0 cy 5..6"]);
+    stage.wait(CARRIER_KEPT_MS);
+    assert_eq!(stage.archive_bytes(), 0);
+}
+
+#[test]
+fn a_carrier_stops_growing_after_years_and_still_adds_up() {
+    let (mut stage, mut sizes) = (Stage::without_campaign(), Vec::new());
+    for month in 0..48 {
+        let monthly = format!("u-{month:02}");
+        stage.carry("ann", carrier(&[if month == 0 { "t-1" } else { "t-0" }, "t-4", &monthly], None));
+        for _ in 0..3 {
+            stage.bill(2 - u32::from(month > 0));
+            stage.wait(10 * DAY_MS);
+        }
+        let history = stage.history();
+        sizes.push((stage.spans().len(), history.periods(Dimension::Day).count(), history.tracks().len()));
+    }
+    assert_eq!(sizes[24], sizes[47], "{sizes:?}");
+    let (history, spans) = (stage.history(), stage.spans());
+    assert_eq!(spans[..2], ["t-0 ann 30..", "t-4 ann 0.."]);
+    assert_eq!(history.periods(Dimension::Day).next().map(|day| day.number), Some(FOLDED_DAY));
+    let tracks: Vec<_> = history.totals(Dimension::Track).into_iter().map(|(track, tally)| (track, tally.billed)).collect();
+    assert_eq!(tracks, [(Member::Named("t-0".into()), 144), (Member::Other, 3)]);
+}
+
+#[test]
+fn a_full_log_still_takes_withdrawals() {
+    let mut stage = Stage::without_campaign();
+    let ids = |round: usize| (0..500).map(|number| format!("{round:032}{number:032}")).collect::<Vec<_>>();
+    let spec = |tracks| Spec { tracks, ..carrier(&[], None) };
+    let full = (0..100).find(|round| stage.try_to_carry("ann", 0, spec(ids(*round))) == Refusal::ShardFull).unwrap();
+    assert!(stage.book.histories_of("a")[0].opt_in_log_bytes() < OPT_IN_LOG_BYTES_MAX * 21 / 20);
+    stage.carry("ann", spec(ids(full - 1)[..7].to_vec()));
+    stage.carry("ann", spec(Vec::new()));
+}
+
+#[test]
+fn a_fence_shuts_out_earlier_changes_even_after_other_owners_have_displaced_it() {
+    let mut stage = Stage::without_campaign();
+    assert_eq!([7, 7, 3].map(|stamp| stage.fence("north", stamp)), [Refusal::Unspecified, Refusal::Fenced, Refusal::Fenced]);
+    assert_eq!(stage.fence("south", 2), Refusal::Unspecified);
+    assert_eq!(stage.try_to_carry("ann", 7, carrier(&["t-0"], None)), Refusal::Unspecified);
+    for others in [0, 2 * OPT_IN_FENCES_MAX as u64] {
+        (0..others).for_each(|other| assert_eq!(stage.fence(&other.to_string(), 10 + other), Refusal::Unspecified));
+        stage.book = Book::restore(stage.book.snapshot()).unwrap();
+        assert_eq!(stage.try_to_carry("ann", 6, carrier(&["t-1"], None)), Refusal::Fenced);
+    }
+}
+
+#[test]
+fn setting_shard_time_moves_back_what_a_clock_that_was_ahead_has_logged() {
+    let mut stage = Stage::without_campaign();
+    stage.now_ms += 300 * DAY_MS;
+    stage.carry("ann", carrier(&["t-0"], None));
+    stage.now_ms = START_MS + HOUR_MS;
+    stage.apply(Kind::SetShardTime(SetShardTime { now_ms: stage.now_ms }));
+    assert_eq!((stage.spans(), stage.bill(1)), (vec!["t-0 ann 0..".to_owned()], 1));
+}
