@@ -10,7 +10,7 @@
 //! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
-//!   [`statement`] decides when a period is final. [`opt_in`] names the campaigns that carry opt-ins.
+//!   [`statement`] decides when a period is final. The campaigns that carry opt-ins have [`carrier_names`].
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
@@ -19,6 +19,7 @@
 
 pub mod backup;
 pub mod book;
+pub mod carrier_names;
 pub mod controller;
 pub mod explain;
 pub mod guardrails;
@@ -27,7 +28,6 @@ pub mod limits;
 pub mod listener_cost;
 pub mod markets;
 pub mod merge;
-pub mod opt_in;
 pub mod pacing;
 mod packed;
 pub mod quality;

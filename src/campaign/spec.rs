@@ -7,7 +7,7 @@ use super::{
     book::safe::is_billable,
     limits::*,
     markets::{is_market, suggest},
-    opt_in::is_carrier_name,
+    carrier_names::is_carrier_name,
     proto::{Kind, Spec},
 };
 pub use crate::book::safe::{check_safe, is_name};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use andante_campaign::{
     book::carriers::owner_key,
-    opt_in::carrier_prefix,
+    carrier_names::carrier_prefix,
     proto::{Author, OptInFence, Refusal, SetCarriers, Update, command::Kind},
 };
 use andante_cluster::ShardId;

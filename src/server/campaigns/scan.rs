@@ -10,7 +10,7 @@ use std::{
 use andante_api::v1::CampaignPhase;
 use andante_campaign::{
     book::{CampaignState, StoredCampaign},
-    opt_in::is_carrier_name,
+    carrier_names::is_carrier_name,
     pacing::Settings,
 };
 

@@ -12,7 +12,7 @@ use std::{
 use andante_api::v1::SelectionAction;
 use andante_campaign::{
     limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
-    opt_in::carrier_name,
+    carrier_names::carrier_name,
     proto::{Spec, Update},
     version::Version,
 };

@@ -134,7 +134,7 @@ fn new_artists_in_every_upload_do_not_fill_the_cluster() {
 #[test]
 fn a_taken_name_gives_way_to_one_that_nobody_could_foresee() {
     let mut desk = Desk::new(3);
-    let usual = andante_campaign::opt_in::carrier_name(OWNER, "a-1", 0);
+    let usual = andante_campaign::carrier_names::carrier_name(OWNER, "a-1", 0);
     (desk.room.taken, desk.room.spare_part) = ([usual.clone()].into(), 77);
     desk.make(&change(Add, [(1, 1)]), usize::MAX);
     assert_eq!(desk.read().carriers[0].name, format!("{}77", usual.trim_end_matches('0')));
