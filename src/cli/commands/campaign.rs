@@ -329,7 +329,7 @@ fn describe(campaign: &Campaign) -> String {
     ];
     let v1::Ledger { released, expired, refused_closed, late_reserve_micros, billed_late, unfunded, held_out, .. } =
         ledger;
-    let (has_money, mut reversed) = (spec.goal_plays == 0, counted(ledger.reversed, "play"));
+    let (has_money, mut reversed) = (!crate::shared::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
     if has_money {
         let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
         reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));
@@ -341,6 +341,7 @@ fn describe(campaign: &Campaign) -> String {
     // Each figure says whether it is shown.
     let figures = [
         ("state", true, standing(campaign.phase(), campaign.state())),
+        ("opt-in", campaign.opt_in_artist.is_some(), "part of a selection, which `andante opt-in` changes".to_owned()),
         ("locked", campaign.pause_locked, "an owner under terms can neither resume nor delete it".to_owned()),
         ("settled", has_money, money(ledger.settled_micros)),
         ("reserved", has_money, reserved),

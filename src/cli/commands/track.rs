@@ -137,6 +137,7 @@ async fn campaigns_with(client: &Client, track: &str, owner: &str) -> Result<v1:
         track_id: track.to_owned(),
         owner: owner.to_owned(),
         page_size: COUNTED_MAX,
+        with_opt_ins: true,
         ..Default::default()
     };
     client.list_campaigns(request).await

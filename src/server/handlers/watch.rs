@@ -88,7 +88,7 @@ async fn at(deadline: Option<Instant>) {
 /// Whether the campaign is over and has no money reserved, so that nothing will change.
 fn is_over(campaign: &proto::Campaign, now_ms: u64) -> bool {
     let ended = matches!(campaign.state(), proto::State::Ended | proto::State::Deleting);
-    let flown = campaign.spec.as_ref().is_some_and(|spec| now_ms >= spec.end_ms);
+    let flown = campaign.spec.as_ref().is_some_and(|spec| now_ms >= spec.end_ms && spec.next_month().is_none());
     (ended || flown) && campaign.open_micros == 0
 }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::standing;
 use crate::shared::{
-    campaign::list::{Filter, PAGE_SIZE, Pages, explanation, pace, progress, share_of_plan},
+    campaign::list::{Filter, PAGE_SIZE, Pages, explanation, pace, progress, counts_plays, share_of_plan},
     connect::Common,
     look::{self, in_line},
     output::Output,
@@ -19,6 +19,9 @@ use andante_api::v1::{Campaign, CampaignOrder};
 pub(super) struct Args {
     #[command(flatten)]
     filter: Filter,
+    /// Also list the campaigns that carry opt-ins.
+    #[arg(long)]
+    with_opt_ins: bool,
     /// The order of the list.
     #[arg(long, value_enum, ignore_case = true, default_value = "name")]
     sort: Order,
@@ -40,7 +43,7 @@ enum Order {
 /// Runs it.
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
-    let mut pages = Pages::new(&client, args.filter);
+    let mut pages = Pages::new(&client, Filter { with_opt_ins: args.with_opt_ins, ..args.filter });
     let mut campaigns = Vec::new();
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
@@ -91,21 +94,24 @@ fn table(campaigns: &[Campaign], explains: bool) -> String {
     }));
     for campaign in campaigns {
         let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
-        let ((delivered, planned), is_money) = (progress(campaign), spec.goal_plays == 0);
+        let ((delivered, planned), is_money) = (progress(campaign), !counts_plays(campaign));
+        let is_opt_in = campaign.opt_in_artist.is_some();
         let amount =
             |amount| if is_money { look::money_in_column(amount, decimals) } else { look::counted(amount, "play") };
         table.add_row([
             in_line(&spec.name).into_owned(),
             in_line(&spec.owner).into_owned(),
             standing(campaign.phase(), campaign.state()),
-            amount(spec.budget_micros.max(spec.goal_plays)),
+            if is_opt_in { "opt-in".to_owned() } else { amount(spec.budget_micros.max(spec.goal_plays)) },
             amount(delivered),
-            campaign.planned_micros.map_or_else(String::new, |_| amount(planned)),
+            campaign.planned_micros.filter(|_| !is_opt_in).map_or_else(String::new, |_| amount(planned)),
             look::against_plan(delivered, if planned < spec.price_micros { 0 } else { planned }, pace(campaign)),
             if is_money { amount(ledger.open_micros) } else { String::new() },
             ledger.billed.to_string(),
             if explains {
                 in_line(&explanation(&campaign.explanation, pace(campaign))).into_owned()
+            } else if is_opt_in {
+                String::new()
             } else {
                 time::show(spec.end_ms)
             },

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Streaming};
 
 use super::standing;
-use crate::shared::{
+use crate::shared::{campaign::list::counts_plays, 
     campaign::list::explanation,
     connect::Common,
     look::{self, in_line},
@@ -43,10 +43,11 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let mut stream = client.watch_pacing(request.clone()).await?;
     // Billed and reserved money are sums of prices, so the price's decimals show them exactly.
-    let spec = client.get_campaign(&request.name).await?.spec.unwrap_or_default();
+    let campaign = client.get_campaign(&request.name).await?;
+    let (counts_plays, spec) = (counts_plays(&campaign), campaign.spec.unwrap_or_default());
     let decimals = look::decimals([spec.budget_micros, spec.price_micros]);
     let money = |amount: u64| {
-        if spec.goal_plays > 0 { look::counted(amount, "play") } else { look::money_in_column(amount, decimals) }
+        if counts_plays { look::counted(amount, "play") } else { look::money_in_column(amount, decimals) }
     };
     output.note(format_args!(
         "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9} {:>7}  {:<9} explanation",

@@ -51,6 +51,7 @@ struct Page<'a> {
     sent: &'a Sent,
     errors: Errors,
     controls: [Control; 4],
+    may_change: bool,
     /// The selection or its difference, with the titles of its months.
     table: Option<([String; 2], Vec<Row>)>,
     warnings: Vec<String>,
@@ -83,7 +84,7 @@ impl Page<'_> {
 }
 
 pub(super) async fn ask(visit: Visit) -> Answer {
-    require(&visit, Role::Campaign)?;
+    require(&visit, Role::Reader)?;
     let owner = match (visit.query.get("owner"), &visit.info.owners[..]) {
         ("", [only]) => only.clone(),
         (given, _) => given.to_owned(),
@@ -93,7 +94,7 @@ pub(super) async fn ask(visit: Visit) -> Answer {
         true => None,
         false => visit.client.get_selection(GetSelectionRequest { owner }).await?.selection,
     };
-    let mut page = page(&sent, Errors::default());
+    let mut page = Page { may_change: visit.may(Role::Campaign), ..page(&sent, Errors::default()) };
     if let Some(selection) = &selection {
         page.table = Some((opt_in::months(selection), opt_in::facts(selection)));
         page.warnings = sentences(opt_in::obstacles(selection));
@@ -146,7 +147,7 @@ fn page(sent: &Sent, errors: Errors) -> Page<'_> {
         let (label, value) = (label.to_owned(), sent.fields.get(name).to_owned());
         Control { name, label, hint, value, error: errors.of(name), ..Control::default() }
     });
-    Page { sent, errors, controls, table: None, warnings: Vec::new(), outcome: None }
+    Page { sent, errors, controls, may_change: true, table: None, warnings: Vec::new(), outcome: None }
 }
 
 fn sentences(texts: Vec<String>) -> Vec<String> {

@@ -29,6 +29,9 @@ pub(crate) struct Filter {
     /// Include only campaigns for which `campaign list` shows exactly this state.
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) phase: Option<CampaignPhase>,
+    /// Whether the campaigns that carry opt-ins are included. Only `campaign list` offers that.
+    #[arg(skip)]
+    pub(crate) with_opt_ins: bool,
 }
 
 /// Every word that an output uses for a campaign's state. `list` shows the phase, and `export` the stored state.
@@ -82,6 +85,7 @@ impl Filter {
             label: self.label.clone().unwrap_or_default(),
             state: self.state.map_or(CampaignState::Unspecified, |state| state.parts().0).into(),
             phase: self.phases().next().unwrap_or_default().into(),
+            with_opt_ins: self.with_opt_ins,
             ..Default::default()
         }
     }
@@ -132,10 +136,15 @@ impl<'a> Pages<'a> {
 /// What a campaign has delivered and what it should have, in micros or in plays.
 pub(crate) fn progress(campaign: &Campaign) -> (u64, u64) {
     let ledger = campaign.ledger.unwrap_or_default();
-    match campaign.spec.as_ref().map_or(0, |spec| spec.goal_plays) {
-        0 => (ledger.settled_micros, campaign.planned_micros()),
-        _ => (ledger.billed, campaign.planned_plays),
+    match counts_plays(campaign) {
+        false => (ledger.settled_micros, campaign.planned_micros()),
+        true => (ledger.billed, campaign.planned_plays),
     }
+}
+
+/// Whether a campaign's amounts are plays, because it has a goal or carries an opt-in.
+pub(crate) fn counts_plays(campaign: &Campaign) -> bool {
+    campaign.opt_in_artist.is_some() || campaign.spec.as_ref().is_some_and(|spec| spec.goal_plays > 0)
 }
 
 /// How a campaign compares with its plan. It is `None` unless the campaign is running and the node knows its plan.

@@ -125,6 +125,8 @@ class Campaign:
     daily_cap_plays: int = 0
     late_window: timedelta = timedelta(0)
     pause_locked: bool = False
+    # It is not None if the campaign carries an opt-in. `end` then means nothing.
+    opt_in_artist: str | None = None
 
 
 @dataclass(frozen=True)
@@ -273,6 +275,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         daily_cap_plays=spec.daily_cap_plays,
         late_window=spec.late_window_ms * MILLISECOND,
         pause_locked=campaign.pause_locked,
+        opt_in_artist=campaign.opt_in_artist if campaign.HasField("opt_in_artist") else None,
     )
 
 
