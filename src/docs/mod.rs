@@ -12,6 +12,9 @@ pub mod ranker {}
 #[doc = include_str!("campaigns.md")]
 pub mod campaigns {}
 
+#[doc = include_str!("opt-ins.md")]
+pub mod opt_ins {}
+
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 

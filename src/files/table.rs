@@ -128,6 +128,20 @@ impl Table {
         self.separator
     }
 
+    /// The next row. Unlike the iterator, this goes on after a row with a wrong number of fields, which is the inner error.
+    ///
+    /// # Errors
+    /// The table can't be read further.
+    pub fn next_or_wrong(&mut self) -> Result<Option<Result<Row, TableError>>, TableError> {
+        loop {
+            let Some(line) = self.next_line()? else { return Ok(None) };
+            let row = self.row(&line)?;
+            if !row.fields.iter().all(String::is_empty) {
+                return Ok(Some(self.fit(row)));
+            }
+        }
+    }
+
     fn error(&self, detail: String) -> TableError {
         TableError::Row { line: self.line.max(1), detail }
     }
@@ -154,28 +168,22 @@ impl Table {
         Ok(Row { line, fields: cells.fields() })
     }
 
-    fn next_row(&mut self) -> Result<Option<Row>, TableError> {
-        loop {
-            let Some(line) = self.next_line()? else { return Ok(None) };
-            let mut row = self.row(&line)?;
-            let (columns, fields) = (self.header.len(), row.fields.len());
-            if row.fields.iter().all(String::is_empty) {
-                continue;
-            }
-            // Some programs end each row with a separator.
-            if row.fields.iter().skip(columns).all(String::is_empty) {
-                row.fields.truncate(columns);
-            }
-            if row.fields.len() != columns {
-                let hint = match self.separator {
-                    ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
-                    _ => "",
-                };
-                let detail = format!("expected {columns} fields as in the header, got {fields}{hint}");
-                return Err(TableError::Row { line: row.line, detail });
-            }
-            return Ok(Some(row));
+    /// Checks that a row has as many fields as the header.
+    fn fit(&self, mut row: Row) -> Result<Row, TableError> {
+        let (columns, fields) = (self.header.len(), row.fields.len());
+        // Some programs end each row with a separator.
+        if row.fields.iter().skip(columns).all(String::is_empty) {
+            row.fields.truncate(columns);
         }
+        if row.fields.len() != columns {
+            let hint = match self.separator {
+                ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
+                _ => "",
+            };
+            let detail = format!("expected {columns} fields as in the header, got {fields}{hint}");
+            return Err(TableError::Row { line: row.line, detail });
+        }
+        Ok(row)
     }
 }
 
@@ -186,7 +194,7 @@ impl Iterator for Table {
         if self.has_failed {
             return None;
         }
-        let row = self.next_row().transpose();
+        let row = self.next_or_wrong().transpose().map(Result::flatten);
         self.has_failed = matches!(row, Some(Err(_)));
         row
     }

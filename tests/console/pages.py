@@ -196,6 +196,7 @@ class Console(unittest.TestCase):
         for target, expected in (
             ("/campaign?name=polite-avalanche", "Behind plan"),
             ("/campaigns", "Paused"),
+            ("/opt-ins?owner=harbour-archive", "The selection"),
             ("/owner?name=copper-kettle-records&period=yesterday..today", "EUR"),
         ):
             tab.page.goto(target)
@@ -207,6 +208,35 @@ class Console(unittest.TestCase):
         tab.page.close()
         self.assertNotEqual(list(self.demo_folder.iterdir()), [])
         self.assertEqual((self.demo.stop(), list(self.demo_folder.iterdir())), (0, []))
+
+    def test_7_a_catalogue_is_opted_in_after_its_difference(self) -> None:
+        def selected() -> Any:
+            return andante("opt-in", "show", "--owner", "fjord")["selection"]["this_month"]["tracks"]
+
+        quoted = '"' + MARKUP.replace('"', '""') + '"'
+        sheet = self.folder / "catalogue.csv"
+        sheet.write_text(f"Track ID;Artist\nfj-1;{quoted}\nfj-2;{quoted}\n;Nobody\nfj-3;\n")
+        tab = self.open()
+        tab.page.goto("/campaigns")
+        tab.press("Opt in tracks")
+        tab.page.set_input_files("[type=file]", sheet)
+        tab.enter({"owner": "fjord"})
+        tab.press("Show the difference")
+        self.assertIn("need a limit on listener cost", tab.text())
+        tab.check()
+        andante("cluster", "settings", "--set", "listener_cost_limit=0.01")
+        tab.press("Show the difference")
+        for expected in (MARKUP, "the track is missing", "Nothing was changed"):
+            self.assertIn(expected, tab.text())
+        tab.check()
+        andante("opt-in", "add", "--track", "fj-9", "--owner", "fjord")
+        tab.press("Change the selection")
+        self.assertIn("Here is the new difference", tab.text())
+        self.assertEqual(selected(), 1)
+        tab.press("Change the selection")
+        self.assertIn("The selection was changed", tab.text())
+        tab.check()
+        self.assertEqual(selected(), 4, "the bad row keeps the upload from removing a track")
 
     def test_7_terms_credit_and_suspension(self) -> None:
         tab = self.open()

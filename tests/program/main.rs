@@ -35,6 +35,7 @@ mod labels;
 mod maintenance;
 mod manual;
 mod operations;
+mod opt_ins;
 mod pages;
 #[cfg(target_os = "linux")]
 mod recover;

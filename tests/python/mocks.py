@@ -10,7 +10,7 @@ from typing import NamedTuple
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
-from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, outcome_pb2, outcome_pb2_grpc, owner_pb2_grpc, score_pb2_grpc
+from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, opt_in_pb2_grpc, outcome_pb2, outcome_pb2_grpc, owner_pb2_grpc, score_pb2_grpc
 
 # Only a bug takes longer.
 DEADLINE_S = 30
@@ -40,6 +40,7 @@ class Prepared(
     campaign_pb2_grpc.CampaignServiceServicer,
     feed_pb2_grpc.FeedServiceServicer,
     owner_pb2_grpc.OwnerServiceServicer,
+    opt_in_pb2_grpc.OptInServiceServicer,
 ):
     """Gives one answer after the other, and then repeats the last one.
 
@@ -74,8 +75,9 @@ class Prepared(
     Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
     GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
+    ListSelectedTracks = ExportOptIns = answer
     WatchPacing = ReadFeed = stream
-    ImportCampaigns = collect
+    ImportCampaigns = ChangeSelection = collect
 
 
 def give(answer, request, context):
@@ -125,6 +127,7 @@ class Blocking(unittest.TestCase):
         campaign_pb2_grpc.add_CampaignServiceServicer_to_server(prepared, server)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(prepared, server)
         owner_pb2_grpc.add_OwnerServiceServicer_to_server(prepared, server)
+        opt_in_pb2_grpc.add_OptInServiceServicer_to_server(prepared, server)
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(server.stop, None)

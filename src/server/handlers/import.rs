@@ -398,6 +398,9 @@ async fn try_import(
             ..Default::default()
         })));
     }
+    if there.campaign.spec.as_ref().is_some_and(|spec| spec.opt_in.is_some()) {
+        return Err(ApiError::invalid("spec.name", andante_campaign::book::carriers::NOT_ONE_BY_ONE));
+    }
     if let Some(why) = why_closed(there.phase(now_ms)) {
         return Ok(Some(refused(reason::WRONG_STATE, why)));
     }

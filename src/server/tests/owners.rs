@@ -1,10 +1,11 @@
 //! Access tokens that are bound to owners, or that can only read.
 
+mod opt_ins;
 mod terms;
 
 use std::fmt::Debug;
 
-use andante_api::v1::{self, ReportDimension, Role};
+use andante_api::v1::{self, ReportDimension, Role, SelectionAction::{Add, Remove}};
 use andante_server::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
@@ -165,6 +166,39 @@ impl<'a> Caller<'a> {
             CheckImport => {
                 self.sees::<v1::CheckImportResponse>(method, v1::CheckImportRequest { campaigns: vec![imported] }).await
             }
+            ChangeSelection => {
+                let remove = |owner| {
+                    let change = v1::SelectionChange { all_tracks: true, ..opt_ins::change(Remove, owner) };
+                    let request = v1::ChangeSelectionRequest { change: Some(change), tracks: Vec::new() };
+                    self.sees::<v1::ChangeSelectionResponse>(method, request)
+                };
+                remove("label").await + &remove(SECRET).await
+            }
+            WithdrawTracks => {
+                let request = v1::WithdrawTracksRequest { owner: SECRET.into(), tracks: vec![name] };
+                self.sees::<v1::WithdrawTracksResponse>(method, request).await
+            }
+            GetSelection => {
+                self.sees::<v1::GetSelectionResponse>(method, v1::GetSelectionRequest { owner: SECRET.into() }).await
+            }
+            ListSelectedArtists => {
+                let request = v1::ListSelectedArtistsRequest { owner: SECRET.into(), ..Default::default() };
+                self.sees::<v1::ListSelectedArtistsResponse>(method, request).await
+            }
+            ListSelectedTracks => {
+                let request = v1::ListSelectedTracksRequest { owner: SECRET.into(), ..Default::default() };
+                self.sees::<v1::ListSelectedTracksResponse>(method, request).await
+            }
+            ExportOptIns => {
+                let mut seen = String::new();
+                for owner in ["", SECRET] {
+                    let (period, owner) = ("yesterday..today".into(), owner.into());
+                    let request = v1::ExportOptInsRequest { period, owner, ..Default::default() };
+                    let export = self.call::<_, v1::ExportOptInsResponse>(method, request).await;
+                    seen += &format!("{:?}", export.map(|page| page.records).map_err(|status| status.message().to_owned()));
+                }
+                seen
+            }
             BlockTrack => {
                 let request = v1::BlockTrackRequest { track_id: name, reason: "own".into(), owner: SECRET.into() };
                 self.sees::<v1::BlockTrackResponse>(method, request).await
@@ -248,6 +282,8 @@ async fn with_rival() -> Served {
     let delete = v1::DeleteCampaignRequest { name: NAMES[1].into(), request_id: "delete".into(), ..Default::default() };
     operator.call::<_, ()>(Method::DeleteCampaign, delete).await.expect("deletes");
     operator.create(rival(NAMES[0])).await;
+    operator.limit_listener_cost().await;
+    operator.select(&opt_ins::change(Add, SECRET), "secret-opt-in/secret").await.expect("opts in");
     for owner in ["", SECRET] {
         let block = v1::BlockTrackRequest { track_id: BLOCKED.into(), reason: SECRET.into(), owner: owner.into() };
         operator.call::<_, ()>(Method::BlockTrack, block).await.expect("blocks");

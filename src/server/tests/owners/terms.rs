@@ -38,19 +38,19 @@ impl Caller<'_> {
         self.call(Method::CreateCampaign, request).await
     }
 
-    async fn update(&self, field: &str, spec: CampaignSpec) -> Result<(), Status> {
+    pub(super) async fn update(&self, field: &str, spec: CampaignSpec) -> Result<(), Status> {
         let update_mask = Some(FieldMask { paths: vec![field.into()] });
         let request = v1::UpdateCampaignRequest { spec: Some(spec), update_mask, ..Default::default() };
         self.call(Method::UpdateCampaign, request).await
     }
 
     /// Pauses, resumes, ends or deletes. The four requests have the same fields.
-    async fn set_state(&self, method: Method, name: &str) -> Result<(), Status> {
+    pub(super) async fn set_state(&self, method: Method, name: &str) -> Result<(), Status> {
         self.call(method, v1::PauseCampaignRequest { name: name.into(), ..Default::default() }).await
     }
 
     /// Checks and imports a campaign, and returns the code of its failure, which both must agree on.
-    async fn import(&self, spec: CampaignSpec) -> Option<String> {
+    pub(super) async fn import(&self, spec: CampaignSpec) -> Option<String> {
         let record = v1::ImportCampaignsRequest { spec: Some(spec), update: true, ..Default::default() };
         let check = v1::CheckImportRequest { campaigns: vec![record.clone()] };
         let checked: v1::CheckImportResponse = self.call(Method::CheckImport, check).await.expect("checks");
@@ -60,7 +60,7 @@ impl Caller<'_> {
         imported.failures.pop().map(|failure| failure.code)
     }
 
-    async fn set_terms(&self, owner: &str, terms: OwnerTerms) -> v1::SetTermsResponse {
+    pub(super) async fn set_terms(&self, owner: &str, terms: OwnerTerms) -> v1::SetTermsResponse {
         let request = v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), dry_run: false };
         self.call(Method::SetTerms, request).await.expect("sets")
     }

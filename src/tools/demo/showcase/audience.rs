@@ -6,7 +6,7 @@ use andante_api::v1::{OutcomeEvent, Placement};
 use andante_client::{CallError, Client, HoldOut, RankRequest, event};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
-use super::roster::{RELEASES, Twist};
+use super::{catalogue::ACTS, roster::{RELEASES, Twist, slug}};
 use crate::{
     demo::{profile, traffic},
     verify::Event,
@@ -29,6 +29,8 @@ pub(super) enum Demand {
     Regular,
     /// Only the campaign that starts at the present.
     ReleaseDay,
+    /// Only the opt-ins. These requests state their slate length, without which no opt-in is promoted.
+    Catalogue,
 }
 
 pub(super) struct Audience {
@@ -55,11 +57,16 @@ impl Audience {
     fn request(demand: Demand, rng: &mut StdRng) -> RankRequest {
         let releases =
             RELEASES.iter().filter(|release| demand == Demand::Regular || release.twist == Twist::ReleaseDay);
-        let mut tracks: Vec<String> = releases.filter_map(|release| release.tracks().choose(rng)).collect();
+        let mut tracks: Vec<String> = match demand {
+            Demand::Catalogue => ACTS.iter().flat_map(|(_, titles)| titles.iter().map(|title| slug(title))).collect(),
+            _ => releases.filter_map(|release| release.tracks().choose(rng)).collect(),
+        };
         tracks.extend((0..OTHER_CANDIDATES).map(|i| format!("catalogue-{i}")));
         let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
         let (surface, market) = (traffic::surface(rng), profile::market(rng));
-        RankRequest::new(listener, surface, market, tracks.into_iter().map(|track| (track, rng.random::<f64>())))
+        let candidates = tracks.into_iter().map(|track| (track, rng.random::<f64>()));
+        let slate_length = if demand == Demand::Catalogue { SLATE as u32 } else { 0 };
+        RankRequest { slate_length, ..RankRequest::new(listener, surface, market, candidates) }
     }
 }
 

@@ -1,9 +1,10 @@
-//! A cluster to look at, with invented campaigns, a few days of history and steady light traffic.
+//! A cluster to look at, with invented campaigns and opt-ins, a few days of history and steady light traffic.
 //!
 //! The history is real traffic. The nodes start with a `clock` that lags by some days. The `audience` listens for a
 //! moment, the clock jumps ahead, and this repeats until the clock has reached the present.
 
 mod audience;
+mod catalogue;
 mod clock;
 mod roster;
 
@@ -43,6 +44,10 @@ const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR as u64 * PAST.0));
 /// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
+/// One request for the opted-in catalogue comes with this many others.
+const OTHERS_PER_CATALOGUE: u64 = 3;
+/// The limit on listener cost, which the opt-ins fill.
+const COST_LIMIT: f64 = 0.02;
 /// Nothing here is urgent, so a slow machine gets time.
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// How long before the present some campaigns are paused, edited or blocked.
@@ -94,16 +99,17 @@ impl Showcase {
         self.cluster.addresses()
     }
 
-    /// Creates the campaigns and plays their history.
+    /// Creates the register, the opt-ins and the campaigns, and plays their history.
     ///
     /// # Errors
     /// The cluster refuses a campaign or a setting.
     #[boxed]
     pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        let mut currency = v1::UpdateClusterSettingsRequest::default();
-        currency.settings.get_or_insert_default().currency = "EUR".into();
-        currency.update_mask.get_or_insert_default().paths.push("currency".into());
-        self.client.update_cluster_settings(currency).await?;
+        let settings = v1::ClusterSettings { currency: "EUR".into(), listener_cost_limit: COST_LIMIT, ..Default::default() };
+        let mut update = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
+        update.update_mask.get_or_insert_default().paths = vec!["currency".into(), "listener_cost_limit".into()];
+        self.client.update_cluster_settings(update).await?;
+        catalogue::set_up(&self.client).await?;
         let (first_ms, lag_ms) = (self.clock.now_ms(), self.clock.lag_ms());
         let specs = RELEASES.iter().map(|release| release.spec(first_ms, first_ms + lag_ms)).collect();
         let import = self.client.import_campaigns(specs, |_| ()).await?;
@@ -179,7 +185,10 @@ impl Showcase {
     }
 
     async fn try_to_send(&self, numbers: Range<u64>, demand: Demand) -> Result<(), CallError> {
-        let outcomes = join_all(numbers.map(|number| self.audience.listen(number, demand))).await;
+        let catalogue = numbers.clone().filter(|number| number.is_multiple_of(OTHERS_PER_CATALOGUE));
+        let requests = numbers.map(|number| (number, demand)).chain(catalogue.map(|number| (!number, Demand::Catalogue)));
+        let listening: Vec<_> = requests.map(|(number, demand)| self.audience.listen(number, demand)).collect();
+        let outcomes = join_all(listening).await;
         let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().flatten().collect();
         for batch in events.chunks(andante_api::EVENTS_MAX) {
             self.client.report(batch.to_vec()).await?;

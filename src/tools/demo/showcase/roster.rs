@@ -28,10 +28,10 @@ pub(super) enum Twist {
 
 /// One campaign.
 pub(super) struct Release {
-    owner: &'static str,
-    act: &'static str,
+    pub(super) owner: &'static str,
+    pub(super) act: &'static str,
     /// The first title is also that of the release.
-    titles: &'static [&'static str],
+    pub(super) titles: &'static [&'static str],
     price_cents: u64,
     plays_per_day: u64,
     /// The days of the flight that remain at the present.
@@ -80,7 +80,7 @@ pub(super) const RELEASES: [Release; 14] = [
     release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 110, 5), Twist::Goal),
 ];
 
-fn slug(text: &str) -> String {
+pub(super) fn slug(text: &str) -> String {
     text.trim_start_matches("The ").to_lowercase().replace(' ', "-")
 }
 

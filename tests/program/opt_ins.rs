@@ -1,0 +1,49 @@
+//! Opt-ins on the command line.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::common::desk::Desk;
+
+#[test]
+fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
+    let desk = Desk::new();
+    let (file, backup) = (desk.path("catalogue.csv"), desk.path("backup"));
+    let set = format!("opt-in set {file} --owner north");
+    fs::write(&file, b"Track ID;Title;Artist\n007;One;Sj\xf6bris\nn-2;Two;=Sum\nn-3;Three;\n").expect("writes");
+    let (code, said) = desk.attempt(&set);
+    assert!(code == Some(4) && said.contains("listener_cost_limit=0.01"), "{said}");
+    desk.run("cluster settings --set listener_cost_limit=0.01");
+    let shown = desk.json(&format!("{set} --dry-run"));
+    assert_eq!(shown["this_month"]["added"], 3);
+    let etag = shown["before"]["etag"].as_str().expect("is a text");
+    assert!(desk.run(&format!("{set} --markets se,no --etag {etag}")).contains("the selection of north was changed"));
+    let (code, said) = desk.attempt(&format!("opt-in withdraw --all --owner north --etag {etag}"));
+    assert!(code == Some(4) && said.contains("Look at the difference again"), "{said}");
+
+    fs::write(&file, "track,artist\nn-2,One, Two\nn-4,Other\n").expect("writes");
+    let codes = [0, 1].map(|_| desk.attempt(&format!("{set} --from next-month")));
+    assert_eq!((codes[0].0, codes[1].0), (Some(8), Some(4)));
+    assert!(codes[0].1.contains("line 2: expected 2 fields") && codes[0].1.contains("no track is removed"), "{codes:?}");
+    desk.run("opt-in withdraw --track n-3 --owner north");
+    let show = "opt-in show --owner north --by artist";
+    let artists = desk.json(show)["artists"].as_array().expect("a list").clone();
+    let artists: Vec<_> = artists.iter().map(|one| json!([one["artist"], one["this_month"], one["next_month"]])).collect();
+    assert_eq!(json!(artists), json!([["=Sum", 1, 1], ["Other", 0, 1], ["Sjöbris", 1, 1]]));
+    assert_eq!((desk.json("campaign list")["campaigns"].clone(), desk.run("campaign export").lines().count()), (json!([]), 1));
+
+    // The last column is the time of the export for a track that is still opted in.
+    let export = |desk: &Desk| {
+        let csv = desk.run("opt-in export yesterday..today");
+        csv.lines().skip(1).map(|line| line.rsplit_once(',').expect("has columns").0.to_owned()).collect::<Vec<_>>()
+    };
+    let rows = export(&desk);
+    let starts = ["'007,,,Sjöbris,north,,\"NO, SE\",all,", "n-2,,,'=Sum,north,", "n-3,,,,north,"];
+    assert!(rows.len() == 3 && rows.iter().zip(starts).all(|(row, start)| row.starts_with(start)), "{rows:?}");
+    desk.run(&format!("backup create {backup}"));
+    let restored = Desk::with_args(&["--shards", "3"]);
+    restored.run(&format!("backup restore {backup}"));
+    assert_eq!((export(&restored), restored.json(show)), (rows, desk.json(show)));
+    assert_eq!(restored.json("opt-in withdraw --all --owner north")["next_month"]["removed"], 3);
+}
