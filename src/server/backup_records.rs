@@ -7,6 +7,7 @@
 //! Programs of level 4 verify each final ledger. The records therefore follow a placeholder that is a valid one.
 
 use andante_campaign::{
+    book::ShardBackup,
     proto::{Campaign, Kind, Spec},
     token::campaign_key,
 };
@@ -15,7 +16,7 @@ use prost::{DecodeError, Message as _};
 
 use crate::{
     blocked::blocked_tracks_of,
-    owners,
+    feature, listener_keys, owners,
     records::{BackupEnvelope, BackupRecords},
     settings::ClusterSettings,
 };
@@ -53,8 +54,17 @@ pub fn holds_records(entry: &[u8]) -> bool {
     BackupEnvelope::decode(entry).is_ok_and(|envelope| envelope.records.is_some())
 }
 
+/// The entries for all that a shard holds beside its campaigns. Each is built when the iterator reaches it.
+pub fn entries_of_shard(backup: &ShardBackup) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+    let tracks = backup.register.clone().into_iter().map(|page| {
+        let tracks = page.tracks().map(|track| track.to_track().encode_to_vec()).collect();
+        pack(&BackupRecords { tracks, ..BackupRecords::default() })
+    });
+    backup.removed().map(|removed| entry_of(&removed)).chain(tracks)
+}
+
 /// The entry for a final ledger or for a part of a shard's journal.
-pub fn entry_of(removed: &Campaign) -> Vec<u8> {
+fn entry_of(removed: &Campaign) -> Vec<u8> {
     let encoded = removed.encode_to_vec();
     if removed.journal.is_none() {
         return encoded;
@@ -80,7 +90,10 @@ pub fn entries_of(directory: &Directory, settings: ClusterSettings) -> Vec<Vec<u
     let owners = owners
         .chunks(RECORDS_PER_ENTRY)
         .map(|part| BackupRecords { owners: part.to_vec(), ..BackupRecords::default() });
-    settings.into_iter().chain(blocks).chain(owners).map(|records| pack(&records)).collect()
+    let keys = Some(listener_keys::all(directory).concat())
+        .filter(|keys| !keys.is_empty() && feature::level(directory) >= feature::PRIVACY)
+        .map(|listener_keys| BackupRecords { listener_keys, ..BackupRecords::default() });
+    settings.into_iter().chain(keys).chain(blocks).chain(owners).map(|records| pack(&records)).collect()
 }
 
 #[cfg(test)]

@@ -170,6 +170,9 @@ impl Method {
                 | ListSelectedArtists
                 | ListSelectedTracks
                 | ExportOptIns
+                | GetTracks
+                | ListTracks
+                | CheckTracks
                 | GetServerInfo
         )
     }
@@ -220,6 +223,12 @@ rpcs! {
         ListSelectedArtists: Some(Role::Reader), READS, Queries;
         ListSelectedTracks: Some(Role::Reader), READS, Queries;
         ExportOptIns: Some(Role::Reader), READS, Queries;
+    TrackService {
+        PutTracks: Some(Role::Campaign), WRITES, Imports;
+        RemoveTracks: Some(Role::Campaign), WRITES, Imports;
+        GetTracks: Some(Role::Reader), READS, Calls;
+        ListTracks: Some(Role::Reader), READS, Queries;
+        CheckTracks: Some(Role::Reader), READS, Calls;
     }
     FeedService {
         CreateFeedReader: Some(Role::Feed), WRITES, Calls;
@@ -230,6 +239,7 @@ rpcs! {
         AcknowledgeFeed: Some(Role::Feed), WRITES, Calls;
         ReserveFeedBatch: Some(Role::Feed), WRITES, Calls;
         WatchDecisions: Some(Role::Feed), READS, Feed;
+        LookUpListeners: Some(Role::Privacy), READS, Calls;
     }
     ServerService {
         GetServerInfo: ANY, READS, Calls;

@@ -39,6 +39,7 @@ const MODULES: &[Module] = &[
             "andante/v1/report.proto",
             "andante/v1/score.proto",
             "andante/v1/server.proto",
+            "andante/v1/track.proto",
         ],
         // Messages with secrets write their own Debug.
         settings: |builder| {
@@ -134,6 +135,7 @@ const PRINTED: &[&str] = &[
     "SelectionDifference",
     "TrackDifference",
     // Campaigns.
+    "BarredTrack",
     "BlockTrackResponse",
     "BlockedTrack",
     "Campaign",
@@ -168,6 +170,10 @@ const PRINTED: &[&str] = &[
     "SetCreditLimitResponse",
     "SetSuspensionResponse",
     "SetTermsResponse",
+    // The track register.
+    "GetTracksResponse",
+    "RemoveTracksResponse",
+    "Track",
     // Scores.
     "CampaignDecision",
     "CandidateScore",
@@ -187,6 +193,8 @@ const PRINTED: &[&str] = &[
     "GetLiftResponse",
     "LiftEstimate",
     "LiftGroup",
+    "ListenerHashes",
+    "LookUpListenersResponse",
     "ReversalResult",
     // Recent activity.
     "ClusterEvent",
@@ -291,6 +299,10 @@ const FIELDS: &[(&str, &str)] = &[
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
     ("Campaign.opt_in_artist", r#"skip_serializing_if = "Option::is_none""#),
     ("TrackChange.TRACK_CHANGE_UNSPECIFIED", r#"rename = "none""#),
+    ("Campaign.barred_tracks", r#"skip_serializing_if = "Vec::is_empty""#),
+    // The command line prints them among its own warnings.
+    ("ImportCampaignsResponse.warned", "skip"),
+    ("ImportCampaignsResponse.warnings", "skip"),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),

@@ -44,6 +44,12 @@ impl Spec {
         self.opt_in.as_ref()?.next.as_ref()
     }
 
+    /// Its tracks, followed by those that a carrier gains with the next month.
+    pub fn present_and_coming_tracks(&self) -> impl Iterator<Item = &String> {
+        let next = self.next_month().into_iter().flat_map(|next| &next.tracks);
+        self.tracks.iter().chain(next.filter(|track| self.tracks.binary_search(track).is_err()))
+    }
+
     /// Its markets and surfaces.
     pub fn opt_in_targets(&self) -> OptInTargets {
         OptInTargets { markets: self.markets.clone(), surfaces: self.surfaces.clone() }
@@ -93,6 +99,11 @@ impl CampaignState {
 }
 
 impl Book {
+    /// The keys of the carriers that wait to be renewed or deleted.
+    pub fn waiting_carriers(&self) -> impl Iterator<Item = u64> {
+        self.carriers_due.iter().map(|(_, key)| *key)
+    }
+
     pub(super) fn fence_opt_in(&mut self, fence: &OptInFence) -> Reply {
         let stamp = self.opt_in_fence(fence.owner);
         if fence.stamp <= stamp {

@@ -77,6 +77,10 @@ pub const CARRIER_KEPT_MS: u64 = HISTORY_KEPT_MS + 90 * 24 * 3_600_000;
 pub const OPT_IN_LOG_BYTES_MAX: usize = 2 << 20;
 /// Owners with a fence of their own. A change of an opt-in must begin again if as many others have begun meanwhile.
 pub const OPT_IN_FENCES_MAX: usize = 64;
+/// Bytes of each text of a track in the register.
+pub const REGISTER_TEXT_BYTES_MAX: usize = 1_024;
+/// A page of the track register is split when it has more bytes than this. A change rewrites the whole page.
+pub const REGISTER_PAGE_BYTES: usize = 4_096;
 /// Readers of the feed.
 pub const FEED_READERS_MAX: usize = 8;
 /// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.

@@ -8,9 +8,11 @@
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `counts` reads what an owner has booked.
 //! - `carriers` reads and writes the campaigns that carry opt-ins.
+//! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
+mod bars;
 mod carriers;
 mod checklist;
 mod counts;
@@ -20,6 +22,7 @@ mod feed;
 mod histories;
 mod list;
 mod reads;
+mod register;
 mod report;
 mod scan;
 mod writes;
@@ -29,11 +32,13 @@ use std::sync::Arc;
 pub use self::{
     backup::ShardParts,
     list::{ListPage, ListQuery, Position},
+    register::TrackPage,
 };
 pub(crate) use self::{
     feed::{FeedShard, reader_id},
     histories::ReportError,
     reads::{Named, Read},
+    register::OPTIONAL_WAIT,
 };
 use crate::{
     settings::{Settings, SettingsInForce},

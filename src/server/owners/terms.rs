@@ -130,6 +130,7 @@ pub(crate) fn in_force(
         allows_goals: false,
         max_campaigns: MAX_CAMPAIGNS,
         max_opt_in_tracks: 0,
+        own_tracks_only: false,
     })
 }
 

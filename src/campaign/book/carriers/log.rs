@@ -160,6 +160,9 @@ impl OptInLog {
             true => OptInEntry::default(),
             false => standing.change_to(&carrier.spec.tracks, &carrier.spec.opt_in_targets()),
         };
+        let barred: BTreeSet<&str> = carrier.bars.iter().map(|bar| bar.track.as_str()).collect();
+        entry.barred = barred.difference(&standing.barred).map(ToString::to_string).collect();
+        entry.unbarred = standing.barred.difference(&barred).map(ToString::to_string).collect();
         if carrier.state != standing.state {
             entry.set_state(carrier.state);
         }
