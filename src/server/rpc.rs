@@ -223,6 +223,7 @@ rpcs! {
         ListSelectedArtists: Some(Role::Reader), READS, Queries;
         ListSelectedTracks: Some(Role::Reader), READS, Queries;
         ExportOptIns: Some(Role::Reader), READS, Queries;
+    }
     TrackService {
         PutTracks: Some(Role::Campaign), WRITES, Imports;
         RemoveTracks: Some(Role::Campaign), WRITES, Imports;

@@ -116,6 +116,8 @@ fn name_of(command: &Command) -> &'static str {
         Kind::Fence(_) => "fence",
         Kind::Register(_) => "register",
         Kind::SetBars(_) => "set bars",
+        Kind::FenceOptIn(_) => "fence opt-in",
+        Kind::SetCarriers(_) => "set carriers",
         Kind::Reverse(_) => "reverse",
         Kind::Adjust(_) => "adjust",
         Kind::Restore(restore) => match restore.step {

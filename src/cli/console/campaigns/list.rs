@@ -154,6 +154,7 @@ fn request(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
         label: given("label").map(typed::label_filter).transpose().map_err(|why| refuse("label", why))?,
         state: state.transpose().map_err(|_| refuse("state", "choose one from the list".into()))?,
         phase: None,
+        with_opt_ins: false,
     };
     let order = match query.get("order") {
         "" | "behind" => CampaignOrder::Behind,

@@ -102,6 +102,7 @@ pub(super) fn max_tracks(api: &Api, caller: &Caller, owner: &str) -> u64 {
     terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
 }
 
+#[derive(Clone, Copy)]
 struct Job<'a> {
     api: &'a Api,
     caller: &'a Caller,

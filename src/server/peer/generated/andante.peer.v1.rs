@@ -171,7 +171,7 @@ pub struct ReadCampaignsRequest {
     /// Exactly one.
     #[prost(
         oneof = "read_campaigns_request::Read",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15"
     )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
@@ -207,6 +207,9 @@ pub mod read_campaigns_request {
         /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
         #[prost(string, tag = "9")]
         LowestBudget(::prost::alloc::string::String),
+        /// A part of the campaigns that carry opt-ins. Feature level 5.
+        #[prost(message, tag = "14")]
+        Carriers(super::ReadCarriers),
         /// Tracks of one shard's part of the register. Feature level 5.
         #[prost(message, tag = "15")]
         Register(super::ReadRegister),
@@ -274,6 +277,58 @@ pub struct RegisterPart {
     /// The hashes of the tracks whose rights have changed since then.
     #[prost(fixed64, repeated, tag = "6")]
     pub changed: ::prost::alloc::vec::Vec<u64>,
+}
+/// Selects the present and the former carriers of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCarriers {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// Their owner. Empty means all owners.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// Only the carriers after this name and the incarnation below are read.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+    /// See `after`.
+    #[prost(uint32, tag = "5")]
+    pub after_incarnation: u32,
+    /// If this is set, the answer has their logs as of this time, in UTC milliseconds. Otherwise it leaves out the former
+    /// carriers.
+    #[prost(uint64, optional, tag = "4")]
+    pub logs_at_ms: ::core::option::Option<u64>,
+}
+/// The carriers of some consecutive names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CarriersPart {
+    /// The carriers, sorted by name and incarnation.
+    #[prost(message, repeated, tag = "1")]
+    pub carriers: ::prost::alloc::vec::Vec<CarrierView>,
+    /// The read of the next part, if more may follow.
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<ReadCarriers>,
+    /// Roughly the memory that the records of these carriers take, including the former ones.
+    #[prost(uint64, tag = "4")]
+    pub recorded_bytes: u64,
+    /// The times whose commands the shard may have lost, if the request asked for logs.
+    #[prost(message, repeated, tag = "3")]
+    pub lost: ::prost::alloc::vec::Vec<::andante_campaign::proto::LostTime>,
+}
+/// A present or a former carrier.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CarrierView {
+    /// Its settings and its state. A former carrier has `deleted_ms`.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<::andante_campaign::proto::Campaign>,
+    /// The size of its log.
+    #[prost(uint64, tag = "2")]
+    pub log_bytes: u64,
+    /// How many present and former tracks its history knows.
+    #[prost(uint64, tag = "3")]
+    pub known_tracks: u64,
+    /// Its log, if the request asked for it.
+    #[prost(message, optional, tag = "4")]
+    pub log: ::core::option::Option<::andante_campaign::proto::OptInLog>,
 }
 /// Selects the latest campaigns with a name, including removed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -443,6 +498,9 @@ pub struct ListCampaigns {
     /// Whether `owners` is compared with the normal form of each campaign's owner. Feature level 5.
     #[prost(bool, tag = "14")]
     pub any_spelling: bool,
+    /// Whether the carriers of opt-ins are listed too. Feature level 5.
+    #[prost(bool, tag = "16")]
+    pub with_opt_ins: bool,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -480,6 +538,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
+    /// A part of the carriers, if the request asked for it. Feature level 5.
+    #[prost(message, optional, tag = "16")]
+    pub carriers: ::core::option::Option<CarriersPart>,
     /// A part of the track register, if the request asked for it. Feature level 5.
     #[prost(message, optional, tag = "20")]
     pub register: ::core::option::Option<RegisterPart>,
