@@ -135,6 +135,7 @@ const PRINTED: &[&str] = &[
     "SelectionDifference",
     "TrackDifference",
     // Campaigns.
+    "Audience",
     "BarredTrack",
     "BlockTrackResponse",
     "BlockedTrack",
@@ -312,6 +313,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
     ("OutcomeEvent.stream_ms", "default"),
     ("OutcomeEvent.last", "default"),
+    ("OutcomeEvent.new_listener", "default"),
     ("AccessToken.roles", r#"serialize_with = "crate::json::by_name::serialize_all::<Role, _>""#),
     ("CreateTokenResponse.access_token", r#"serialize_with = "crate::json::message""#),
     ("RevokeTokenResponse.access_token", r#"rename = "revoked", serialize_with = "crate::json::message""#),

@@ -21,6 +21,7 @@
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
+//! | `periods` | Keeps each campaign's tracks and listeners by month and by week. |
 //! | `archive` | The map of encoded records that holds the histories, the tails, the feed, the journal and the register. |
 //! | `register` | Keeps the shard's part of the track register. |
 //! | `bars` | Records the tracks that a campaign must not promote. |
@@ -87,6 +88,7 @@ pub(crate) mod keys;
 mod late;
 pub mod ledger;
 pub(crate) mod limits;
+mod periods;
 pub(crate) mod plan;
 pub mod plays;
 mod records;
@@ -137,6 +139,8 @@ pub struct Book {
     fence: u64,
     /// The highest fences of the owners' opt-ins, sorted by stamp.
     opt_in_fences: Vec<OptInFence>,
+    /// Whether the histories of removed campaigns keep their labels.
+    keeps_labels: bool,
     /// The backup from which the book is being restored, or was restored.
     restoration: Option<Restoration>,
     /// The campaigns. A campaign keeps its position, and a freed position is reused.
@@ -208,6 +212,7 @@ impl Book {
             next_incarnation: 1,
             fence: 0,
             opt_in_fences: Vec::new(),
+            keeps_labels: false,
             restoration: None,
             slots: Vec::new(),
             deletions: delete::Deletions::default(),

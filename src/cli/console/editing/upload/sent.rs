@@ -31,6 +31,11 @@ const BODY_BYTES_MAX: usize = 32 << 20;
 const INPUTS_MAX: usize = 16;
 const INPUT_BYTES_MAX: usize = 1 << 10;
 
+/// A form has room for a new file and for the one that is carried.
+const fn form_bytes_max(file_bytes: usize) -> usize {
+    3 * file_bytes + (1 << 20)
+}
+
 /// What a form has sent whose file can have `FILE_BYTES`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::console::editing) struct Sent<const FILE_BYTES: usize = FILE_BYTES_MAX> {
@@ -66,8 +71,7 @@ impl<S: Sync, const FILE_BYTES: usize> FromRequest<S> for Sent<FILE_BYTES> {
         let damaged = || Problem::new(StatusCode::BAD_REQUEST, "The upload was cut off or is not the console's form.");
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let boundary = kind.and_then(|kind| multer::parse_boundary(kind).ok()).ok_or_else(damaged)?;
-        // A form has room for a new file and for the one that is carried.
-        let Some(form) = whole(visit::body(request), 3 * FILE_BYTES + (1 << 20)).await.map_err(|_| damaged())? else {
+        let Some(form) = whole(visit::body(request), form_bytes_max(FILE_BYTES)).await.map_err(|_| damaged())? else {
             return Ok(Self { is_too_large: true, ..Self::default() });
         };
         let parts = Multipart::new(stream::iter([Ok::<_, Infallible>(form)]), boundary);
@@ -217,7 +221,7 @@ mod tests {
         let with_name = async |bytes| sent(&[(&"n".repeat(bytes), None, b"on")]).await;
         assert_eq!(with_name(INPUT_BYTES_MAX).await.unwrap().fields.0.len(), 1);
         assert_eq!(with_name(INPUT_BYTES_MAX + 1).await.unwrap_err().status, StatusCode::BAD_REQUEST);
-        assert!(with_name(FORM_BYTES_MAX).await.unwrap().is_too_large);
+        assert!(with_name(form_bytes_max(FILE_BYTES_MAX)).await.unwrap().is_too_large);
     }
 
     #[test]
@@ -231,7 +235,7 @@ mod tests {
         let fields = Fields::parse(b"update=on&overwrite=on&time-zone=europe/oslo&sheet=-March+2&ignore-column=a,b+c");
         let fields = fields.with("map-column", "Net spend=budget, Label=owner");
         for fields in [fields, Fields::parse(b"overwrite=on")] {
-            let options = Sent { fields, ..Sent::default() }.options().unwrap();
+            let options = Sent::<FILE_BYTES_MAX> { fields, ..Sent::default() }.options().unwrap();
             let arguments = arguments("-", &options);
             crate::parse(["andante".to_owned()].into_iter().chain(arguments.clone()).map(Into::into)).unwrap();
             let parsed = Import::parse_from(&arguments[1..]);
