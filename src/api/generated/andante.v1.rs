@@ -1491,10 +1491,13 @@ pub struct GetReportRequest {
     /// What to group by: OWNER, CAMPAIGN or both, and at most one other dimension. An empty list gives only the total.
     #[prost(enumeration = "ReportDimension", repeated, tag = "1")]
     pub group_by: ::prost::alloc::vec::Vec<i32>,
-    /// The days to include: `today`, `yesterday`, `this-month`, `last-month`, a day such as `2027-03-14`, a month such as
-    /// `2027-03`, a year, or a range such as `2027-03-01..2027-03-15` with both ends included. Each campaign counts the
-    /// days in its own time zone. Empty means all time. A period cannot be combined with HOUR, TRACK, SURFACE, MARKET or
-    /// ARM.
+    /// The days to include: `today`, `yesterday`, `this-week`, `last-week`, `this-month`, `last-month`, a day such as
+    /// `2027-03-14`, an ISO week such as `2027-W11`, a month such as `2027-03`, a year, or a range such as
+    /// `2027-03-01..2027-03-15` with both ends included. Each campaign counts the days in its own time zone. Empty means
+    /// all time.
+    ///
+    /// A period cannot be combined with HOUR, SURFACE, MARKET or ARM. With TRACK, ARTIST or `audience`, it needs feature
+    /// level 5 and must consist of whole months, or of whole weeks among the last six.
     #[prost(string, tag = "2")]
     pub period: ::prost::alloc::string::String,
     /// The IANA time zone that decides which date a word such as `yesterday` means. Empty means UTC.
@@ -1506,6 +1509,13 @@ pub struct GetReportRequest {
     /// If set, only the campaigns that have or had this name are included.
     #[prost(string, tag = "5")]
     pub campaign: ::prost::alloc::string::String,
+    /// If set, only campaigns with this label are included, and no adjustments. Write it as `key` or `key=value`. A
+    /// campaign's latest labels count, also after its deletion. It needs feature level 5.
+    #[prost(string, tag = "6")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to estimate the audience. It cannot be combined with HOUR, and it needs feature level 5.
+    #[prost(bool, tag = "7")]
+    pub audience: bool,
 }
 /// A part of a report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1520,7 +1530,7 @@ pub struct GetReportResponse {
 }
 /// What applies to a whole report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportSummary {
     /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
     #[prost(string, tag = "1")]
@@ -1556,15 +1566,45 @@ pub struct ReportSummary {
     /// name.
     #[prost(int64, optional, tag = "10")]
     pub due_minor_units: ::core::option::Option<i64>,
+    /// The label that the report is limited to. An older node ignores the request's label, and leaves this empty.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// The audience of all rows together, if the request asked for it. A listener who is in several rows counts once.
+    #[prost(message, optional, tag = "12")]
+    pub audience: ::core::option::Option<Audience>,
+    /// Whether some rows lack their title and artist, because a part of the track register did not answer.
+    #[prost(bool, tag = "13")]
+    pub lacks_titles: bool,
+}
+/// The listeners of promoted plays, without hold-outs. All figures are estimates. They are almost always exact up to 512
+/// listeners, and within 5 % above that. Reversed plays are not subtracted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Audience {
+    /// The distinct listeners who streamed a track.
+    #[prost(uint64, tag = "1")]
+    pub estimated_listeners: u64,
+    /// Those among them whom an outcome has marked as new.
+    #[prost(uint64, tag = "2")]
+    pub estimated_new_listeners: u64,
+    /// The distinct listeners who saved a track.
+    #[prost(uint64, tag = "3")]
+    pub estimated_savers: u64,
+    /// The share of listeners who saved, from 0 to 1. It is taken of those who streamed or saved.
+    #[prost(double, tag = "4")]
+    pub estimated_save_share: f64,
+    /// Whether listeners are missing, because some plays are from before feature level 5 or their month is no longer kept.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// One group of a report. The fields that the report is not grouped by are empty.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRow {
     /// The owner. For totals over the whole flight, this is the campaign's latest owner.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
-    /// The name of the campaign. Campaigns that had the same name at different times share their rows.
+    /// The name of the campaign, or `(opt-in)`. Campaigns that had the same name at different times share their rows.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's display name.
@@ -1583,7 +1623,8 @@ pub struct ReportRow {
         )
     )]
     pub kind: i32,
-    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the surface, the market or the arm.
+    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the artist, the surface, the market or
+    /// the arm.
     #[prost(string, tag = "6")]
     pub key: ::prost::alloc::string::String,
     /// The money and the outcomes.
@@ -1593,6 +1634,20 @@ pub struct ReportRow {
         serde(flatten, serialize_with = "crate::json::message")
     )]
     pub figures: ::core::option::Option<ReportFigures>,
+    /// In a report by campaign, whether the row stands for all campaigns that carry an owner's opt-in. Such a row always
+    /// has its owner.
+    #[prost(bool, tag = "8")]
+    pub opt_in: bool,
+    /// In a report by track, the track's title from the register.
+    #[prost(string, tag = "9")]
+    pub title: ::prost::alloc::string::String,
+    /// In a report by track, the track's artist from the register or from its opt-in.
+    #[prost(string, tag = "10")]
+    pub artist: ::prost::alloc::string::String,
+    /// The row's audience, if the request asked for it. Only rows by owner, campaign and artist have one. An artist has
+    /// none if one of its campaigns also reached the listeners of another artist.
+    #[prost(message, optional, tag = "11")]
+    pub audience: ::core::option::Option<Audience>,
 }
 /// Money and outcomes. Each outcome counts for the time at which its placement was made.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1601,7 +1656,7 @@ pub struct ReportFigures {
     /// The money that was billed, in micros. It includes the adjustments that add money.
     #[prost(uint64, tag = "1")]
     pub spent_micros: u64,
-    /// The money that should have been billed so far, in micros. It is 0 by track, surface, market and arm.
+    /// The money that should have been billed so far, in micros. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "2")]
     pub planned_micros: u64,
     /// The number of streams or impressions that were billed.
@@ -1692,7 +1747,7 @@ pub enum ReportDimension {
     Day = 3,
     /// The hour of the placement, for the last 48 hours.
     Hour = 4,
-    /// The promoted track, over the whole flight.
+    /// The promoted track, over the whole flight or in whole months or weeks.
     Track = 5,
     /// The surface of the request, over the whole flight.
     Surface = 6,
@@ -1700,6 +1755,10 @@ pub enum ReportDimension {
     Market = 7,
     /// The arm of the ranker's experiment, over the whole flight.
     Arm = 8,
+    /// The artist of the promoted track, over the whole flight or in whole months or weeks.
+    ///
+    /// The artist comes from the track register, or else from the opt-in. It needs feature level 5.
+    Artist = 9,
 }
 impl ReportDimension {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1717,6 +1776,7 @@ impl ReportDimension {
             Self::Surface => "REPORT_DIMENSION_SURFACE",
             Self::Market => "REPORT_DIMENSION_MARKET",
             Self::Arm => "REPORT_DIMENSION_ARM",
+            Self::Artist => "REPORT_DIMENSION_ARTIST",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1731,6 +1791,7 @@ impl ReportDimension {
             "REPORT_DIMENSION_SURFACE" => Some(Self::Surface),
             "REPORT_DIMENSION_MARKET" => Some(Self::Market),
             "REPORT_DIMENSION_ARM" => Some(Self::Arm),
+            "REPORT_DIMENSION_ARTIST" => Some(Self::Artist),
             _ => None,
         }
     }
@@ -1750,13 +1811,18 @@ pub enum ReportRowKind {
     Opening = 1,
     /// The group that the row's fields name.
     Named = 2,
-    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms.
+    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms. In a report of a period,
+    /// the limit of tracks applies to each month or week.
     Other = 3,
-    /// Placements whose track, surface or market is not known, such as those from before feature level 4.
+    /// Placements whose track, artist, surface or market is not known, such as those from before feature level 4.
     Unknown = 4,
     /// Adjustments, in a report by campaign. The row has no campaign. Unless the report is also by day, each adjustment
-    /// has its own row, with its id as `key` and its reason as `display_name`.
+    /// has its own row, with its id as `key` and its reason as `display_name`. A report of a period by track or by
+    /// artist has one such row for all adjustments.
     Adjustment = 5,
+    /// Plays of the period whose tracks were not recorded for it. They are from before feature level 5, or their month is
+    /// no longer kept.
+    Unrecorded = 6,
 }
 impl ReportRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1771,6 +1837,7 @@ impl ReportRowKind {
             Self::Other => "REPORT_ROW_KIND_OTHER",
             Self::Unknown => "REPORT_ROW_KIND_UNKNOWN",
             Self::Adjustment => "REPORT_ROW_KIND_ADJUSTMENT",
+            Self::Unrecorded => "REPORT_ROW_KIND_UNRECORDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1782,6 +1849,7 @@ impl ReportRowKind {
             "REPORT_ROW_KIND_OTHER" => Some(Self::Other),
             "REPORT_ROW_KIND_UNKNOWN" => Some(Self::Unknown),
             "REPORT_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
+            "REPORT_ROW_KIND_UNRECORDED" => Some(Self::Unrecorded),
             _ => None,
         }
     }
@@ -11949,6 +12017,12 @@ pub struct OutcomeEvent {
     #[prost(bool, tag = "4")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub last: bool,
+    /// Marks a listener who is new to the track's artist, by your own definition. Set it on a report that has the play's
+    /// length. It counts for the audience in reports if the play is a stream. Until the cluster uses feature level 5, it
+    /// has no effect.
+    #[prost(bool, tag = "5")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub new_listener: bool,
 }
 /// The response of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -813,6 +813,9 @@ pub struct Outcome {
     /// of 0 means that a reversal has named only the id. Feature level 5.
     #[prost(fixed64, tag = "20")]
     pub seal: u64,
+    /// Whether the caller says that the listener is new to the artist. It counts only with a stream. Feature level 5.
+    #[prost(bool, tag = "21")]
+    pub new_listener: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -845,6 +848,9 @@ pub struct Settle {
     /// Feature level 5.
     #[prost(bool, tag = "7")]
     pub pages_plays: bool,
+    /// Whether histories also count tracks and listeners by month and by week. It needs `archives`. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub by_period: bool,
 }
 /// Reverses plays. A billed token is credited once. Any other token is released. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1228,6 +1234,10 @@ pub struct Campaign {
     /// Whether its deletion leaves no final ledger, to spare that of another owner. Feature level 5.
     #[prost(bool, tag = "35")]
     pub spares_ledger: bool,
+    /// The PeriodHistory records, sorted by span. Only a backup has them. They are not in `archive`, because programs of
+    /// feature level 4 refuse an unknown part there. Feature level 5.
+    #[prost(message, repeated, tag = "36")]
+    pub periods: ::prost::alloc::vec::Vec<ArchiveRecord>,
     /// Its tracks that it must not promote, sorted by track. Feature level 5.
     #[prost(message, repeated, tag = "40")]
     pub bars: ::prost::alloc::vec::Vec<Bar>,
@@ -1332,7 +1342,7 @@ pub struct LostTime {
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRecord {
-    /// 1 for PastHistory, 2 for RecentHistory and 3 for ChangeLog.
+    /// 1 for PastHistory, 2 for RecentHistory and 3 for ChangeLog. For a PeriodHistory, it is the number of its span.
     #[prost(uint32, tag = "1")]
     pub part: u32,
     /// The encoded record.
@@ -1341,7 +1351,7 @@ pub struct ArchiveRecord {
 }
 /// The part of a campaign's history that outcomes change. The key consists of the campaign and the incarnation. Feature
 /// level 4.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecentHistory {
     /// The totals by track, surface, market and arm, and the latest hours and days. Each row is the difference between its
     /// key and the previous one, a mask of the counts that are not 0, and those counts in zigzag encoding.
@@ -1363,6 +1373,76 @@ pub struct RecentHistory {
     /// of its hold-outs and of their streams, in millionths. Feature level 5.
     #[prost(uint64, repeated, tag = "6")]
     pub weighted_buckets: ::prost::alloc::vec::Vec<u64>,
+    /// What no PeriodHistory contains yet. Feature level 5.
+    #[prost(message, repeated, tag = "7")]
+    pub pending: ::prost::alloc::vec::Vec<PendingDay>,
+}
+/// The latest outcomes of the placements that were made for one owner on one day. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingDay {
+    /// The position of the owner in RecentHistory.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The day, counted from 1970.
+    #[prost(uint32, tag = "2")]
+    pub day: u32,
+    /// The rows by track, encoded as in RecentHistory.
+    #[prost(uint64, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The code of a listener, times 4, plus 0 for a stream, 1 for the stream of a new listener or 2 for a save.
+    #[prost(fixed32, repeated, tag = "4")]
+    pub listeners: ::prost::alloc::vec::Vec<u32>,
+}
+/// A campaign's tracks and listeners in one span of time. The number of a span is 0 for all time, 2^30 plus a month since
+/// 1970, or 2^31 plus a week. Week 1 began on Monday, 5 January 1970. The key consists of the campaign, the incarnation,
+/// the byte 4 and that number. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PeriodHistory {
+    /// One entry for each owner for whom placements were made.
+    #[prost(message, repeated, tag = "1")]
+    pub owners: ::prost::alloc::vec::Vec<OwnerPeriod>,
+}
+/// One owner's part of a PeriodHistory. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerPeriod {
+    /// The position of the owner in RecentHistory.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The rows by track, encoded as in RecentHistory. For all time, one row has the sum of all tracks.
+    #[prost(uint64, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The listeners.
+    #[prost(message, optional, tag = "3")]
+    pub audience: ::core::option::Option<Audience>,
+}
+/// The listeners of promoted plays. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Audience {
+    /// Those who streamed a track.
+    #[prost(message, optional, tag = "1")]
+    pub streamed: ::core::option::Option<Sketch>,
+    /// Those among them whom the caller has flagged as new.
+    #[prost(message, optional, tag = "2")]
+    pub new: ::core::option::Option<Sketch>,
+    /// Those who saved a track.
+    #[prost(message, optional, tag = "3")]
+    pub saved: ::core::option::Option<Sketch>,
+}
+/// A set of listeners that can be counted and merged. It has either codes or registers. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sketch {
+    /// Up to 512 codes in rising order. Each is stored as its difference from the previous one.
+    #[prost(uint32, repeated, tag = "1")]
+    pub codes: ::prost::alloc::vec::Vec<u32>,
+    /// The lowest of the 4,096 registers.
+    #[prost(uint32, tag = "2")]
+    pub floor: u32,
+    /// Four bits for each register, the lower ones first. They hold the register minus `floor`, or 15 if that is more.
+    #[prost(bytes = "vec", tag = "3")]
+    pub registers: ::prost::alloc::vec::Vec<u8>,
+    /// The whole value of each register whose four bits are 15.
+    #[prost(bytes = "vec", tag = "4")]
+    pub high_registers: ::prost::alloc::vec::Vec<u8>,
 }
 /// The part of a campaign's history that changes at most a few times an hour. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1382,7 +1462,8 @@ pub struct PastHistory {
     /// The ids of tracks that the campaign no longer contains.
     #[prost(string, repeated, tag = "5")]
     pub former_tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The campaign as it was removed, without its labels and the tracks that have no row. It is unset while it exists.
+    /// The campaign as it was removed, without the tracks that have no row. Before feature level 5, it also lost its
+    /// labels. It is unset while it exists.
     #[prost(message, optional, tag = "6")]
     pub removed: ::core::option::Option<Campaign>,
 }
@@ -1692,6 +1773,10 @@ pub struct ShardMeta {
     /// owners. Feature level 5.
     #[prost(message, repeated, tag = "12")]
     pub opt_in_fences: ::prost::alloc::vec::Vec<OptInFence>,
+    /// Whether the histories of removed campaigns keep their labels. The first Settle with `by_period` or Delete with
+    /// `keeps_terms` sets it. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub keeps_labels: bool,
     /// A hash of all changes of rights in the track register. Feature level 5.
     #[prost(fixed64, tag = "10")]
     pub rights_stamp: u64,

@@ -373,6 +373,15 @@ pub struct ReadReport {
     /// Whether to read the lift instead of rows.
     #[prost(bool, tag = "10")]
     pub lift: bool,
+    /// If this is set, only the campaigns with this label count. It is `key` or `key=value`. Feature level 5.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to read the audience too. Feature level 5.
+    #[prost(bool, tag = "12")]
+    pub audience: bool,
+    /// The owners to which the caller's token is bound. They decide what it sees of the register. Feature level 5.
+    #[prost(string, repeated, tag = "13")]
+    pub bound_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -397,6 +406,34 @@ pub struct ReportPart {
     /// The sums for lift, if the request asked for them.
     #[prost(double, repeated, tag = "3")]
     pub lift: ::prost::alloc::vec::Vec<f64>,
+    /// The listeners of the rows that other parts may have too. Feature level 5.
+    #[prost(message, repeated, tag = "4")]
+    pub audiences: ::prost::alloc::vec::Vec<RowAudience>,
+    /// The listeners of the whole part. Feature level 5.
+    #[prost(message, optional, tag = "5")]
+    pub audience: ::core::option::Option<RowAudience>,
+    /// If this is set, the part is empty because the register could not be read. It says why. Feature level 5.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// The listeners of one row of a report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowAudience {
+    /// The row's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The row's campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The row's artist. It is empty if that is unknown, or if the report is not by artist.
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    /// The listeners. It is unset if they cannot be told apart from those of another row.
+    #[prost(message, optional, tag = "4")]
+    pub sketches: ::core::option::Option<::andante_campaign::proto::Audience>,
+    /// Whether some of the row's plays were not counted.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// Selects a part of one shard's feed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
