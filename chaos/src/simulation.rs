@@ -20,7 +20,11 @@ use crate::{
     plan::{Plan, ZONES},
     report::Report,
     workloads::{campaigns, feed},
-    world::{World, client::Stage, clock::{begin_before_month_end, epoch_ms}},
+    world::{
+        World,
+        client::Stage,
+        clock::{begin_before_month_end, epoch_ms},
+    },
 };
 
 /// Time limit for forming the cluster and creating all campaigns.

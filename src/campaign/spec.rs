@@ -5,9 +5,9 @@
 
 use super::{
     book::safe::is_billable,
+    carrier_names::is_carrier_name,
     limits::*,
     markets::{is_market, suggest},
-    carrier_names::is_carrier_name,
     proto::{Kind, Spec},
 };
 pub use crate::book::safe::{check_safe, is_name};

@@ -60,7 +60,10 @@ impl Client {
                 Ok(v1::ChangeSelectionResponse { difference }) => return Ok(difference.unwrap_or_default()),
                 Err(failed) => failed,
             };
-            attempts.wait_to_retry(failure, status).await.map_err(|error| unsupported::explain_method(error, FEATURE))?;
+            attempts
+                .wait_to_retry(failure, status)
+                .await
+                .map_err(|error| unsupported::explain_method(error, FEATURE))?;
         }
     }
 

@@ -137,7 +137,10 @@ impl Selection {
             carriers.max_by_key(|carrier| carrier.updated_ms).map(|carrier| carrier.months[month].targets.clone())
         };
         let is_used = |month: &Month| !month.tracks.is_empty();
-        latest(month, is_used).or_else(|| latest(1 - month, is_used)).or_else(|| latest(month, |_| true)).unwrap_or_default()
+        latest(month, is_used)
+            .or_else(|| latest(1 - month, is_used))
+            .or_else(|| latest(month, |_| true))
+            .unwrap_or_default()
     }
 
     /// Whether some carriers have other targets than the rest, because a change of them was interrupted.

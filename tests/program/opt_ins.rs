@@ -25,13 +25,20 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     fs::write(&file, "track,artist\nn-2,One, Two\nn-4,Other\n").expect("writes");
     let codes = [0, 1].map(|_| desk.attempt(&format!("{set} --from next-month")));
     assert_eq!((codes[0].0, codes[1].0), (Some(8), Some(4)));
-    assert!(codes[0].1.contains("line 2: expected 2 fields") && codes[0].1.contains("no track is removed"), "{codes:?}");
+    assert!(
+        codes[0].1.contains("line 2: expected 2 fields") && codes[0].1.contains("no track is removed"),
+        "{codes:?}"
+    );
     desk.run("opt-in withdraw --track n-3 --owner north");
     let show = "opt-in show --owner north --by artist";
     let artists = desk.json(show)["artists"].as_array().expect("a list").clone();
-    let artists: Vec<_> = artists.iter().map(|one| json!([one["artist"], one["this_month"], one["next_month"]])).collect();
+    let artists: Vec<_> =
+        artists.iter().map(|one| json!([one["artist"], one["this_month"], one["next_month"]])).collect();
     assert_eq!(json!(artists), json!([["=Sum", 1, 1], ["Other", 0, 1], ["Sjöbris", 1, 1]]));
-    assert_eq!((desk.json("campaign list")["campaigns"].clone(), desk.run("campaign export").lines().count()), (json!([]), 1));
+    assert_eq!(
+        (desk.json("campaign list")["campaigns"].clone(), desk.run("campaign export").lines().count()),
+        (json!([]), 1)
+    );
 
     // The last column is the time of the export for a track that is still opted in.
     let export = |desk: &Desk| {

@@ -67,7 +67,9 @@ impl OptIns {
     fn check_once(&self) -> Found {
         for month_ms in [MONTH_END_MS - 1, MONTH_END_MS, u64::MAX] {
             let mut homes = BTreeMap::new();
-            for (spec, _) in self.carriers.values().filter(|(_, at_ms)| *at_ms < MONTH_END_MS || month_ms >= MONTH_END_MS) {
+            for (spec, _) in
+                self.carriers.values().filter(|(_, at_ms)| *at_ms < MONTH_END_MS || month_ms >= MONTH_END_MS)
+            {
                 let next = spec.next_month().filter(|next| next.from_ms <= month_ms);
                 for track in next.map_or(&spec.tracks, |next| &next.tracks) {
                     if let Some(other) = homes.insert((&spec.owner, track), &spec.name) {
@@ -132,7 +134,13 @@ impl Oracle for OptIns {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::SelectionChanged(SelectionChanged { owner, selected, from_next_month, called_ms, returned_ms }) => {
+            ClientEvent::SelectionChanged(SelectionChanged {
+                owner,
+                selected,
+                from_next_month,
+                called_ms,
+                returned_ms,
+            }) => {
                 for (track, is_selected) in *selected {
                     self.decisions.entry((owner.to_string(), track.to_string())).or_default().push(Decision {
                         is_selected: *is_selected,
@@ -155,7 +163,8 @@ impl Oracle for OptIns {
     fn audit(&mut self, world: &World) -> Found {
         let now_ms = epoch_ms() + world.now_ms();
         for (id @ (owner, track), decisions) in &self.decisions {
-            let promotes = |spec: &&Arc<Spec>| spec.owner == *owner && spec.tracks.contains(track) && spec.end_ms > now_ms;
+            let promotes =
+                |spec: &&Arc<Spec>| spec.owner == *owner && spec.tracks.contains(track) && spec.end_ms > now_ms;
             let count = self.carriers.values().map(|(spec, _)| spec).filter(promotes).count();
             check_count("in the end, the cluster", id, count, is_selected(decisions, now_ms))?;
             for export in &self.exports {

@@ -80,11 +80,15 @@ async fn change(client: &Client, owner: &str) {
     let all: Vec<String> = (0..TRACKS).map(|number| format!("opted-{}-{number}", client.position)).collect();
     let first = dice.pick(&all);
     let named = all.iter().filter(|track| *track == first || dice.one_in(if action == Replace { 2 } else { 6 }));
-    let entry = |track: &String| v1::OptInTrack { track: track.clone(), artist: format!("artist-{}", dice.within(1..=ARTISTS)) };
+    let entry = |track: &String| v1::OptInTrack {
+        track: track.clone(),
+        artist: format!("artist-{}", dice.within(1..=ARTISTS)),
+    };
     let tracks: Vec<v1::OptInTrack> = named.map(entry).collect();
     let is_named = |track: &String| tracks.iter().any(|entry| entry.track == *track);
     let decided = all.iter().filter(|track| action == Replace || is_named(track));
-    let selected: Vec<(&str, bool)> = decided.map(|track| (track.as_str(), action != Remove && is_named(track))).collect();
+    let selected: Vec<(&str, bool)> =
+        decided.map(|track| (track.as_str(), action != Remove && is_named(track))).collect();
     let change = v1::SelectionChange {
         owner: owner.to_owned(),
         action: action.into(),
@@ -99,16 +103,19 @@ async fn change(client: &Client, owner: &str) {
         client.call(DEADLINE, messages, async |request| service.change_selection(request).await).await
     };
     until_done(client, owner, attempt).await;
-    let changed = SelectionChanged { owner, selected: &selected, from_next_month, called_ms, returned_ms: true_now_ms() };
+    let changed =
+        SelectionChanged { owner, selected: &selected, from_next_month, called_ms, returned_ms: true_now_ms() };
     client.witness.client_event(&ClientEvent::SelectionChanged(changed));
 }
 
 /// All pages of an export as one.
 async fn export(client: &Client) -> Result<v1::ExportOptInsResponse, Status> {
-    let (mut request, mut records) = (v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() }, Vec::new());
+    let (mut request, mut records) =
+        (v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() }, Vec::new());
     loop {
         let mut service = OptInServiceClient::new(client.channel(client.any_node()));
-        let page = client.call(DEADLINE, request.clone(), async |request| service.export_opt_ins(request).await).await?;
+        let page =
+            client.call(DEADLINE, request.clone(), async |request| service.export_opt_ins(request).await).await?;
         records.extend(page.records.iter().cloned());
         if page.next_page_token.is_empty() {
             return Ok(v1::ExportOptInsResponse { records, ..page });

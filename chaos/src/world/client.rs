@@ -18,7 +18,7 @@ use tonic::{
 };
 
 use super::{
-    clock::{epoch_ms, Skew, SkewedClock, true_elapsed},
+    clock::{Skew, SkewedClock, epoch_ms, true_elapsed},
     network::SimulatedNetwork,
     node::API_PORT,
     traffic::Traffic,

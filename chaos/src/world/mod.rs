@@ -25,7 +25,7 @@ use turmoil::Sim;
 use self::{
     addresses::Addresses,
     client::{Client, Stage, StageClock},
-    clock::{epoch_ms, Skew},
+    clock::{Skew, epoch_ms},
     disks::Image,
     node::{Errand, NodeSlot},
     sabotage::Sabotage,

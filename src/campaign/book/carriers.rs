@@ -16,12 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     book::{
-        Book, CampaignState, Effect,
-        apply::refused,
-        day::HOUR_MS,
-        limits::*,
-        records::Part,
-        request::Asked,
+        Book, CampaignState, Effect, apply::refused, day::HOUR_MS, limits::*, records::Part, request::Asked,
         safe::check_safe,
     },
     proto::{
@@ -31,7 +26,8 @@ use crate::{
 };
 
 /// Why an ordinary command does not change a carrier.
-pub const NOT_ONE_BY_ONE: &str = "this campaign carries a part of an opt-in. Change the selection with `andante opt-in`";
+pub const NOT_ONE_BY_ONE: &str =
+    "this campaign carries a part of an opt-in. Change the selection with `andante opt-in`";
 
 /// The hash by which fences know an owner.
 pub fn owner_key(owner: &str) -> u64 {

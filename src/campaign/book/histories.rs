@@ -9,6 +9,7 @@ use crate::{
     book::{
         Book, CampaignState, StoredCampaign,
         archive::{CHECKED, CampaignId, Records, Section},
+        day::DAY_MS,
         history::{
             Dimension, History, Tally,
             buckets::Count,
@@ -17,10 +18,12 @@ use crate::{
             rows::{OTHER, RowKey, Rows},
         },
         keys::{TRACK_MASK, campaign_key, track_key},
-        day::DAY_MS,
         limits::{CARRIER_KEPT_MS, CHANGE_LOG_BYTES_MAX, PERIOD_TRACK_IDS_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
     },
-    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, OptInLog, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
+    proto::{
+        Caller, Campaign, Change, ChangeLog, FieldChange, OptInLog, Outcome, PastHistory, Plan, RecentHistory, Spec,
+        State,
+    },
 };
 
 /// The rows of a [`PastHistory`], without its other fields.
@@ -294,12 +297,16 @@ impl Book {
         });
     }
 
-    /// Forgets the former tracks that are not kept, and adds their totals to the row of all other tracks.
+    /// Forgets the former tracks that are not kept and that no month or week names. Their totals go to the row of all other
+    /// tracks.
     pub(super) fn forget_former_tracks(&mut self, id: CampaignId, is_kept: impl Fn(&str) -> bool) {
-        let past: PastHistory = self.archive.records(id).decode(Section::Past).expect(CHECKED);
+        let records = self.archive.records(id);
+        let past: PastHistory = records.decode(Section::Past).expect(CHECKED);
+        let in_periods =
+            period::track_ids(&records.periods, &records.recent().expect(CHECKED).unwrap_or_default().pending);
+        let is_kept = |track: &str| is_kept(track) || in_periods.contains(&row_id(track));
         let forgotten = past.former_tracks.iter().filter(|track| !is_kept(track));
-        let keys: Vec<RowKey> =
-            forgotten.map(|track| RowKey::new(Dimension::Track, track_key(track) & TRACK_MASK)).collect();
+        let keys: Vec<RowKey> = forgotten.map(|track| RowKey::new(Dimension::Track, row_id(track))).collect();
         if keys.is_empty() {
             return;
         }

@@ -325,7 +325,10 @@ impl Book {
         let tail = self.tails.due_ms().map(|until_ms| until_ms.saturating_add(skew_margin_ms));
         let removal = self.removals.first().map(|(until_ms, _)| until_ms.saturating_add(skew_margin_ms));
         let carrier = self.carriers_due.first().map(|(due_ms, _)| *due_ms);
-        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal, carrier].into_iter().flatten().min()
+        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal, carrier]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The longest late window of its campaigns. The keys of their tokens are needed for that long.

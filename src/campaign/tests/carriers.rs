@@ -26,7 +26,14 @@ fn carrier(tracks: &[&str], next: Option<(u64, &[&str])>) -> Spec {
         ..NextMonth::default()
     });
     let opt_in = Some(OptIn { artist: "Ada".into(), next, ..OptIn::default() });
-    Spec { tracks: list(tracks), budget_micros: MICROS_MAX, price_micros: 1, counts_plays: true, opt_in, ..stage::spec(0) }
+    Spec {
+        tracks: list(tracks),
+        budget_micros: MICROS_MAX,
+        price_micros: 1,
+        counts_plays: true,
+        opt_in,
+        ..stage::spec(0)
+    }
 }
 
 impl Stage {
@@ -40,8 +47,12 @@ impl Stage {
 
     fn try_to_carry(&mut self, author: &str, stamp: u64, spec: Spec) -> Refusal {
         let version = self.book.campaign_by_name("a").map_or((0, 0), |state| (state.incarnation, state.revision));
-        let carrier =
-            Update { spec: Some(spec), expected_incarnation: version.0, expected_revision: version.1, ..Update::default() };
+        let carrier = Update {
+            spec: Some(spec),
+            expected_incarnation: version.0,
+            expected_revision: version.1,
+            ..Update::default()
+        };
         let reply = self.apply(Kind::SetCarriers(SetCarriers {
             fence: Some(OptInFence { owner: owner_key("north"), stamp }),
             carriers: vec![carrier],
@@ -87,7 +98,8 @@ fn a_next_month_counts_from_its_start_however_late_the_renewal_comes() {
     assert_eq!(stage.book.next_maintenance_due_ms(0, 0, DAY_MS), Some(START_MS + 10 * DAY_MS));
     let (rows, ..) = stage.read("reader");
     let fields: Vec<_> = rows.iter().flat_map(|row| &row.changes).map(|one| (&*one.field, &*one.after)).collect();
-    let fed = [("opt_in_artist", "Ada"), ("track_ids", "t-0\nt-1"), ("next_track_ids", "t-2"), ("next_track_ids", "t-3")];
+    let fed =
+        [("opt_in_artist", "Ada"), ("track_ids", "t-0\nt-1"), ("next_track_ids", "t-2"), ("next_track_ids", "t-3")];
     assert_eq!(fields, fed);
 
     // The cluster is down for longer than the purge age, and comes back from a backup.
@@ -98,7 +110,10 @@ fn a_next_month_counts_from_its_start_however_late_the_renewal_comes() {
     assert!(stage.grant(1).is_empty(), "it promotes nothing before its renewal");
     stage.wait(0);
     assert_eq!(stage.spans(), expected);
-    assert_eq!((&stage.campaign().spec.tracks[..], stage.campaign().spec.end_ms), (&TRACKS.map(String::from)[1..4], TIME_MAX_MS));
+    assert_eq!(
+        (&stage.campaign().spec.tracks[..], stage.campaign().spec.end_ms),
+        (&TRACKS.map(String::from)[1..4], TIME_MAX_MS)
+    );
     assert_eq!(stage.bill(1), 1);
 }
 
@@ -136,7 +151,8 @@ fn pauses_bars_and_targets_end_a_span_and_a_label_changes_no_single_carrier() {
         stage.wait(DAY_MS);
         let bars = tracks.iter().map(|track| Bar { track: track.to_string(), ..Bar::default() }).collect();
         let state = stage.campaign();
-        let asked = CampaignBars { campaign: state.key, incarnation: state.incarnation, revision: state.revision, bars };
+        let asked =
+            CampaignBars { campaign: state.key, incarnation: state.incarnation, revision: state.revision, bars };
         stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: stage.now_ms }));
     };
     for state in [State::Paused, State::Active] {
@@ -149,8 +165,15 @@ fn pauses_bars_and_targets_end_a_span_and_a_label_changes_no_single_carrier() {
     stage.carry("bob", Spec { markets: vec!["SE".into()], ..carrier(&["t-0"], Some((10, &["t-0", "t-4"]))) });
     bar(&mut stage, &["t-4"]);
     stage.wait(9 * DAY_MS);
-    let expected =
-        ["t-0 ann 0..1", "t-0 ann 2..5", "t-0 bob 5..10 SE", "t-0 bob 10..", "t-1 ann 0..1", "t-1 ann 2..3", "t-1 ann 4..5"];
+    let expected = [
+        "t-0 ann 0..1",
+        "t-0 ann 2..5",
+        "t-0 bob 5..10 SE",
+        "t-0 bob 10..",
+        "t-1 ann 0..1",
+        "t-1 ann 2..3",
+        "t-1 ann 4..5",
+    ];
     assert_eq!(stage.spans(), expected);
     assert_eq!(stage.campaign().promotable_tracks().collect::<Vec<_>>(), ["t-0"]);
 }
@@ -198,7 +221,8 @@ fn a_carrier_stops_growing_after_years_and_still_adds_up() {
     let (history, spans) = (stage.history(), stage.spans());
     assert_eq!(spans[..2], ["t-0 ann 30..", "t-4 ann 0.."]);
     assert_eq!(history.periods(Dimension::Day).next().map(|day| day.number), Some(FOLDED_DAY));
-    let tracks: Vec<_> = history.totals(Dimension::Track).into_iter().map(|(track, tally)| (track, tally.billed)).collect();
+    let tracks: Vec<_> =
+        history.totals(Dimension::Track).into_iter().map(|(track, tally)| (track, tally.billed)).collect();
     assert_eq!(tracks, [(Member::Named("t-0".into()), 144), (Member::Other, 3)]);
 }
 
@@ -216,7 +240,10 @@ fn a_full_log_still_takes_withdrawals() {
 #[test]
 fn a_fence_shuts_out_earlier_changes_even_after_other_owners_have_displaced_it() {
     let mut stage = Stage::without_campaign();
-    assert_eq!([7, 7, 3].map(|stamp| stage.fence("north", stamp)), [Refusal::Unspecified, Refusal::Fenced, Refusal::Fenced]);
+    assert_eq!(
+        [7, 7, 3].map(|stamp| stage.fence("north", stamp)),
+        [Refusal::Unspecified, Refusal::Fenced, Refusal::Fenced]
+    );
     assert_eq!(stage.fence("south", 2), Refusal::Unspecified);
     assert_eq!(stage.try_to_carry("ann", 7, carrier(&["t-0"], None)), Refusal::Unspecified);
     for others in [0, 2 * OPT_IN_FENCES_MAX as u64] {

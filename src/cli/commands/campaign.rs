@@ -329,7 +329,8 @@ fn describe(campaign: &Campaign) -> String {
     ];
     let v1::Ledger { released, expired, refused_closed, late_reserve_micros, billed_late, unfunded, held_out, .. } =
         ledger;
-    let (has_money, mut reversed) = (!crate::shared::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
+    let (has_money, mut reversed) =
+        (!crate::shared::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
     if has_money {
         let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
         reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));

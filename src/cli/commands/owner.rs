@@ -168,7 +168,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             output.result(&paid, |paid| summary(paid.owner.as_ref()))?;
         }
         Command::Suspend { named: Named { owner, .. }, reason } => {
-            let page = v1::ListCampaignsRequest { owner: owner.clone(), page_size: 1, with_opt_ins: true, ..Default::default() };
+            let page = v1::ListCampaignsRequest {
+                owner: owner.clone(),
+                page_size: 1,
+                with_opt_ins: true,
+                ..Default::default()
+            };
             let set = client.set_suspension(v1::SetSuspensionRequest { owner, suspended: true, reason }).await?;
             output.result(&set, |set| summary(set.owner.as_ref()))?;
             if client.list_campaigns(page).await.is_ok_and(|page| page.campaigns.is_empty()) {

@@ -77,7 +77,8 @@ pub(crate) fn change(track: &TrackDifference) -> String {
 /// What keeps a selection or some of its tracks from being promoted.
 pub(crate) fn obstacles(selection: &Selection) -> Vec<String> {
     let has_tracks = [&selection.this_month, &selection.next_month].into_iter().flatten().any(|month| month.tracks > 0);
-    let whole = (has_tracks && !selection.stopped.is_empty()).then(|| format!("nothing is promoted: {}", selection.stopped));
+    let whole =
+        (has_tracks && !selection.stopped.is_empty()).then(|| format!("nothing is promoted: {}", selection.stopped));
     let some = (selection.stopped_tracks > 0).then(|| {
         let tracks = counted(selection.stopped_tracks, "track");
         format!("{tracks} cannot be promoted now. `andante opt-in show --by track` says why")

@@ -279,7 +279,8 @@ impl Enforcer {
     /// Corrects the bars of some campaigns. A campaign stays pending if a shard that it needs does not answer.
     async fn compare(&mut self, batch: &[Arc<CampaignState>]) {
         let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec.owner));
-        let ids: Vec<&str> = restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
+        let ids: Vec<&str> =
+            restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
         let lookup = self.look_up(&ids).await;
         let mut commands: BTreeMap<ShardId, Vec<CampaignBars>> = BTreeMap::new();
         for campaign in batch {

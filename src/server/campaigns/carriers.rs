@@ -103,7 +103,11 @@ impl Campaigns {
             let (later, until) = book.histories_after(&[], after, PART_NAMES);
             ([book.histories_of(after), later].concat(), until.filter(|name| name.starts_with(&prefix)))
         };
-        let next = |after: &str, after_incarnation| ReadCarriers { after: after.to_owned(), after_incarnation, ..query.clone() };
+        let next = |after: &str, after_incarnation| ReadCarriers {
+            after: after.to_owned(),
+            after_incarnation,
+            ..query.clone()
+        };
         let mut part = CarriersPart { next: until.map(|name| next(&name, u32::MAX)), ..CarriersPart::default() };
         if query.logs_at_ms.is_some() && query.after.is_empty() {
             part.lost = shard.book().journal().lost;
@@ -120,7 +124,8 @@ impl Campaigns {
             if campaign.deleted_ms > 0 && query.logs_at_ms.is_none() {
                 continue;
             }
-            let (incarnation, known_tracks) = (campaign.incarnation, (spec.tracks.len() + stored.former_tracks()) as u64);
+            let (incarnation, known_tracks) =
+                (campaign.incarnation, (spec.tracks.len() + stored.former_tracks()) as u64);
             let log = query.logs_at_ms.map(|now_ms| stored.opt_in_log(now_ms));
             let view = CarrierView { campaign: Some(campaign), log_bytes, known_tracks, log };
             bytes += view.encoded_len();
@@ -135,7 +140,12 @@ impl Campaigns {
 
     /// Raises an owner's fence in every shard, so that no write of an earlier change can be applied any more. The result
     /// is false if a shard has a higher fence. `stamp` then becomes high enough for the next attempt.
-    pub(crate) async fn fence_opt_in(&self, owner: &str, stamp: &mut u64, deadline: Instant) -> Result<bool, WriteError> {
+    pub(crate) async fn fence_opt_in(
+        &self,
+        owner: &str,
+        stamp: &mut u64,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
         let fence = OptInFence { owner: owner_key(owner), stamp: *stamp };
         // A write with an id is retried while its result is unknown. The retry is refused if the first try was applied.
         let raise = |shard| self.propose(ShardId(shard), Kind::FenceOptIn(fence), "fence", deadline);
@@ -164,7 +174,8 @@ impl Campaigns {
             checkpoint().await;
             by_shard.entry(self.shard_of(&name(&write))).or_default().push(write);
         }
-        let (fence, unwritten) = (Some(OptInFence { owner: owner_key(owner), stamp }), Mutex::new(Unwritten::default()));
+        let (fence, unwritten) =
+            (Some(OptInFence { owner: owner_key(owner), stamp }), Mutex::new(Unwritten::default()));
         let write_shard = |(shard, mut rest): (ShardId, Vec<Update>)| {
             let unwritten = &unwritten;
             async move {
@@ -172,7 +183,12 @@ impl Campaigns {
                     checkpoint().await;
                     let carriers = take_command(&mut rest);
                     let names: Vec<String> = carriers.iter().map(name).collect();
-                    let set = SetCarriers { fence, carriers, author: author.cloned(), now_ms: self.topology.clock.agreed_ms() };
+                    let set = SetCarriers {
+                        fence,
+                        carriers,
+                        author: author.cloned(),
+                        now_ms: self.topology.clock.agreed_ms(),
+                    };
                     let reply = self.propose(shard, Kind::SetCarriers(set), "carriers", deadline).await?;
                     if reply.refusal() == Refusal::Fenced {
                         unwritten.lock().is_overtaken = true;

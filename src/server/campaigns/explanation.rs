@@ -53,7 +53,9 @@ pub(super) fn phase_of(
         State::Unspecified => CampaignPhase::Unspecified,
         State::Deleting => CampaignPhase::Deleting,
         State::Ended => CampaignPhase::Ended,
-        State::Active | State::Paused if now_ms >= spec.end_ms && spec.next_month().is_none() => CampaignPhase::Finished,
+        State::Active | State::Paused if now_ms >= spec.end_ms && spec.next_month().is_none() => {
+            CampaignPhase::Finished
+        }
         State::Paused => CampaignPhase::Paused,
         State::Active if now_ms < spec.start_ms => CampaignPhase::Scheduled,
         State::Active if open_micros == 0 && unbilled_micros < spec.price_micros => CampaignPhase::Exhausted,

@@ -88,7 +88,13 @@ impl Read {
 
     /// The pool in which the read takes its place when another node asks for it.
     pub(crate) fn pool(&self) -> Pool {
-        if matches!(self, Read::List(_) | Read::Report(_) | Read::Carriers(_) | Read::Register(v1::ReadRegister { list: Some(_), .. })) {
+        if matches!(
+            self,
+            Read::List(_)
+                | Read::Report(_)
+                | Read::Carriers(_)
+                | Read::Register(v1::ReadRegister { list: Some(_), .. })
+        ) {
             Pool::PeerScans
         } else {
             Pool::PeerReads

@@ -51,8 +51,12 @@ impl<'a> Scan<'a> {
             let (_, campaign) = self.read[at].pop_front()?;
             self.advance(at, &name);
             checkpoint().await;
-            let is_hidden = |campaign: &StoredCampaign| !self.filter.with_opt_ins && is_carrier_name(&name) && campaign.is_carrier();
-            if let Some(campaign) = campaign.filter(|campaign| !is_hidden(campaign) && passes_head(self.filter, campaign)) {
+            let is_hidden = |campaign: &StoredCampaign| {
+                !self.filter.with_opt_ins && is_carrier_name(&name) && campaign.is_carrier()
+            };
+            if let Some(campaign) =
+                campaign.filter(|campaign| !is_hidden(campaign) && passes_head(self.filter, campaign))
+            {
                 let campaign = campaign.state();
                 if passes_rest(self.filter, &campaign, now_ms) {
                     return Some(campaign);

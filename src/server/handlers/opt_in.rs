@@ -116,8 +116,10 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
     ) -> Result<Response<v1::ExportOptInsResponse>, Status> {
         let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
         work_for(&asked.owner, caller);
-        api.answer(Method::ExportOptIns, request.metadata(), "", |deadline| Box::pin(export::page(api, asked, caller, deadline)))
-            .await
+        api.answer(Method::ExportOptIns, request.metadata(), "", |deadline| {
+            Box::pin(export::page(api, asked, caller, deadline))
+        })
+        .await
     }
 }
 
@@ -126,7 +128,9 @@ async fn receive(
     mut requests: Streaming<v1::ChangeSelectionRequest>,
 ) -> Result<(v1::SelectionChange, Vec<v1::OptInTrack>), ApiError> {
     let (job, mut asked, mut tracks, mut bytes) = (Job::current().ok_or(ApiError::Internal)?, None, Vec::new(), 0);
-    while let Some(request) = job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })? {
+    while let Some(request) =
+        job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })?
+    {
         let unreadable = |status: Status| ApiError::invalid("tracks", format!("can't be read: {}", status.message()));
         let request = request.map_err(unreadable)?;
         if request.change.is_some() == asked.is_some() {

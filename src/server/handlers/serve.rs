@@ -28,9 +28,9 @@ use super::{
     http,
     incoming::{Connection, connections},
     jobs::JobsLayer,
+    opt_in::OptInHandler,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
-    opt_in::OptInHandler,
     pages::{self, Pages},
     score::ScoreLayer,
     server::ServerHandler,
@@ -42,9 +42,9 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        opt_in_service_server::OptInServiceServer,
-        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
-        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
+        opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer,
+        owner_service_server::OwnerServiceServer, server_service_server::ServerServiceServer,
+        track_service_server::TrackServiceServer,
     },
 };
 

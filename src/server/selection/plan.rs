@@ -11,8 +11,8 @@ use std::{
 
 use andante_api::v1::SelectionAction;
 use andante_campaign::{
-    limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
     carrier_names::carrier_name,
+    limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
     proto::{Spec, Update},
     version::Version,
 };
@@ -77,7 +77,8 @@ pub(crate) struct Plan {
 
 /// Plans a change.
 pub(crate) async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
-    let mut after = Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
+    let mut after =
+        Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
     let mut by_artist: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (at, carrier) in before.carriers.iter().enumerate() {
         checkpoint().await;
@@ -128,7 +129,12 @@ fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_ha
     };
     let spec = Carrier { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
     let Version { incarnation, revision } = new.version;
-    Some(Update { spec: Some(spec), expected_incarnation: incarnation, expected_revision: revision, ..Update::default() })
+    Some(Update {
+        spec: Some(spec),
+        expected_incarnation: incarnation,
+        expected_revision: revision,
+        ..Update::default()
+    })
 }
 
 /// The position of each track's carrier in one month.
@@ -262,7 +268,8 @@ impl Plan {
         let widens = |month: &usize| {
             self.after.carriers.iter().enumerate().any(|(at, new)| {
                 let (new, old) = (&new.months[*month], before.carriers.get(at).map(|old| &old.months[*month]));
-                !new.tracks.is_empty() && old.is_none_or(|old| old.targets != new.targets || !new.tracks.is_subset(&old.tracks))
+                !new.tracks.is_empty()
+                    && old.is_none_or(|old| old.targets != new.targets || !new.tracks.is_subset(&old.tracks))
             })
         };
         [THIS_MONTH, NEXT_MONTH].into_iter().filter(widens).collect()

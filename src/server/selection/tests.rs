@@ -24,7 +24,8 @@ struct Desk {
 
 impl Desk {
     fn new(artists_max: usize) -> Self {
-        let terms = terms_of(&wire_spec::to_book(&v1::CampaignSpec { goal_plays: MICROS_MAX, ..Default::default() }, 0));
+        let terms =
+            terms_of(&wire_spec::to_book(&v1::CampaignSpec { goal_plays: MICROS_MAX, ..Default::default() }, 0));
         Self { book: Book::new(), now_ms: NOW_MS, room: Room { artists_max, terms, ..Room::default() } }
     }
 
@@ -43,7 +44,11 @@ impl Desk {
         assert_eq!(self.book.apply(&Command { kind: Some(Kind::SetCarriers(set)) }).not_created, []);
         let selection = self.read();
         for month in [THIS_MONTH, NEXT_MONTH] {
-            assert_eq!(artists_by_track(&selection, month).len() as u64, selection.len(month), "a track is carried twice");
+            assert_eq!(
+                artists_by_track(&selection, month).len() as u64,
+                selection.len(month),
+                "a track is carried twice"
+            );
         }
     }
 
@@ -61,7 +66,8 @@ impl Desk {
 }
 
 fn artists_by_track(selection: &Selection, month: usize) -> BTreeMap<String, String> {
-    let carried = selection.carriers.iter().flat_map(|one| one.months[month].tracks.iter().map(move |track| (track, one)));
+    let carried =
+        selection.carriers.iter().flat_map(|one| one.months[month].tracks.iter().map(move |track| (track, one)));
     carried.map(|(track, carrier)| (track.clone(), carrier.artist.clone())).collect()
 }
 
@@ -113,7 +119,8 @@ fn a_large_artist_gets_several_carriers_and_artists_beyond_the_limit_share_one()
     let tracks = (0..1_210).map(|track| (track, if track < 1_200 { 0 } else { track }));
     let all = change(Replace, tracks);
     assert_eq!(desk.make(&all, usize::MAX).sharing_artists, 8);
-    let mut sizes: Vec<_> = desk.read().carriers.into_iter().map(|one| (one.artist, one.months[0].tracks.len())).collect();
+    let mut sizes: Vec<_> =
+        desk.read().carriers.into_iter().map(|one| (one.artist, one.months[0].tracks.len())).collect();
     sizes.sort();
     let full = CARRIER_TRACKS_MAX;
     let expected = [("", 8), ("a-0", 200), ("a-0", full), ("a-0", full), ("a-1200", 1), ("a-1201", 1)];

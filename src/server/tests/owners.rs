@@ -5,7 +5,10 @@ mod terms;
 
 use std::fmt::Debug;
 
-use andante_api::v1::{self, ReportDimension, Role, SelectionAction::{Add, Remove}};
+use andante_api::v1::{
+    self, ReportDimension, Role,
+    SelectionAction::{Add, Remove},
+};
 use andante_server::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
@@ -202,7 +205,8 @@ impl<'a> Caller<'a> {
                     let (period, owner) = ("yesterday..today".into(), owner.into());
                     let request = v1::ExportOptInsRequest { period, owner, ..Default::default() };
                     let export = self.call::<_, v1::ExportOptInsResponse>(method, request).await;
-                    seen += &format!("{:?}", export.map(|page| page.records).map_err(|status| status.message().to_owned()));
+                    seen +=
+                        &format!("{:?}", export.map(|page| page.records).map_err(|status| status.message().to_owned()));
                 }
                 seen
             }

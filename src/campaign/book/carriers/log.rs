@@ -216,7 +216,9 @@ impl Book {
     }
 
     pub(super) fn move_opt_in_log_back(&mut self, at: u32, now_ms: u64) {
-        self.change_opt_in_log(at, |log| log.entries.iter_mut().for_each(|entry| entry.at_ms = entry.at_ms.min(now_ms)));
+        self.change_opt_in_log(at, |log| {
+            log.entries.iter_mut().for_each(|entry| entry.at_ms = entry.at_ms.min(now_ms))
+        });
         self.record_opt_in(at, None, now_ms);
     }
 

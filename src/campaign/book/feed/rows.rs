@@ -93,7 +93,8 @@ impl Book {
         // The caller has shortened the lists of tracks for the change log.
         changes.retain(|change| !TRACK_FIELDS.contains(&change.field.as_str()));
         let nothing = Spec::default();
-        changes.extend(carried::tracks(before.map_or(&nothing, |before| &before.spec), &after.spec, |ids| ids.join("\n")));
+        changes
+            .extend(carried::tracks(before.map_or(&nothing, |before| &before.spec), &after.spec, |ids| ids.join("\n")));
         changes.iter_mut().for_each(|change| change.before_hash = 0);
         let author = caller.and_then(|caller| Some(caller.author.as_ref()?.name.clone())).unwrap_or_default();
         self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });

@@ -5,10 +5,10 @@ use andante_campaign::{
     day::DAY_MS,
     proto::{
         Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, Checkpoint, Command, Content, Control,
-        Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, NextMonth, OptIn, OptInFence, OptInTargets, SetCarriers, Outcome,
-        OwnerCommand, Recall, RegisterChange, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, SetBars,
-        SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, TrackChange, Update, command::Kind,
-        feed_command::Action, owner_command, restore::Step,
+        Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, NextMonth,
+        OptIn, OptInFence, OptInTargets, Outcome, OwnerCommand, Recall, RegisterChange, Restore, RestoreBegin,
+        RestoreCampaigns, RestoreFinish, Reverse, SetBars, SetCarriers, SetShardTime, SetState, Settle, Shrink, Spec,
+        State, Tick, TrackChange, Update, command::Kind, feed_command::Action, owner_command, restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
@@ -413,13 +413,15 @@ impl Draw {
         }
         let existing = self.recorder.book.campaign_by_name(name).cloned().filter(|_| !self.one_in(12));
         let mut spec = existing.as_ref().map_or_else(|| self.spec(name), |state| (*state.spec).clone());
-        let [tracks, next] = [(); 2].map(|()| TRACKS[self.rng.random_range(0..=5)..].iter().map(|id| (*id).into()).collect());
+        let [tracks, next] =
+            [(); 2].map(|()| TRACKS[self.rng.random_range(0..=5)..].iter().map(|id| (*id).into()).collect());
         let (from_ms, markets) = (now_ms + self.pick(&[0, HOUR_MS, DAY_MS]), self.one_in(3).then(|| "SE".into()));
         let targets = Some(OptInTargets { markets: Vec::from_iter(markets), surfaces: Vec::new() });
         let next = self.one_in(2).then(|| NextMonth { from_ms, tracks: next, targets, ..NextMonth::default() });
         (spec.tracks, spec.opt_in) = (tracks, Some(OptIn { artist: "Ada".into(), next, ..OptIn::default() }));
         (spec.owner, spec.counts_plays, spec.price_micros) = (owner.into(), true, 1);
-        let (expected_incarnation, expected_revision) = existing.map_or((0, 0), |state| (state.incarnation, state.revision));
+        let (expected_incarnation, expected_revision) =
+            existing.map_or((0, 0), |state| (state.incarnation, state.revision));
         let carriers = vec![Update { spec: Some(spec), expected_incarnation, expected_revision, ..Update::default() }];
         let author = Some(Author { name: self.pick(&["ann", "bob"]).into(), token_id: 7, imports: false });
         self.recorder.apply(Kind::SetCarriers(SetCarriers { fence: Some(fence), carriers, author, now_ms }));

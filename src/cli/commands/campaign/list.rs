@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::standing;
 use crate::shared::{
-    campaign::list::{Filter, PAGE_SIZE, Pages, explanation, pace, progress, counts_plays, share_of_plan},
+    campaign::list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
     connect::Common,
     look::{self, in_line},
     output::Output,

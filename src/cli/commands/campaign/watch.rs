@@ -6,7 +6,8 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Streaming};
 
 use super::standing;
-use crate::shared::{campaign::list::counts_plays, 
+use crate::shared::{
+    campaign::list::counts_plays,
     campaign::list::explanation,
     connect::Common,
     look::{self, in_line},

@@ -179,7 +179,8 @@ fn describe(difference: &SelectionDifference, listed: &Listed, shown_max: usize)
     }
     lines.extend(difference.refused.iter().map(|refused| {
         let line = Some(listed.line(refused)).filter(|line| *line > 0).map(|line| format!("line {line}"));
-        let place: Vec<String> = line.into_iter().chain(Some(refused.track.clone()).filter(|id| !id.is_empty())).collect();
+        let place: Vec<String> =
+            line.into_iter().chain(Some(refused.track.clone()).filter(|id| !id.is_empty())).collect();
         format!("  {}", in_line(&format!("{}: {}", place.join(", "), refused.reason)))
     }));
     if let more @ 1.. = difference.refused_count.saturating_sub(difference.refused.len() as u64) {

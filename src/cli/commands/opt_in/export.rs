@@ -82,15 +82,21 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     }
     let dialect = if args.format == Format::CsvSemicolon { Dialect::SEMICOLONS } else { Dialect::COMMAS };
     let mut csv = format!("{}{}\n", cell::MARK, cell::line(COLUMNS.map(str::to_owned).into(), dialect));
-    for OptInRecord { track_id, isrc, title, artist, owner, author, markets, surfaces, from_ms, until_ms } in &export.records {
-        let texts = [track_id, isrc, title, artist, owner, author, &listed(markets), &listed(surfaces)].map(|text| cell::write(text));
+    for OptInRecord { track_id, isrc, title, artist, owner, author, markets, surfaces, from_ms, until_ms } in
+        &export.records
+    {
+        let texts = [track_id, isrc, title, artist, owner, author, &listed(markets), &listed(surfaces)]
+            .map(|text| cell::write(text));
         csv += &cell::line(texts.into_iter().chain([*from_ms, *until_ms].map(time::show)).collect(), dialect);
         csv.push('\n');
     }
     Output::copy(&mut Cursor::new(csv))?;
     let state = if export.is_final { "final" } else { "not final yet" };
     let [from, until] = [export.from_ms, export.until_ms].map(time::show);
-    output.note(format_args!("{} from {from} until {until}. The period is {state}", counted(export.records.len() as u64, "record")));
+    output.note(format_args!(
+        "{} from {from} until {until}. The period is {state}",
+        counted(export.records.len() as u64, "record")
+    ));
     if export.may_be_incomplete {
         output.note("warning: changes may be missing, because the period is too old or a restore or a recovery has lost a part of it");
     }

@@ -60,7 +60,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 }
 
 async fn artists(client: &Client, owner: String) -> Result<Vec<SelectedArtist>, CallError> {
-    let (mut request, mut all) = (v1::ListSelectedArtistsRequest { owner, page_size: PAGE_SIZE, ..Default::default() }, Vec::new());
+    let (mut request, mut all) =
+        (v1::ListSelectedArtistsRequest { owner, page_size: PAGE_SIZE, ..Default::default() }, Vec::new());
     loop {
         let page = client.list_selected_artists(request.clone()).await?;
         all.extend(page.artists);
@@ -95,7 +96,8 @@ pub(super) fn months_table(selection: &Selection, rows: Vec<Row>) -> String {
 }
 
 fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
-    let (mut lines, [this, next]) = (vec![months_table(selection, opt_in::facts(selection))], opt_in::months(selection));
+    let (mut lines, [this, next]) =
+        (vec![months_table(selection, opt_in::facts(selection))], opt_in::months(selection));
     if let Some(artists) = artists {
         let mut table = look::table(["artist", &this, &next, "campaigns"]);
         for SelectedArtist { artist, this_month, next_month, campaigns } in artists {
@@ -111,7 +113,13 @@ fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
             let word = |is_selected: bool| if is_selected { "yes" } else { "no" };
             let stopped = Some(in_line(&track.stopped)).filter(|why| track.this_month && !why.is_empty());
             let [id, title, artist] = [&track.track_id, &track.title, &track.artist].map(|text| in_line(text));
-            table.add_row([&*id, &title, &artist, stopped.as_deref().unwrap_or(word(track.this_month)), word(track.next_month)]);
+            table.add_row([
+                &*id,
+                &title,
+                &artist,
+                stopped.as_deref().unwrap_or(word(track.this_month)),
+                word(track.next_month),
+            ]);
         }
         lines.push(table.to_string());
     }

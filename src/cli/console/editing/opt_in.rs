@@ -108,14 +108,17 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     let (mut errors, mut outcome) = (Errors::default(), None);
     match (&sent.file, asked(&sent)) {
         _ if sent.is_too_large => {
-            let why = format!("the file is larger than {} MiB. Use the command \"andante opt-in\"", FILE_BYTES_MAX >> 20);
+            let why =
+                format!("the file is larger than {} MiB. Use the command \"andante opt-in\"", FILE_BYTES_MAX >> 20);
             errors.add("file", &why);
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),
         (Some(file), Ok(asked)) => match change(&visit, &sent, file, asked).await {
             Ok(done) => outcome = Some(done),
-            Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => return Err(failure.into()),
+            Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
+                return Err(failure.into());
+            }
             Err(failure) if failure.violations().is_empty() => errors.add("", &in_form(failure.message())),
             Err(failure) => failure.violations().iter().for_each(|(field, why)| {
                 let input = ["owner", "markets", "surfaces"].into_iter().find(|input| input == field);
@@ -173,7 +176,8 @@ fn asked(sent: &Sent) -> Result<SelectionChange, (&'static str, String)> {
 
 async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange) -> Result<Outcome, Failure> {
     let place = visit.admit_upload().await.map_err(|problem| *problem.failure)?;
-    let (bytes, sheet) = (file.bytes.clone(), Some(sent.fields.get("sheet").to_owned()).filter(|name| !name.is_empty()));
+    let (bytes, sheet) =
+        (file.bytes.clone(), Some(sent.fields.get("sheet").to_owned()).filter(|name| !name.is_empty()));
     let fingerprint = format!("{:016x}", campaign_key(&format!("{} {asked:?} {sheet:?}", file.carried())));
     let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();

@@ -65,8 +65,11 @@ impl Listed {
         // The table's line numbers are those of the file, plus `added` for a header that the file lacks.
         let (text, added) = match header_line(&text) {
             Some(line) => {
-                if text.lines().take(line).any(|title| title.contains(char::is_alphanumeric) && !title.contains("sep=")) {
-                    listed.notes.push(format!("the header is on line {}, so the lines above it were skipped", line + 1));
+                if text.lines().take(line).any(|title| title.contains(char::is_alphanumeric) && !title.contains("sep="))
+                {
+                    listed
+                        .notes
+                        .push(format!("the header is on line {}, so the lines above it were skipped", line + 1));
                 }
                 ("\n".repeat(line) + text.splitn(line + 1, '\n').last().unwrap_or_default(), 0)
             }
@@ -77,8 +80,10 @@ impl Listed {
             }
         };
         let mut table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
-        let (columns, header) = (Columns::of(&table).ok_or("the header has no column of tracks")?, table.header().to_vec());
-        let is_unused = |at: &usize| !columns.tracks.contains(at) && columns.artist != Some(*at) && !header[*at].is_empty();
+        let (columns, header) =
+            (Columns::of(&table).ok_or("the header has no column of tracks")?, table.header().to_vec());
+        let is_unused =
+            |at: &usize| !columns.tracks.contains(at) && columns.artist != Some(*at) && !header[*at].is_empty();
         let unused: Vec<String> = (0..header.len()).filter(is_unused).map(|at| header[at].clone()).collect();
         if !unused.is_empty() {
             let (used, unused) = (&header[columns.tracks[0]], first_of(&unused, COLUMNS_NAMED));
@@ -87,7 +92,9 @@ impl Listed {
         while let Some(row) = table.next_or_wrong().map_err(|error| error.to_string())? {
             match row {
                 Ok(row) if is_same(&row.fields[columns.tracks[0]], &header[columns.tracks[0]]) => {}
-                Ok(row) if is_total(&row) => listed.notes.push(format!("line {} was skipped as a total", row.line - added)),
+                Ok(row) if is_total(&row) => {
+                    listed.notes.push(format!("line {} was skipped as a total", row.line - added))
+                }
                 Ok(row) => listed.add(row.line - added, columns.entry(&row, &traits, row.line - added))?,
                 Err(TableError::Row { line, detail }) => listed.add(line - added, Err(detail))?,
                 Err(error) => return Err(error.to_string()),
@@ -136,8 +143,12 @@ impl Columns {
             for one in traits.of(line, at) {
                 match one {
                     Trait::Shown(shown) => text = shown,
-                    Trait::Struck => return Err("the row is struck through. Delete it, or remove that format".to_owned()),
-                    Trait::Uncalculated => return Err("a formula has no result. Open the workbook and save it".to_owned()),
+                    Trait::Struck => {
+                        return Err("the row is struck through. Delete it, or remove that format".to_owned());
+                    }
+                    Trait::Uncalculated => {
+                        return Err("a formula has no result. Open the workbook and save it".to_owned());
+                    }
                     Trait::Time => return Err(format!("a spreadsheet has turned a text into the date {text}")),
                     _ => {}
                 }

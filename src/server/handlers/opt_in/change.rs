@@ -117,7 +117,9 @@ impl Job<'_> {
     async fn make(&self) -> Result<(Selection, Plan), ApiError> {
         let mut has_written = false;
         self.rounds(&mut has_written).await.map_err(|error| match error {
-            ApiError::Conflict(why) if has_written => ApiError::Conflict(format!("{why}. A part of this change was made")),
+            ApiError::Conflict(why) if has_written => {
+                ApiError::Conflict(format!("{why}. A part of this change was made"))
+            }
             ApiError::Write(WriteError::Full { reason } | WriteError::Limited { reason }) if has_written => {
                 ApiError::TooMany(format!("{reason}. A part of this change was made"))
             }
@@ -193,7 +195,8 @@ impl Job<'_> {
         let (Self { api, caller, owner, .. }, widened) = (*self, plan.widened_months(before));
         let Some(count) = widened.into_iter().map(|month| plan.after.len(month)).max() else { return Ok(()) };
         let max = max_tracks(api, caller, owner);
-        let recorded_max = RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
+        let recorded_max =
+            RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
         let reason = if !caller.owners.is_empty() && api.node.campaigns().blocked().is_suspended(owner) {
             format!("the owner {owner:?} is suspended, so it can only withdraw tracks. Ask the operator")
         } else if count > OPT_IN_TRACKS_MAX {

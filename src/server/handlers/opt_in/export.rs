@@ -67,7 +67,8 @@ pub(super) async fn page(
         "" => Position { now_ms: api.node.agreed_ms(), shard: 0, after: Default::default(), skipped: 0 },
         token => Position::parse(token).ok_or_else(wrong_token)?,
     };
-    let days = calendar::period(&asked.period, (at.now_ms / DAY_MS) as u32).map_err(|why| ApiError::invalid("period", why))?;
+    let days =
+        calendar::period(&asked.period, (at.now_ms / DAY_MS) as u32).map_err(|why| ApiError::invalid("period", why))?;
     let (from_ms, ends_ms) = (u64::from(*days.start()) * DAY_MS, (u64::from(*days.end()) + 1) * DAY_MS);
     if from_ms > at.now_ms {
         return Err(ApiError::invalid("period", "has not begun yet. The selection itself shows the next month"));
@@ -131,7 +132,8 @@ pub(super) async fn page(
     let lookup = campaigns.look_up_ids(&ids, deadline).await?;
     for record in &mut page.records {
         checkpoint().await;
-        let known = lookup.track(&record.track_id).filter(|known| register::is_visible(&caller.owners, known.borrowed()));
+        let known =
+            lookup.track(&record.track_id).filter(|known| register::is_visible(&caller.owners, known.borrowed()));
         let Some(known) = known else { continue };
         (record.isrc, record.title) = (known.isrc.clone(), known.title.clone());
         if !known.artist.is_empty() {

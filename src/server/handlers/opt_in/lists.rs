@@ -51,7 +51,9 @@ fn why_stopped(api: &Api, owner: &str, carrier: &Carrier, track: &str) -> Option
     match carrier.bars.binary_search_by(|bar| bar.track.as_str().cmp(track)) {
         Ok(at) => Some(carrier.bars[at].why()),
         Err(_) if carrier.is_paused => Some("paused by the operator".to_owned()),
-        Err(_) => (blocked.stops(owner, track_key(track)) && !blocked.is_suspended(owner)).then(|| "blocked".to_owned()),
+        Err(_) => {
+            (blocked.stops(owner, track_key(track)) && !blocked.is_suspended(owner)).then(|| "blocked".to_owned())
+        }
     }
 }
 

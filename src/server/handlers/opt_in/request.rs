@@ -58,7 +58,8 @@ pub(super) fn check(asked: &SelectionChange, tracks: &[OptInTrack]) -> Result<()
     let wrong_artist = |artist: &str| {
         (!is_text(&clean(artist), NAME_BYTES_MAX)).then(|| format!("must have 1 to {NAME_BYTES_MAX} bytes each"))
     };
-    let [markets, surfaces] = [&asked.markets, &asked.surfaces].map(|list| list.as_ref().map_or(&[][..], |list| &list.entries));
+    let [markets, surfaces] =
+        [&asked.markets, &asked.surfaces].map(|list| list.as_ref().map_or(&[][..], |list| &list.entries));
     let mut check_list = |field: &str, list: &[String], max: usize, wrong: &dyn Fn(&str) -> Option<String>| {
         check(list.len() <= max, field, &format!("must have at most {max} entries, but has {}", list.len()));
         list.iter().take(max).find_map(|entry| wrong(entry)).inspect(|why| check(false, field, why));
@@ -90,11 +91,14 @@ impl Resolver<'_> {
             request_hash: request_hash(asked, tracks).await,
             ..Change::default()
         };
-        let (mut resolved, removes) = (Resolved { change, ..Resolved::default() }, asked.action() == SelectionAction::Remove);
+        let (mut resolved, removes) =
+            (Resolved { change, ..Resolved::default() }, asked.action() == SelectionAction::Remove);
         let mut names = Vec::new();
         for OptInTrack { track, .. } in tracks {
             checkpoint().await;
-            names.extend((wrong_track(track).is_none() && (!removes || value::isrc(track).is_some())).then_some(&**track));
+            names.extend(
+                (wrong_track(track).is_none() && (!removes || value::isrc(track).is_some())).then_some(&**track),
+            );
         }
         let lookup = match names.is_empty() {
             true => Lookup::default(),
@@ -107,7 +111,11 @@ impl Resolver<'_> {
             is_unclear |= !is_known;
             resolved.refused_count += 1;
             if resolved.refused.len() < REFUSED_LISTED {
-                resolved.refused.push(RefusedTrack { index, track: entry.track.chars().take(SHOWN_LETTERS).collect(), reason });
+                resolved.refused.push(RefusedTrack {
+                    index,
+                    track: entry.track.chars().take(SHOWN_LETTERS).collect(),
+                    reason,
+                });
             }
         }
         if !removes {
@@ -186,7 +194,8 @@ impl Resolver<'_> {
                 }
             }
             if !removes && change.tracks.len() as u64 > OPT_IN_TRACKS_MAX {
-                let why = format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but the register has more of them");
+                let why =
+                    format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but the register has more of them");
                 return Err(ApiError::TooMany(format!("{why}. Choose artists, or list the tracks in a file")));
             }
             next = page.next;
@@ -201,7 +210,10 @@ impl Resolver<'_> {
             return Err(ApiError::invalid("artists", why));
         }
         if found.is_empty() {
-            return Err(ApiError::invalid("all_tracks", format!("the track register has no eligible track of {owner:?}")));
+            return Err(ApiError::invalid(
+                "all_tracks",
+                format!("the track register has no eligible track of {owner:?}"),
+            ));
         }
         Ok(())
     }

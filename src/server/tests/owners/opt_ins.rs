@@ -105,7 +105,8 @@ async fn a_label_has_one_selection_within_its_terms() {
     operator.call::<_, ()>(Method::SetCreditLimit, credit).await.expect("sets");
     assert_eq!(why(label.select(&replace, "a b c d e").await), limited);
 
-    let shown = label.select(&SelectionChange { dry_run: true, ..replace.clone() }, "a/X b/X c/Y").await.expect("shows");
+    let shown =
+        label.select(&SelectionChange { dry_run: true, ..replace.clone() }, "a/X b/X c/Y").await.expect("shows");
     assert_eq!((shown.changed_count, label.months().await), (3, " | ".into()));
     let confirmed = SelectionChange { etag: shown.before.expect("is set").etag, ..replace.clone() };
     for is_repeated in [false, true] {
@@ -118,7 +119,13 @@ async fn a_label_has_one_selection_within_its_terms() {
     assert_eq!(label.months().await, "a b c d | b c e");
 
     // The carriers take neither credit nor quota, and the label reaches them only through its selection.
-    let paid = CampaignSpec { owner: "label".into(), budget_micros: 1_000_000, price_micros: 10_000, hold_ms: 0, ..spec("paid") };
+    let paid = CampaignSpec {
+        owner: "label".into(),
+        budget_micros: 1_000_000,
+        price_micros: 10_000,
+        hold_ms: 0,
+        ..spec("paid")
+    };
     label.create(paid.clone()).await;
     for (with_opt_ins, count) in [(false, 1), (true, 4)] {
         let request = v1::ListCampaignsRequest { with_opt_ins, ..Default::default() };

@@ -6,7 +6,10 @@ use andante_api::v1::{OutcomeEvent, Placement};
 use andante_client::{CallError, Client, HoldOut, RankRequest, event};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
-use super::{catalogue::ACTS, roster::{RELEASES, Twist, slug}};
+use super::{
+    catalogue::ACTS,
+    roster::{RELEASES, Twist, slug},
+};
 use crate::{
     demo::{profile, traffic},
     verify::Event,

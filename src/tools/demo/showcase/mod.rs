@@ -105,7 +105,8 @@ impl Showcase {
     /// The cluster refuses a campaign or a setting.
     #[boxed]
     pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        let settings = v1::ClusterSettings { currency: "EUR".into(), listener_cost_limit: COST_LIMIT, ..Default::default() };
+        let settings =
+            v1::ClusterSettings { currency: "EUR".into(), listener_cost_limit: COST_LIMIT, ..Default::default() };
         let mut update = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
         update.update_mask.get_or_insert_default().paths = vec!["currency".into(), "listener_cost_limit".into()];
         self.client.update_cluster_settings(update).await?;
@@ -186,7 +187,8 @@ impl Showcase {
 
     async fn try_to_send(&self, numbers: Range<u64>, demand: Demand) -> Result<(), CallError> {
         let catalogue = numbers.clone().filter(|number| number.is_multiple_of(OTHERS_PER_CATALOGUE));
-        let requests = numbers.map(|number| (number, demand)).chain(catalogue.map(|number| (!number, Demand::Catalogue)));
+        let requests =
+            numbers.map(|number| (number, demand)).chain(catalogue.map(|number| (!number, Demand::Catalogue)));
         let listening: Vec<_> = requests.map(|(number, demand)| self.audience.listen(number, demand)).collect();
         let outcomes = join_all(listening).await;
         let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().flatten().collect();
