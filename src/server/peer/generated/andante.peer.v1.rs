@@ -53,6 +53,22 @@ pub struct ScoreRequest {
     pub ceiling: f64,
     #[prost(double, tag = "17")]
     pub usual_price_micros: f64,
+    /// With `cutoff`, what opt-ins bid. It is unset if the surface has no limit on listener cost. Feature level 5.
+    #[prost(message, optional, tag = "18")]
+    pub opt_in: ::core::option::Option<OptInTerms>,
+}
+/// What all opt-ins have in common in one request.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OptInTerms {
+    /// Their common boost.
+    #[prost(double, tag = "1")]
+    pub ceiling: f64,
+    /// The placements that the floor promises for each opportunity.
+    #[prost(double, tag = "2")]
+    pub floor_share: f64,
+    /// Whether paid campaigns use nearly the whole limit on listener cost.
+    #[prost(bool, tag = "3")]
+    pub crowded_out: bool,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -715,6 +731,9 @@ pub struct ListedCampaign {
     /// Whether its budget is a number of plays. Feature level 4.
     #[prost(bool, tag = "20")]
     pub counts_plays: bool,
+    /// Whether it carries an opt-in. Feature level 5.
+    #[prost(bool, tag = "25")]
+    pub opt_in: bool,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -772,6 +791,9 @@ pub struct Weights {
     /// The limit on a cell's wins. If it is unset, there is none. Feature level 4.
     #[prost(message, optional, tag = "9")]
     pub throttle: ::core::option::Option<Throttle>,
+    /// The factor on an opt-in's boost. If it is unset, it is 1. Feature level 5.
+    #[prost(float, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f32>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -851,7 +873,8 @@ pub struct CellReport {
     #[prost(bool, tag = "10")]
     pub runs_out: bool,
     /// Set if a recent request had one of the campaign's tracks and missed its targeting. It holds the request's market, or
-    /// is empty if the request missed the surfaces. Feature level 4.
+    /// is empty if the request missed the surfaces. Feature level 4. For an opt-in it can also be one byte, which is 1 for a
+    /// request without a slate and 2 for a surface without a limit on listener cost.
     #[prost(bytes = "vec", optional, tag = "11")]
     pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
@@ -924,6 +947,12 @@ pub struct Seen {
     /// Placements lost to the limit on listener cost. Feature level 5.
     #[prost(uint64, tag = "21")]
     pub lost_listener_cost: u64,
+    /// An opt-in's opportunities that were lost while paid campaigns used nearly the whole limit. Feature level 5.
+    #[prost(uint64, tag = "22")]
+    pub lost_paid_first: u64,
+    /// The placements that the floor promises an opt-in for these opportunities. Feature level 5.
+    #[prost(float, tag = "23")]
+    pub floor_due: f32,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
