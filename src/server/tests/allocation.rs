@@ -25,7 +25,7 @@ async fn opt_in(node: &Node, tracks: &str) -> String {
         budget_micros: MICROS_MAX,
         price_micros: 1,
         counts_plays: true,
-        opt_in: Some(proto::OptIn { artist: tracks.into() }),
+        opt_in: Some(proto::OptIn { artist: tracks.into(), ..Default::default() }),
         ..campaign::spec(tracks)
     };
     node.campaigns().create(tracks, carrier, deadline()).await.expect("creates");
