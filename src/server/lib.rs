@@ -53,6 +53,7 @@ mod records;
 pub mod register;
 pub mod router;
 pub mod rpc;
+mod selection;
 pub mod settings;
 pub mod shard;
 pub mod status;
