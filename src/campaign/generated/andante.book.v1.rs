@@ -938,6 +938,7 @@ pub struct FeedBatch {
 ///    its flight.
 /// - A deletion is forgotten skew_margin_ms + retry_window_ms after its time, and a final ledger after purge_after_ms.
 /// - The history of a removed campaign is forgotten after purge_after_ms, and 400 days later if it has billings.
+/// - A PeriodHistory is dropped 490 days after the end of its month, or 42 days after the end of its week.
 /// - The plays of a campaign are forgotten when all of them have left its frequency window. If they are in
 ///    pages, each play is forgotten at most a sixteenth of the window after it has left the window.
 /// - When an allowance with a late window is forgotten, the states of its tokens move to the archive. They are dropped

@@ -18,7 +18,7 @@ use andante_campaign::{
     book::{CampaignState, Journal},
     history::{Dimension, FOLDED_DAY, History, Member, Opening, OwnerPart, Spans, Tally},
     limits::HISTORY_HOURS,
-    proto::{Adjustment, Plan, Spec},
+    proto::{Adjustment, Day, Plan, Spec},
     request::admits,
     statement::{self, Period},
     traffic::{HOUR_MS, Shape},
@@ -111,9 +111,9 @@ impl Report {
         let has_tracks = matches!(detail(query), ReportDimension::Track | ReportDimension::Artist);
         let spans = query.days.map_or(Some(Spans::ALL_TIME), |days| Spans::of_days(days.first..=days.last));
         let spans = spans.filter(|_| query.audience || has_tracks && query.days.is_some());
-        let parts = spans.map_or_else(Vec::new, |spans| history.parts(&spans));
-        if query.audience {
-            rows.add_listeners(&parts);
+        let parts = spans.as_ref().map_or_else(Vec::new, |spans| history.parts(spans));
+        if let Some(spans) = spans.filter(|_| query.audience) {
+            rows.add_listeners(&spans, &parts);
         }
         match detail(query) {
             ReportDimension::Hour => rows.add_hours(),
@@ -317,10 +317,18 @@ impl<'a> Rows<'a> {
     }
 
     /// Adds each owner's listeners to the total, and to its row if the report has no other dimension.
-    fn add_listeners(&mut self, parts: &[OwnerPart<'_>]) {
+    fn add_listeners(&mut self, spans: &Spans, parts: &[OwnerPart<'_>]) {
         let undated = self.undated().filter(|opening| has_listeners(&opening.tally));
-        let of_opening = undated.map(|opening| (opening.owner.as_str(), Listeners::missed()));
-        for (owner, listeners) in parts.iter().map(|part| (part.owner, Listeners::of(part))).chain(of_opening) {
+        // A carrier drops its old days together with their months, so no tally shows what is missing.
+        let (history, utc_day) = (self.history, |at_ms| Day::in_utc(at_ms).number);
+        let is_forgotten = self.spec.opt_in.is_some()
+            && !spans.is_kept_on(utc_day(self.query.now_ms))
+            && utc_day(history.campaign.created_ms) <= *days(self.query).end();
+        let folded =
+            history.periods(Dimension::Day).take(usize::from(is_forgotten)).filter(|day| day.number == FOLDED_DAY);
+        let missed = undated.map(|opening| opening.owner.as_str()).into_iter().chain(folded.map(|day| day.owner));
+        let missed = missed.map(|owner| (owner, Listeners::missed()));
+        for (owner, listeners) in parts.iter().map(|part| (part.owner, Listeners::of(part))).chain(missed) {
             if self.covers(owner) {
                 self.report.audiences.add_to_total(&listeners);
                 if detail(self.query) == ReportDimension::Unspecified {

@@ -1,11 +1,26 @@
 //! Audiences, artists, labels and periods in the reports of a running node.
 
+#![allow(clippy::print_stdout)] // `--nocapture` shows how long the large reports take.
+
 use std::time::Duration;
 
 use andante_api::v1::{self, ReportDimension as By, ReportRowKind};
+use andante_campaign::{
+    backup::LedgersDigest,
+    book::{Book, carriers::owner_key},
+    limits::MICROS_MAX,
+    proto::{self, command::Kind},
+    token::{TRACK_MASK, campaign_key, track_key},
+};
 use andante_client::{Client, ClientConfig, event};
+use andante_cluster::env::{Clock as _, SystemClock};
 use andante_server::access::OPERATOR_TOKEN_FILE;
-use andante_testkit::served::{Served, Setup, TIMEOUT, score_request, spec};
+use andante_testkit::{
+    campaign,
+    served::{Served, Setup, TIMEOUT, score_request, spec},
+};
+use prost::Message as _;
+use tokio::time::Instant;
 
 /// This period has the present moment, also if a month ends during the test.
 const NOW: &str = "last-month..this-month";
@@ -18,12 +33,12 @@ fn client(served: &Served, token: &str) -> Client {
 /// A listener streams a track. Those whose names begin with `new` are new, and those that end with `fan` save it.
 async fn listen(served: &Served, operator: &Client, track: &str, listener: &str) {
     let request = v1::ScoreRequest { listener_id: listener.into(), ..score_request(track, 1) };
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     let token = loop {
         if let Some(placement) = served.node.router().score(&request, deadline).await.placements.pop() {
             break placement.token;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{track} is not placed");
+        assert!(Instant::now() < deadline, "{track} is not placed");
         tokio::task::yield_now().await;
     };
     let played = event::played(&token, Duration::from_secs(187));
@@ -131,5 +146,113 @@ async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_ow
         assert!(error.contains(expected), "{error}");
     }
     drop((operator, label));
+    served.stop().await;
+}
+
+/// The tracks of the artist with this number. Three artists have ten tracks together.
+fn tracks_of(artist: usize) -> Vec<String> {
+    (0..3 + usize::from(artist.is_multiple_of(3))).map(|track| format!("track-{artist}-{track}")).collect()
+}
+
+/// The backup entry of a carrier whose tracks were each streamed once. The listeners begin at the artist's number.
+fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
+    let (name, tracks, mut book) = (format!("carrier-{artist}"), tracks_of(artist), Book::new());
+    let opt_in = Some(proto::OptIn { artist: format!("Artist {artist}"), ..Default::default() });
+    let spec = proto::Spec {
+        owner: "label".into(),
+        tracks: tracks.clone(),
+        budget_micros: MICROS_MAX,
+        price_micros: 1,
+        counts_plays: true,
+        opt_in,
+        ..campaign::spec(&name)
+    };
+    let fence = Some(proto::OptInFence { owner: owner_key("label"), stamp: 1 });
+    let carriers = vec![proto::Update { spec: Some(spec), ..Default::default() }];
+    let (campaign, n, holder) = (campaign_key(&name), tracks.len() as u32, Some(proto::Holder::default()));
+    let grant = proto::Grant { campaign, incarnation: 1, number: 1, n, holder, issue_until_ms: now_ms + 1, day: None };
+    let stream = |(sequence, track): (u32, &String)| proto::Outcome {
+        campaign,
+        incarnation: 1,
+        number: 1,
+        sequence,
+        kind: proto::Kind::Stream.into(),
+        stream_ms: 187_000,
+        last: true,
+        listener: artist as u64 + u64::from(sequence),
+        track: track_key(track) & TRACK_MASK,
+        ..Default::default()
+    };
+    let outcomes = (0..).zip(&tracks).map(stream).collect();
+    for kind in [
+        Kind::SetCarriers(proto::SetCarriers { fence, carriers, author: None, now_ms }),
+        Kind::Tick(proto::Tick { now_ms, grants: vec![grant], ..Default::default() }),
+        Kind::Settle(proto::Settle { outcomes, now_ms, archives: true, by_period: true, ..Default::default() }),
+    ] {
+        assert_eq!(book.apply(&proto::Command { kind: Some(kind) }).not_created, []);
+    }
+    book.back_up().campaigns().next().expect("it was created").encode_to_vec()
+}
+
+/// `ANDANTE_ARTISTS=30000` runs it with the largest opt-in.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() {
+    let artists: usize = std::env::var("ANDANTE_ARTISTS").map_or(600, |count| count.parse().expect("a number"));
+    let (served, now_ms) = (Served::start().await, SystemClock::default().now_ms());
+    let client = Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client");
+    let (backup_id, campaigns, numbers) = (vec![1; 16], artists as u64, Vec::from_iter(0..artists));
+    let begin = v1::BeginRestoreRequest {
+        backup_id: backup_id.clone(),
+        incarnation: 1,
+        next_incarnation: 2,
+        settings: client.cluster_settings().await.expect("has settings").settings,
+        campaigns,
+        ..Default::default()
+    };
+    client.begin_restore(&begin).await.expect("begins");
+    let mut digest = LedgersDigest::default();
+    for numbers in numbers.chunks(300) {
+        let campaigns: Vec<Vec<u8>> = numbers.iter().map(|artist| carrier(*artist, now_ms)).collect();
+        digest = digest + campaigns.iter().map(|entry| LedgersDigest::of(entry)).sum();
+        let batch = v1::RestoreCampaignsRequest { backup_id: backup_id.clone(), campaigns, final_ledgers: Vec::new() };
+        client.restore_campaigns(&batch).await.expect("restores");
+    }
+    let finish = v1::FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().into() };
+    client.finish_restore(&finish).await.expect("finishes");
+    // The register gives the carriers 1 and 2 the same artist, and takes one track away from the artist 3.
+    let renamed = [tracks_of(1), tracks_of(2), vec!["track-3-0".into()]].concat();
+    let artist = |id: &str| Some(if id == "track-3-0" { "Guest" } else { "Duo" }.to_owned());
+    let track = |id: String| v1::TrackUpdate { artist: artist(&id), track_id: id, ..Default::default() };
+    let put = v1::PutTracksRequest { tracks: renamed.into_iter().map(track).collect(), dry_run: false };
+    client.put_tracks(put).await.expect("puts");
+
+    let report = async |by: By| {
+        let begun = Instant::now();
+        let request = v1::GetReportRequest { owner: "label".into(), ..request(&[by], NOW, "") };
+        let report = client.get_report(request).await.expect("reports");
+        println!("{} rows by {by:?} in {:.1?}", report.rows.len(), begun.elapsed());
+        report
+    };
+    let (plays, by_campaign) = ((0..artists).flat_map(tracks_of).count(), report(By::Campaign).await);
+    let [row] = &by_campaign.rows[..] else { panic!("{} rows", by_campaign.rows.len()) };
+    assert_eq!((row.opt_in, &*row.owner, row.figures.expect("figures").goal_plays), (true, "label", plays as u64));
+    let listeners = row.audience.expect("an audience").estimated_listeners;
+    assert!(listeners.abs_diff(campaigns + 2) * 20 <= campaigns, "{listeners}");
+    assert_eq!(row.audience, by_campaign.summary.expect("a summary").audience);
+
+    let by_track = report(By::Track).await.rows;
+    let artist_of = |id: &str| &by_track.iter().find(|row| row.key == id).expect("has a row").artist;
+    assert_eq!((by_track.len(), &**artist_of("track-1-0"), &**artist_of("track-4-0")), (plays, "Duo", "Artist 4"));
+    let by_artist = report(By::Artist).await.rows;
+    let listeners_of = |artist: &str| {
+        let row = by_artist.iter().find(|row| row.key == artist).expect("has a row");
+        row.audience.map(|audience| audience.estimated_listeners)
+    };
+    assert_eq!(
+        ["Artist 0", "Artist 4", "Duo", "Artist 3", "Guest"].map(listeners_of),
+        [Some(4), Some(3), Some(4), None, None]
+    );
+    assert_eq!(by_artist.len(), artists);
+    drop(client);
     served.stop().await;
 }

@@ -81,6 +81,11 @@ impl Spans {
         Some(Self { spans, days })
     }
 
+    /// Whether campaigns still keep its first month or week on this day.
+    pub fn is_kept_on(&self, today: u32) -> bool {
+        self.spans.start().is_kept_on(today)
+    }
+
     /// Whether it consists of weeks, and begins before the last `count` weeks.
     pub fn has_week_before_last(&self, count: u32, today: u32) -> bool {
         matches!(*self.spans.start(), Span::Week(week) if week + count <= week_of(today))
