@@ -13,6 +13,7 @@ pub mod sheet;
 pub mod table;
 pub mod text;
 pub mod value;
+pub mod zstd;
 
 pub use json::JsonError;
 pub use table::TableError;

@@ -7,7 +7,15 @@ const MISSPELT_BYTES_MAX: usize = 200;
 
 /// Whether two names mean the same: `budgetMicros`, `Budget micros` and `budget-micros` are `budget_micros`.
 pub fn is_same(one: &str, other: &str) -> bool {
+    // A reader of logs compares names for every row.
+    if one.is_ascii() && other.is_ascii() {
+        return ascii_letters(one).eq(ascii_letters(other));
+    }
     letters(one).eq(letters(other))
+}
+
+fn ascii_letters(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().filter(|byte| !matches!(byte, b'_' | b'-' | b' ')).map(|byte| byte.to_ascii_lowercase())
 }
 
 pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {

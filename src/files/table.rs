@@ -13,7 +13,7 @@ use super::{
 
 mod cells;
 
-use cells::Cells;
+pub use cells::Cells;
 
 /// The most columns of a table. A spreadsheet has no more.
 const COLUMNS_MAX: usize = 16_384;
@@ -167,11 +167,7 @@ impl Table {
                 row.fields.truncate(columns);
             }
             if row.fields.len() != columns {
-                let hint = match self.separator {
-                    ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
-                    _ => "",
-                };
-                let detail = format!("expected {columns} fields as in the header, got {fields}{hint}");
+                let detail = wrong_width(self.separator, columns, fields);
                 return Err(TableError::Row { line: row.line, detail });
             }
             return Ok(Some(row));
@@ -190,6 +186,15 @@ impl Iterator for Table {
         self.has_failed = matches!(row, Some(Err(_)));
         row
     }
+}
+
+/// The message for a row that has another number of fields than the header has columns.
+pub fn wrong_width(separator: char, columns: usize, fields: usize) -> String {
+    let hint = match separator {
+        ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
+        _ => "",
+    };
+    format!("expected {columns} fields as in the header, got {fields}{hint}")
 }
 
 /// What separates the columns: the most frequent of the separators outside quotes.

@@ -9,6 +9,8 @@ use std::{
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
+use crate::zstd;
+
 /// Longest line of a table or a trace, and longest row of a table: far above a campaign with the most tracks.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
@@ -16,7 +18,8 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Workbooks of Excel and other programs are ZIP archives.
 pub(crate) const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
-const COMPRESSED: [(&[u8], &str); 3] = [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x28\xb5\x2f\xfd", "Zstandard")];
+const COMPRESSED: [(&[u8], &str); 4] =
+    [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x04\x22\x4d\x18", "LZ4"), (b"\xff\x06\0\0", "Snappy")];
 const NO_TEXT: &str = "the text is neither UTF-8 nor UTF-16. Save the file as \"UTF-8\"";
 
 /// Why a file gives no text.
@@ -48,7 +51,7 @@ pub enum FileError {
     },
 }
 
-/// The text of a file, or of standard input for `-`, whatever its encoding, gunzipped if need be; line ends are `\n`.
+/// The text of a file, or of standard input for `-`, whatever its encoding, decompressed if need be; line ends are `\n`.
 /// `bytes_max` is the limit of the text as UTF-8.
 ///
 /// # Errors
@@ -93,7 +96,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     text(utf8_bytes)
 }
 
-/// The same for a stream: its lines as UTF-8 with `\n`, gunzipped if need be. [`next_line`] reads them.
+/// The same for a stream: its lines as UTF-8 with `\n`, decompressed if need be. [`next_line`] reads them.
 ///
 /// # Errors
 /// The input can't be read, or is something else than text.
@@ -119,7 +122,8 @@ pub fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     String::from_utf8(line).map(Some).map_err(|_| no_text(NO_TEXT))
 }
 
-pub(crate) type Input<'a> = Box<dyn Read + Send + 'a>;
+/// A stream of bytes.
+pub type Input<'a> = Box<dyn Read + Send + 'a>;
 
 fn no_text(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
@@ -127,29 +131,52 @@ fn no_text(why: &str) -> io::Error {
 
 /// The input as UTF-8 with `\n` at the ends of its lines. What is no text at all may still pass.
 pub(crate) fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
+    Ok(Box::new(LineEnds { input: decoded(input)?, after_return: false }))
+}
+
+/// Whether a file with these first bytes needs no decoding, so that a reader can begin anywhere in it.
+pub fn is_plain(head: &[u8]) -> bool {
+    let packed = [&GZIP[..], &ZIP].into_iter().chain(COMPRESSED.map(|(start, _)| start));
+    let mut other = packed.chain([&[0xff, 0xfe][..], &[0xfe, 0xff]]);
+    !other.any(|start| head.starts_with(start)) && !zstd::is_start(head) && missing_mark(head).is_empty()
+}
+
+/// Some programs leave the mark of UTF-16 out. Data begins with an ASCII character: its zero shows the bytes' order.
+fn missing_mark(head: &[u8]) -> &'static [u8] {
+    match *head {
+        [0, low, ..] if low != 0 => &[0xfe, 0xff],
+        [low, 0, ..] if low != 0 => &[0xff, 0xfe],
+        _ => &[],
+    }
+}
+
+/// The input as UTF-8, decompressed if it is gzip or Zstandard. Its line ends stay as they are.
+///
+/// # Errors
+/// The input can't be read. If it is an archive or has another compression, the kind is `InvalidData`.
+pub fn decoded(input: Input<'_>) -> io::Result<Input<'_>> {
     let (head, mut input) = peek(input)?;
     if head.starts_with(&ZIP) {
         return Err(no_text("it is a workbook or an archive, not a text file. Save the sheet as \"CSV UTF-8\""));
     }
     if let Some((_, name)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
-        return Err(no_text(&format!("it is compressed with {name}. Decompress it, or use gzip")));
+        return Err(no_text(&format!("it is compressed with {name}. Decompress it, or use gzip or Zstandard")));
     }
     if head.starts_with(&GZIP) {
         input = Box::new(MultiGzDecoder::new(input));
+    } else if zstd::is_start(&head) {
+        input = Box::new(zstd::Decoder::new(BufReader::new(input)));
     }
     let (head, input) = peek(input)?;
-    // Some programs leave the mark of UTF-16 out. Data begins with an ASCII character: its zero shows the bytes' order.
-    let mark: &[u8] = match head[..] {
-        [0, low, ..] if low != 0 => &[0xfe, 0xff],
-        [low, 0, ..] if low != 0 => &[0xff, 0xfe],
-        _ => &[],
-    };
-    let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(mark.chain(input));
-    Ok(Box::new(LineEnds { input: decoded, after_return: false }))
+    let marked = missing_mark(&head).chain(input);
+    Ok(Box::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(marked)))
 }
 
-/// The first bytes of an input, and all of it.
-fn peek(mut input: Input<'_>) -> io::Result<(Vec<u8>, Input<'_>)> {
+/// The first four bytes of an input, and all of it.
+///
+/// # Errors
+/// The input can't be read.
+pub fn peek(mut input: Input<'_>) -> io::Result<(Vec<u8>, Input<'_>)> {
     let mut head = Vec::new();
     input.by_ref().take(ZIP.len() as u64).read_to_end(&mut head)?;
     Ok((head.clone(), Box::new(Cursor::new(head).chain(input))))
@@ -252,7 +279,7 @@ mod tests {
     fn what_is_no_text_is_refused_with_the_cause() {
         let cases: [(&[u8], &str); 6] = [
             (b"BZh91AY&SY", "compressed with bzip2"),
-            (b"\x28\xb5\x2f\xfd\x04", "compressed with Zstandard"),
+            (b"\x28\xb5\x2f\xfd\x04", "Zstandard data is damaged"),
             (b"name\nCaf\xe9 Records", "line 2: the text is neither UTF-8 nor UTF-16"),
             (b"PK\x03\x04\x14\x00", "Save the sheet as \"CSV UTF-8\""),
             (b"\x7fELF\x00\x00", "binary data, not text"),

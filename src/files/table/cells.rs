@@ -17,7 +17,7 @@ enum At {
 }
 
 /// The fields of a row, line by line.
-pub(super) struct Cells {
+pub struct Cells {
     separator: char,
     fields: Vec<String>,
     field: String,
@@ -25,12 +25,16 @@ pub(super) struct Cells {
 }
 
 impl Cells {
-    pub(super) fn new(separator: char) -> Self {
+    /// Begins a row.
+    pub fn new(separator: char) -> Self {
         Cells { separator, fields: Vec::new(), field: String::new(), at: At::Start }
     }
 
     /// Adds a line. Whether the row is whole: otherwise a quoted field goes on in the next line.
-    pub(super) fn add(&mut self, line: &str) -> Result<bool, &'static str> {
+    ///
+    /// # Errors
+    /// A quote is misplaced.
+    pub fn add(&mut self, line: &str) -> Result<bool, &'static str> {
         for c in line.chars() {
             self.at = match (self.at, c) {
                 (At::Quoted, '"') => At::Closed,
@@ -68,7 +72,8 @@ impl Cells {
         self.field.clear();
     }
 
-    pub(super) fn fields(self) -> Vec<String> {
+    /// The fields of a whole row, each as [`clean`] leaves it.
+    pub fn fields(self) -> Vec<String> {
         self.fields
     }
 }

@@ -1,0 +1,259 @@
+//! Says which fields of a log hold the parts of a report, and what the log's words for kinds mean.
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use andante_api::{REVERSAL_REASON_BYTES_MAX, v1::OutcomeKind};
+use andante_files::{name::is_same, value::clean};
+use serde::{Deserialize, Serialize};
+
+/// The word that stands for all words without a meaning of their own.
+const ANY_WORD: &str = "*";
+/// Other names of fields in a log that has only reversals.
+const ALIASES: [(Part, &str); 4] =
+    [(Part::Token, "tokens"), (Part::Token, "delivery_token"), (Part::Token, "placement_token"), (Part::Id, "placement_ids")];
+
+/// A mapping as users write it, in options or in a JSON file. The Kafka consumer reads the same file.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MappingOptions {
+    /// The field with the token. In all names of fields, a dot leads into a nested object.
+    pub token_field: Option<String>,
+    /// The field that says what happened.
+    pub kind_field: Option<String>,
+    /// The field with the length of the play.
+    pub length_field: Option<String>,
+    /// `ms` or `s`.
+    pub length_unit: Option<String>,
+    /// The field that marks a play's last report.
+    pub last_field: Option<String>,
+    /// The field that marks a listener who is new to the artist.
+    pub new_listener_field: Option<String>,
+    /// The field with the placement id, which a reversal may have in place of the token.
+    pub id_field: Option<String>,
+    /// The meanings of the log's own words in the kind field.
+    pub kinds: BTreeMap<String, String>,
+    /// The meaning of every row, whatever its kind field says.
+    #[serde(rename = "as")]
+    pub every_row: Option<String>,
+    /// The reason of the reversals.
+    pub reason: Option<String>,
+}
+
+/// What a row asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// The flag makes it a last report, whatever the row's own flag says.
+    Report(OutcomeKind, bool),
+    Reverse,
+    Ignore,
+}
+
+/// The first five are the API's kinds, in the order of their numbers.
+const ACTIONS: [(&str, Action); 9] = [
+    ("impression", Action::Report(OutcomeKind::Impression, false)),
+    ("stream", Action::Report(OutcomeKind::Stream, false)),
+    ("skip", Action::Report(OutcomeKind::Skip, false)),
+    ("save", Action::Report(OutcomeKind::Save, false)),
+    ("not-used", Action::Report(OutcomeKind::NotUsed, false)),
+    ("last-stream", Action::Report(OutcomeKind::Stream, true)),
+    ("last-skip", Action::Report(OutcomeKind::Skip, true)),
+    ("reversal", Action::Reverse),
+    ("ignore", Action::Ignore),
+];
+const API_KINDS: usize = 5;
+
+impl FromStr for Action {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = ACTIONS.iter().find(|(name, _)| is_same(name, text.trim())).map(|(_, action)| *action);
+        found.ok_or_else(|| format!("{text:?} is not a kind. Write one of {}", ACTIONS.map(|(name, _)| name).join(", ")))
+    }
+}
+
+/// A part of a report. Its number is its place among the cells of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    Token,
+    Kind,
+    Length,
+    Last,
+    NewListener,
+    Id,
+}
+
+pub(crate) const PARTS: usize = 6;
+
+/// A field of the log that holds a part.
+#[derive(Debug, Clone)]
+pub(crate) struct Field {
+    pub(crate) part: Part,
+    pub(crate) path: String,
+    /// Whether a table without this column cannot be read.
+    is_required: bool,
+}
+
+/// If `name` is the path or begins it, returns the rest of the path. For `context.token` and `Context`, that is `token`.
+pub(crate) fn below<'a>(path: &'a str, name: &str) -> Option<&'a str> {
+    // Most names of a row are not wanted, and their first letter shows it.
+    if let (Some(one), Some(other)) = (path.as_bytes().first(), name.as_bytes().first())
+        && one.is_ascii_alphanumeric()
+        && other.is_ascii_alphanumeric()
+        && !one.eq_ignore_ascii_case(other)
+    {
+        return None;
+    }
+    if is_same(path, name) {
+        return Some("");
+    }
+    path.match_indices('.').find(|(at, _)| is_same(&path[..*at], name)).map(|(at, _)| &path[at + 1..])
+}
+
+/// A column of a table that holds a part.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Column<'a> {
+    pub(crate) part: Part,
+    pub(crate) index: usize,
+    /// The path inside the column's JSON text. It is empty if the column is the field itself.
+    pub(crate) inner: &'a str,
+}
+
+/// A checked mapping.
+#[derive(Debug, Clone)]
+pub struct Mapping {
+    /// A part can have several fields. The first one that a row has counts.
+    pub(crate) fields: Vec<Field>,
+    words: Vec<(String, Action)>,
+    other_words: Option<Action>,
+    pub(crate) every_row: Option<Action>,
+    /// The milliseconds in one unit of the length, if the user has named the unit.
+    pub(crate) unit_ms: Option<u64>,
+    pub(crate) reason: Option<String>,
+    /// Whether the file is accepted or refused as a whole. Readers then need not find the next row after a broken one.
+    pub(crate) is_whole_file: bool,
+    /// Differs between mappings that differ.
+    pub(crate) digest: u64,
+}
+
+impl Mapping {
+    /// Checks the options.
+    ///
+    /// # Errors
+    /// An option is invalid or missing. The message names it.
+    pub fn new(options: &MappingOptions) -> Result<Self, String> {
+        let every_row = options.every_row.as_deref().map(Action::from_str).transpose();
+        let every_row = every_row.map_err(|why| format!("--as: {why}"))?;
+        if every_row.is_some() && (options.kind_field.is_some() || !options.kinds.is_empty()) {
+            return Err("--as gives every row the same kind, so it cannot be used with --kind or --kind-field".into());
+        }
+        let (mut words, mut other_words) = (Vec::new(), None);
+        for (word, kind) in &options.kinds {
+            let action = kind.parse().map_err(|why| format!("--kind {word}: {why}"))?;
+            match word.trim() {
+                ANY_WORD => other_words = Some(action),
+                word => words.push((clean(word), action)),
+            }
+        }
+        let reason = options.reason.as_deref().map(clean);
+        let mut actions = words.iter().map(|(_, action)| *action).chain(other_words).chain(every_row);
+        match reason.as_ref().map(String::len) {
+            None if actions.any(|action| action == Action::Reverse) => return Err("reversals need --reason".into()),
+            None | Some(1..=REVERSAL_REASON_BYTES_MAX) => {}
+            Some(bytes) => {
+                return Err(format!("--reason: must have 1 to {REVERSAL_REASON_BYTES_MAX} bytes, but has {bytes}"));
+            }
+        }
+        words.extend(ACTIONS.iter().filter(|(_, action)| *action != Action::Ignore).map(|&(name, to)| (name.into(), to)));
+        for ((name, action), number) in ACTIONS[..API_KINDS].iter().zip(1..) {
+            words.extend([format!("outcome-kind-{name}"), format!("{number}")].map(|word| (word, *action)));
+        }
+        let digest = xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(options).expect("the options are JSON"));
+        let (fields, unit_ms) = (fields(options, every_row)?, unit_ms(options)?);
+        Ok(Self { fields, words, other_words, every_row, unit_ms, reason, is_whole_file: false, digest })
+    }
+
+    /// The name of a part's field, for messages.
+    pub(crate) fn name(&self, part: Part) -> &str {
+        self.fields.iter().find(|field| field.part == part).map_or("", |field| &field.path)
+    }
+
+    /// Whether every row is a reversal. Such a log may also be a bare list.
+    pub(crate) fn only_reverses(&self) -> bool {
+        self.every_row == Some(Action::Reverse)
+    }
+
+    pub(crate) fn action(&self, word: &str) -> Option<Action> {
+        let own = self.words.iter().find(|(known, _)| below(known, word) == Some(""));
+        own.map(|(_, action)| *action).or(self.other_words)
+    }
+
+    /// Finds the parts among the columns of a table.
+    ///
+    /// # Errors
+    /// The field whose column is missing.
+    pub(crate) fn columns(&self, names: &[String]) -> Result<Vec<Column<'_>>, &Field> {
+        let mut columns: Vec<Column<'_>> = Vec::new();
+        for field in &self.fields {
+            let column = |(index, name): (usize, &String)| {
+                Some(Column { part: field.part, index, inner: below(&field.path, name)? })
+            };
+            let nearest = names.iter().enumerate().filter_map(column).min_by_key(|column| column.inner.len());
+            if columns.iter().all(|column| column.part != field.part) {
+                columns.extend(nearest);
+            }
+        }
+        let has = |part: Part| columns.iter().any(|column| column.part == part);
+        let is_missing = |field: &&Field| match field.part {
+            Part::Token => !has(Part::Token) && !has(Part::Id),
+            part => field.is_required && !self.is_whole_file && !has(part),
+        };
+        self.fields.iter().find(is_missing).map_or(Ok(columns), Err)
+    }
+}
+
+fn fields(options: &MappingOptions, every_row: Option<Action>) -> Result<Vec<Field>, String> {
+    let mut fields = Vec::new();
+    for (part, option, named, default, is_required) in [
+        (Part::Token, "--token-field", &options.token_field, "token", true),
+        (Part::Kind, "--kind-field", &options.kind_field, "kind", true),
+        (Part::Length, "--length-field", &options.length_field, "stream_ms", false),
+        (Part::Last, "--last-field", &options.last_field, "last", false),
+        (Part::NewListener, "--new-listener-field", &options.new_listener_field, "new_listener", false),
+        (Part::Id, "--id-field", &options.id_field, "placement_id", false),
+    ] {
+        let path = clean(named.as_deref().unwrap_or(default));
+        if path.split('.').any(str::is_empty) {
+            return Err(format!("{option}: {path:?} is not the name of a field. Write it like context.{default}"));
+        }
+        let is_used = match part {
+            Part::Kind => every_row.is_none(),
+            Part::Id => options.reason.is_some(),
+            _ => true,
+        };
+        if is_used {
+            fields.push(Field { part, path, is_required: is_required || named.is_some() });
+        }
+    }
+    if every_row == Some(Action::Reverse) && options.token_field.is_none() {
+        fields.extend(ALIASES.map(|(part, name)| Field { part, path: name.into(), is_required: false }));
+    }
+    Ok(fields)
+}
+
+/// The unit is never guessed, because a last report with seconds read as milliseconds releases its token for good.
+fn unit_ms(options: &MappingOptions) -> Result<Option<u64>, String> {
+    let names_its_unit = |path: &str| {
+        let name = path.rsplit('.').next().unwrap_or(path);
+        let lower = name.to_lowercase();
+        lower.contains("milli") || name.ends_with("Ms") || lower.split(['_', '-', ' ']).any(|word| word == "ms")
+    };
+    match (options.length_unit.as_deref(), options.length_field.as_deref()) {
+        (Some("ms"), _) => Ok(Some(1)),
+        (Some("s"), _) => Ok(Some(1_000)),
+        (Some(other), _) => Err(format!("--length-unit: {other:?} is not a unit. Write ms or s")),
+        (None, Some(path)) if !names_its_unit(path) => {
+            Err(format!("the name {path:?} does not show its unit. Add --length-unit ms or --length-unit s"))
+        }
+        (None, _) => Ok(None),
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads the mapped columns of a Parquet file, a few rows at a time.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use parquet::{
+    basic::ConvertedType,
+    column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
+    data_type::{ByteArray, DataType},
+    errors::{ParquetError, Result},
+    file::metadata::{ParquetMetaDataReader, RowGroupMetaData},
+    schema::types::ColumnDescPtr,
+};
+use serde_json::{Map, Value};
+
+use super::{Position, Sink, Unfinished, content::Content, layout::no_column, object, pages};
+use crate::{
+    entry::{Cell, Cells, Entry},
+    mapping::{Column, Mapping},
+};
+
+const ROWS_AT_ONCE: usize = 1_024;
+
+/// Reads the rows after the first `skipped` ones.
+pub(super) fn read(content: &Content, skipped: u64, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
+    // The library panics on some kinds of damage, and one file must not stop the others.
+    let read = catch_unwind(AssertUnwindSafe(|| read_groups(content, skipped, mapping, sink)));
+    read.unwrap_or_else(|_| Err(Unfinished::Unreadable("its Parquet data is damaged".to_owned())))
+}
+
+fn read_groups(content: &Content, skipped: u64, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
+    let footer = ParquetMetaDataReader::new().parse_and_finish(content);
+    let footer = footer.map_err(|error| Unfinished::Cut(format!("its Parquet footer is missing or damaged ({error})")))?;
+    let schema = footer.file_metadata().schema_descr();
+    let names: Vec<String> = schema.columns().iter().map(|column| column.path().string()).collect();
+    let columns = mapping.columns(&names).map_err(|field| no_column(field, &names))?;
+    if let Some(column) = columns.iter().find(|column| schema.column(column.index).max_rep_level() > 0) {
+        return Err(Unfinished::Unreadable(format!("the column `{}` is in a list or a map", names[column.index])));
+    }
+    let mut reader = Reader { content, mapping, columns, names, passed: 0, skipped };
+    footer.row_groups().iter().try_for_each(|group| reader.group(group, sink))
+}
+
+impl From<ParquetError> for Unfinished {
+    fn from(error: ParquetError) -> Self {
+        Self::Unreadable(format!("its Parquet data cannot be read ({error})"))
+    }
+}
+
+struct Reader<'a> {
+    content: &'a Content,
+    mapping: &'a Mapping,
+    columns: Vec<Column<'a>>,
+    names: Vec<String>,
+    /// The rows of the file before the next one.
+    passed: u64,
+    skipped: u64,
+}
+
+impl Reader<'_> {
+    fn group(&mut self, group: &RowGroupMetaData, sink: &mut dyn Sink) -> Result<(), Unfinished> {
+        let rows = usize::try_from(group.num_rows()).map_err(ParquetError::from)?;
+        let end = self.passed + rows as u64;
+        if end <= self.skipped {
+            self.passed = end;
+            return Ok(());
+        }
+        let mut chunks = Vec::new();
+        for chunk in self.columns.iter().map(|column| group.column(column.index)) {
+            if !pages::is_supported(chunk.compression()) {
+                let name = format!("{:?}", chunk.compression_codec());
+                let why = format!("its columns are compressed with {name}. Write it with Snappy, gzip or Zstandard");
+                return Err(Unfinished::Unreadable(why));
+            }
+            let reader = get_column_reader(chunk.column_descr_ptr(), pages::open(self.content, chunk, rows)?);
+            chunks.push(Chunk { column: chunk.column_descr_ptr(), reader });
+        }
+        while self.passed < end {
+            let count = ROWS_AT_ONCE.min((end - self.passed) as usize);
+            let values = chunks.iter_mut().map(|chunk| chunk.next(count)).collect::<Result<Vec<_>>>()?;
+            for row in 0..count {
+                self.passed += 1;
+                if self.passed > self.skipped {
+                    sink.row(self.passed, self.entry(&values, row));
+                }
+            }
+            if !sink.pause(Position { lines: self.passed.max(self.skipped), ..Position::default() }) {
+                return Err(Unfinished::Stopped);
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&self, values: &[Vec<Stored>], row: usize) -> Entry {
+        let text = || {
+            let member = |(column, values): (&Column<'_>, &Vec<Stored>)| {
+                (self.names[column.index].clone(), values[row].cell().text().map_or(Value::Null, Value::from))
+            };
+            Value::Object(self.columns.iter().zip(values).map(member).collect::<Map<_, _>>()).to_string()
+        };
+        let mut cells = Cells::default();
+        for (column, values) in self.columns.iter().zip(values) {
+            match object::descend(values[row].cell(), column.inner) {
+                Ok(cell) => cells[column.part as usize] = cell,
+                Err(error) => return Entry::bad(object::why(&error), &text()),
+            }
+        }
+        Entry::new(self.mapping, &cells, text)
+    }
+}
+
+/// A value of a column.
+enum Stored {
+    Null,
+    Flag(bool),
+    Number(String),
+    Bytes(ByteArray),
+}
+
+impl Stored {
+    fn cell(&self) -> Cell<'_> {
+        match self {
+            Self::Null => Cell::Null,
+            Self::Flag(flag) => Cell::Flag(*flag),
+            Self::Number(number) => Cell::Number(number.into()),
+            // Some writers do not mark their strings. A raw token begins with a control character.
+            Self::Bytes(bytes) => match str::from_utf8(bytes.data()) {
+                Ok(text) if !text.starts_with(|first: char| first < '\t') => Cell::Text(text.into()),
+                _ => Cell::Bytes(bytes.data()),
+            },
+        }
+    }
+}
+
+/// One column of one row group.
+struct Chunk {
+    column: ColumnDescPtr,
+    reader: ColumnReader,
+}
+
+impl Chunk {
+    fn next(&mut self, count: usize) -> Result<Vec<Stored>> {
+        let scale = (self.column.converted_type() == ConvertedType::DECIMAL).then(|| self.column.type_scale());
+        let whole = |number: i128| match scale {
+            Some(scale @ 1..) => Stored::Number(format!("{number}e-{scale}")),
+            _ => Stored::Number(number.to_string()),
+        };
+        let bytes = |bytes: ByteArray| match bytes.data() {
+            // A decimal is a big-endian number in two's complement.
+            [first, rest @ ..] if scale.is_some() => {
+                whole(rest.iter().fold(i128::from(first.cast_signed()), |high, low| high << 8 | i128::from(*low)))
+            }
+            _ => Stored::Bytes(bytes),
+        };
+        let present = self.column.max_def_level();
+        match &mut self.reader {
+            ColumnReader::BoolColumnReader(reader) => values(reader, count, present, Stored::Flag),
+            ColumnReader::Int32ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
+            ColumnReader::Int64ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
+            ColumnReader::FloatColumnReader(reader) => values(reader, count, present, |x| Stored::Number(x.to_string())),
+            ColumnReader::DoubleColumnReader(reader) => values(reader, count, present, |x| Stored::Number(x.to_string())),
+            ColumnReader::ByteArrayColumnReader(reader) => values(reader, count, present, bytes),
+            ColumnReader::FixedLenByteArrayColumnReader(reader) => values(reader, count, present, |x| bytes(x.into())),
+            ColumnReader::Int96ColumnReader(_) => {
+                Err(ParquetError::General(format!("the column {} holds timestamps", self.column.path())))
+            }
+        }
+    }
+}
+
+/// Reads exactly `count` rows. A row has a value if its definition level is `present`.
+fn values<T: DataType>(
+    reader: &mut ColumnReaderImpl<T>,
+    count: usize,
+    present: i16,
+    convert: impl Fn(T::T) -> Stored,
+) -> Result<Vec<Stored>> {
+    let (mut levels, mut values) = (Vec::new(), Vec::new());
+    if reader.read_records(count, Some(&mut levels), None, &mut values)?.0 != count {
+        return Err(ParquetError::EOF("a column has fewer rows than its group".to_owned()));
+    }
+    let mut values = values.into_iter().map(convert);
+    let value = |row: usize| if present == 0 || levels[row] == present { values.next() } else { None };
+    Ok((0..count).map(value).map(|value| value.unwrap_or(Stored::Null)).collect())
+}

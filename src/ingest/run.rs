@@ -1,0 +1,203 @@
+//! Joins the reader, the sender and the committer.
+
+use std::{
+    collections::HashMap,
+    fs::File,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use andante_client::Client;
+use andante_files::text::Input;
+use andante_store::{StoreError, Target, normalize};
+use async_recursion::async_recursion as boxed;
+use futures::{StreamExt as _, stream};
+use tokio::{
+    runtime::Handle,
+    sync::mpsc::{self, Receiver},
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use crate::{
+    IngestError, Mapping, Monitor, ScanOptions,
+    batch::{Batch, Batcher},
+    commit::{Files, commit},
+    entry::Entry,
+    listing::Shelf,
+    read::{self, Position, Sink, Unfinished},
+    scan::Scanner,
+    send::{Order, Sender},
+    state::{self, State},
+};
+
+/// The batches that are being sent, and those that may wait before and after that.
+const BATCHES_AT_ONCE: usize = 8;
+const BATCHES_WAITING: usize = 4;
+/// After a stop, a reader that passes no batch on for this long is waiting for input, and is left behind.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
+/// How often a second process tries to lock the state.
+const LOCK_EVERY: Duration = Duration::from_secs(1);
+
+/// Where a log comes from.
+pub enum Source {
+    /// A stream that can be read only once, with its name for messages.
+    Pipe(String, Input<'static>),
+    /// One file, which is complete.
+    File(PathBuf),
+    /// All files below a directory or in a bucket.
+    Files(Target, ScanOptions),
+}
+
+/// What to do with a log.
+pub struct IngestOptions {
+    /// How its rows become reports.
+    pub mapping: Mapping,
+    /// The folder for the progress. Without one, every run begins at the start of the log.
+    pub state: Option<PathBuf>,
+    /// The file to which the rejects are appended.
+    pub rejects: PathBuf,
+    /// How long an outage may last. `None` waits for ever.
+    pub patience: Option<Duration>,
+}
+
+/// Reads a log until its end, or until `stop` is cancelled. It then still finishes the rows that it has read.
+///
+/// # Errors
+/// See [`IngestError`].
+#[boxed]
+pub async fn ingest(
+    client: Client,
+    source: Source,
+    options: IngestOptions,
+    monitor: Monitor,
+    stop: CancellationToken,
+) -> Result<(), IngestError> {
+    let IngestOptions { mapping, state, rejects, patience } = options;
+    let may_stand_by = matches!(&source, Source::Files(_, scan) if scan.every.is_some());
+    let _lock = match &state {
+        Some(folder) => match stop.run_until_cancelled(lock(folder, may_stand_by, &monitor)).await {
+            Some(lock) => Some(lock?),
+            None => return Ok(()),
+        },
+        None => None,
+    };
+    let files = Arc::new(Files { rejects, state });
+    files.check()?;
+    let reason = mapping.reason.clone().unwrap_or_default();
+    let sender = Arc::new(Sender { client, monitor: monitor.clone(), patience, reason });
+    let (queue, unsent) = mpsc::channel(BATCHES_WAITING);
+    let batcher = Batcher::new(queue, monitor.clone(), Arc::new(mapping));
+    // The reader also stops if this future fails or is dropped.
+    let reading = stop.child_token();
+    let _stops_reader = reading.clone().drop_guard();
+    let reader = spawn_blocking(reader(source, batcher, &files, patience, reading)?);
+    let (finished, uncommitted) = mpsc::channel(BATCHES_WAITING * BATCHES_AT_ONCE);
+    let committer = AbortOnDropHandle::new(tokio::spawn(commit(uncommitted, files, monitor, patience)));
+    let sent = send_all(unsent, &sender, finished, &stop).await;
+    committer.await.expect("the committer does not panic")?;
+    sent?;
+    stop.run_until_cancelled(reader).await.map_or(Ok(()), |read| read.expect("the reader does not panic"))
+}
+
+async fn lock(folder: &Path, may_stand_by: bool, monitor: &Monitor) -> Result<File, IngestError> {
+    let in_use = format!("another process is using the state in {}", folder.display());
+    let mut has_told = false;
+    loop {
+        match state::lock(folder)? {
+            Some(lock) => return Ok(lock),
+            None if !may_stand_by => return Err(IngestError::State(in_use)),
+            None if !has_told => monitor.tell("standing_by", false, format!("Standing by, because {in_use}.")),
+            None => {}
+        }
+        has_told = true;
+        sleep(LOCK_EVERY).await;
+    }
+}
+
+type Reader = Box<dyn FnOnce() -> Result<(), IngestError> + Send>;
+
+fn reader(
+    source: Source,
+    batcher: Batcher,
+    files: &Files,
+    patience: Option<Duration>,
+    stop: CancellationToken,
+) -> Result<Reader, IngestError> {
+    let absolute = |path: &Path| normalize(path).map_err(|source| StoreError::Io { path: path.to_owned(), source });
+    let (target, only, options) = match source {
+        Source::Pipe(name, input) => return Ok(Box::new(move || Pipe { batcher, stop }.read(&name, input))),
+        Source::File(path) => (Target::Directory(absolute(&path)?), Some(path), ScanOptions::default()),
+        Source::Files(target, options) => (target, None, options),
+    };
+    let state = files.state.as_deref().map(|folder| State::load(folder, target.to_string(), batcher.mapping.digest));
+    let state = state.transpose()?.unwrap_or_default();
+    let own = files.state.iter().chain([&files.rejects]).map(|path| absolute(path)).collect::<Result<Vec<_>, _>>()?;
+    if matches!(&target, Target::Directory(root) if own.contains(root)) && only.is_none() {
+        return Err(IngestError::State("--state must not be the directory of the log itself".to_owned()));
+    }
+    let shelf = Shelf { target, only, patterns: options.patterns.clone(), own, runtime: Handle::current() };
+    let scanner = Scanner { shelf, state, options, patience, stop, batcher, paused: HashMap::new() };
+    Ok(Box::new(move || scanner.run()))
+}
+
+/// Passes the batches on in their order, each with the results of its rows.
+async fn send_all(
+    mut unsent: Receiver<Batch>,
+    sender: &Arc<Sender>,
+    finished: mpsc::Sender<Batch>,
+    stop: &CancellationToken,
+) -> Result<(), IngestError> {
+    let batches = stream::unfold(&mut unsent, |unsent| async move {
+        let batch = match stop.run_until_cancelled(unsent.recv()).await {
+            Some(batch) => batch,
+            None => timeout(SILENCE_MAX, unsent.recv()).await.ok()?,
+        };
+        Some((batch?, unsent))
+    });
+    let mut order = Order::default();
+    let sent = batches.map(|batch| AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order))));
+    let mut sent = std::pin::pin!(sent.buffered(BATCHES_AT_ONCE));
+    loop {
+        let next = tokio::select! {
+            next = sent.next() => next,
+            // The committer has failed, and reports its own error.
+            () = finished.closed() => None,
+        };
+        let Some(batch) = next else { return Ok(()) };
+        let _has_failed = finished.send(batch.expect("a sender does not panic")?).await.is_err();
+    }
+}
+
+struct Pipe {
+    batcher: Batcher,
+    stop: CancellationToken,
+}
+
+impl Pipe {
+    fn read(mut self, name: &str, input: Input<'_>) -> Result<(), IngestError> {
+        self.batcher.begin(name);
+        let mapping = Arc::clone(&self.batcher.mapping);
+        match read::stream(input, &mapping, &mut self) {
+            Ok(()) => self.batcher.conclude(),
+            Err(Unfinished::Stopped) => Ok(()),
+            Err(Unfinished::Cut(why) | Unfinished::Unreadable(why)) => {
+                Err(IngestError::Unreadable(format!("{name}: {why}")))
+            }
+        }
+    }
+}
+
+impl Sink for Pipe {
+    fn row(&mut self, line: u64, entry: Entry) {
+        self.batcher.add(line, entry);
+    }
+
+    /// The next line may be a long time coming, so the rows at hand are sent now.
+    fn pause(&mut self, _: Position) -> bool {
+        self.batcher.flush();
+        !self.stop.is_cancelled()
+    }
+}

@@ -1,0 +1,202 @@
+//! Sends batches until each of their rows has a final status.
+//!
+//! The cluster takes a token's reports in any order, except that some of them end the token. A short last report ends
+//! it, and so do NOT_USED and a reversal. Such a row must not overtake a play that the log has before it, although
+//! several batches are under way and each may be repeated. A batch is therefore sent in three stages: the ongoing
+//! reports, the last reports, and then NOT_USED and the reversals. A stage begins when the stage before it has ended
+//! in this batch and in all earlier ones.
+
+use std::{future::pending, mem::take, sync::Arc, time::Duration};
+
+use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeStatus, ReversalStatus};
+use andante_client::{CallError, Client, Reported, Reversed};
+use tokio::sync::oneshot;
+
+use crate::{
+    IngestError, Monitor, Tally,
+    batch::{Batch, Rows},
+    entry::{Play, needs_length},
+    monitor::Outage,
+    reject::Reject,
+};
+
+pub(crate) struct Sender {
+    pub(crate) client: Client,
+    pub(crate) monitor: Monitor,
+    pub(crate) patience: Option<Duration>,
+    pub(crate) reason: String,
+}
+
+/// Lets a batch wait until the batches before it have ended a stage.
+struct Gate {
+    earlier: Option<oneshot::Receiver<()>>,
+    own: oneshot::Sender<()>,
+}
+
+impl Gate {
+    async fn pass(self) {
+        if let Some(earlier) = self.earlier
+            && earlier.await.is_err()
+        {
+            // An earlier batch has failed, and its error ends the run.
+            pending::<()>().await;
+        }
+        let _is_last = self.own.send(()).is_err();
+    }
+}
+
+/// The gates of the latest batch.
+#[derive(Default)]
+pub(crate) struct Order([Option<oneshot::Receiver<()>>; 2]);
+
+impl Sender {
+    /// Call it in the order of the batches. The future returns the batch with all its rows counted.
+    pub(crate) fn send(
+        self: &Arc<Self>,
+        mut batch: Batch,
+        order: &mut Order,
+    ) -> impl Future<Output = Result<Batch, IngestError>> + use<> {
+        let [after_ongoing, after_last] = order.0.each_mut().map(|latest| {
+            let (own, next) = oneshot::channel();
+            Gate { earlier: latest.replace(next), own }
+        });
+        let sender = Arc::clone(self);
+        async move {
+            sender.report(take(&mut batch.ongoing), &mut batch).await?;
+            after_ongoing.pass().await;
+            sender.report(take(&mut batch.last), &mut batch).await?;
+            after_last.pass().await;
+            sender.report(take(&mut batch.not_used), &mut batch).await?;
+            sender.reverse(take(&mut batch.reversals), &mut batch).await?;
+            batch.rejects.sort_by_key(|reject| reject.line.unwrap_or(u64::MAX));
+            Ok(batch)
+        }
+    }
+
+    async fn report(&self, rows: Rows<OutcomeEvent>, batch: &mut Batch) -> Result<(), IngestError> {
+        let settle = |line, event: OutcomeEvent, result: Reported| {
+            let tally = tally(&event, &result);
+            batch.counts.count(tally);
+            batch.counts.billed_micros = batch.counts.billed_micros.saturating_add(result.billed_micros);
+            if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded) {
+                batch.rejects.push(Reject::of_outcome(line, &event, result.status, result.detail));
+            }
+        };
+        let why_open = |result: &Reported| result.open().then(|| result.detail.clone());
+        self.until_final(rows, |events| self.client.report(events), why_open, settle).await
+    }
+
+    async fn reverse(&self, rows: Rows<Play>, batch: &mut Batch) -> Result<(), IngestError> {
+        let mut settle = |line, play: Play, result: Reversed| {
+            let tally = match result.status {
+                ReversalStatus::Reversed => Tally::Reversed,
+                ReversalStatus::Duplicate => Tally::Duplicate,
+                ReversalStatus::NotBilled => Tally::Released,
+                _ => Tally::Refused,
+            };
+            batch.counts.count(tally);
+            batch.counts.credited_micros = batch.counts.credited_micros.saturating_add(result.credited_micros);
+            if tally == Tally::Refused {
+                batch.rejects.push(Reject::of_reversal(line, play, result.status, result.detail));
+            }
+        };
+        let (mut tokens, mut ids) = (Vec::new(), Vec::new());
+        for (line, play) in rows {
+            match play {
+                Play::Token(token) => tokens.push((line, token)),
+                Play::Id(id) => ids.push((line, id)),
+            }
+        }
+        let why_open = |result: &Reversed| result.open().then(|| result.detail.clone());
+        let by_token = |tokens| self.client.reverse(tokens, &self.reason);
+        self.until_final(tokens, by_token, why_open, |line, token, result| settle(line, Play::Token(token), result))
+            .await?;
+        let by_id = |ids| self.client.reverse_by_id(ids, &self.reason);
+        self.until_final(ids, by_id, why_open, |line, id, result| settle(line, Play::Id(id), result)).await
+    }
+
+    /// The client retries within its deadline. This repeats its calls for as long as an outage lasts.
+    async fn until_final<Item: Clone, Answer, Call: Future<Output = Result<Vec<Answer>, CallError>>>(
+        &self,
+        mut rows: Rows<Item>,
+        call: impl Fn(Vec<Item>) -> Call,
+        why_open: impl Fn(&Answer) -> Option<String>,
+        mut settle: impl FnMut(u64, Item, Answer),
+    ) -> Result<(), IngestError> {
+        let mut outage = Outage::new(&self.monitor, self.patience);
+        while !rows.is_empty() {
+            let answers = call(rows.iter().map(|(_, item)| item.clone()).collect()).await?;
+            let mut cause = None;
+            for ((line, item), answer) in take(&mut rows).into_iter().zip(answers) {
+                match why_open(&answer) {
+                    Some(why) => {
+                        cause = Some(why);
+                        rows.push((line, item));
+                    }
+                    None => settle(line, item, answer),
+                }
+            }
+            if let Some(cause) = cause {
+                outage.wait(format!("the cluster does not answer: {cause}")).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn tally(event: &OutcomeEvent, result: &Reported) -> Tally {
+    let is_play = needs_length(event.kind(), event.last);
+    let may_bill = is_play || event.kind() == OutcomeKind::Impression;
+    match result.status {
+        OutcomeStatus::Billed => Tally::Billed,
+        OutcomeStatus::Recorded => Tally::Recorded,
+        OutcomeStatus::Duplicate => Tally::Duplicate,
+        OutcomeStatus::Released => Tally::Released,
+        OutcomeStatus::RefusedClosed if result.late => Tally::Unfunded,
+        OutcomeStatus::RefusedClosed | OutcomeStatus::ClosedUnknown if !may_bill => Tally::Expired,
+        // In a late window, every impression of a campaign that pays for streams gets this status.
+        OutcomeStatus::ClosedUnknown if !is_play => Tally::Expired,
+        OutcomeStatus::RefusedClosed | OutcomeStatus::ClosedUnknown => Tally::TooLate,
+        _ => Tally::Refused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_client::event;
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn only_a_report_that_could_have_billed_is_too_late() {
+        use OutcomeStatus::{ClosedUnknown, InvalidToken, RefusedClosed};
+        let length = Duration::from_secs(40);
+        for (event, status, late, expected) in [
+            (event::playing(&[], length), RefusedClosed, false, Tally::TooLate),
+            (event::playing(&[], length), RefusedClosed, true, Tally::Unfunded),
+            (event::skipped(&[], length), ClosedUnknown, false, Tally::TooLate),
+            (event::impression(&[]), RefusedClosed, false, Tally::TooLate),
+            (event::impression(&[]), ClosedUnknown, false, Tally::Expired),
+            (event::saved(&[]), RefusedClosed, false, Tally::Expired),
+            (event::not_used(&[]), ClosedUnknown, false, Tally::Expired),
+            (event::saved(&[]), InvalidToken, false, Tally::Refused),
+        ] {
+            let (detail, placement_id) = (String::new(), String::new());
+            let result = Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
+            assert_eq!(tally(&event, &result), expected, "{event:?} {status:?}");
+        }
+    }
+
+    #[test]
+    fn a_gate_opens_only_after_all_earlier_ones() {
+        let mut latest = None;
+        let [mut first, mut second, mut third] = [(); 3].map(|()| {
+            let (own, next) = oneshot::channel();
+            Box::pin(Gate { earlier: latest.replace(next), own }.pass())
+        });
+        assert!((&mut third).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+        assert!((&mut first).now_or_never().is_some() && (&mut third).now_or_never().is_none());
+        assert!(second.now_or_never().is_some() && third.now_or_never().is_some());
+    }
+}
