@@ -26,7 +26,7 @@ pub fn token_to_text(token: &[u8]) -> String {
 /// # Errors
 /// It is no base64.
 pub fn token_from_text(text: &str) -> Result<Vec<u8>, String> {
-    let bytes = BASE64.decode(text.replace('+', "-").replace('/', "_"));
+    let bytes = BASE64.decode(text).or_else(|_| BASE64.decode(text.replace('+', "-").replace('/', "_")));
     bytes.map_err(|_| format!("{text:?} is not a token. Copy the whole token from the placement"))
 }
 

@@ -14,7 +14,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use self::shared::exit_code;
 use self::{
     commands::{
-        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man,
+        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, ingest, lift, man,
         market, node, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
@@ -75,6 +75,12 @@ enum Command {
     ///
     /// It is safe to report the same outcome again, because a token is billed at most once.
     Outcome(outcome::Args),
+    /// Bill a play log from a file, a pipe, a directory or a bucket.
+    ///
+    /// The log may be JSON lines, CSV or Parquet of any size, also compressed with gzip or Zstandard. Rows without a
+    /// token are skipped. Bad rows go to a file of rejects and stop nothing. It is safe to read a log again, because a
+    /// token is billed at most once. After SIGTERM or Ctrl-C the command finishes the rows that it has read.
+    Ingest(ingest::Args),
     /// Reverse billed plays, such as fraudulent ones, and credit their price to their owners.
     ///
     /// A play can be reversed until its campaign's late window ends. A token that has not billed can no longer bill
@@ -208,6 +214,7 @@ impl Command {
             Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
             Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
+            Command::Ingest(args) => Box::pin(ingest::run(args)).await,
             Command::Reverse(args) => Box::pin(reverse::run(args)).await,
             Command::Adjust(args) => Box::pin(adjust::run(args)).await,
             Command::Feed(args) => Box::pin(feed::run(args)).await,
@@ -238,6 +245,7 @@ impl Command {
             Command::Score(args) => args.common.json,
             Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,
+            Command::Ingest(args) => args.common.json,
             Command::Reverse(args) => args.common.json,
             Command::Adjust(args) => args.common.json,
             Command::Feed(args) => args.json(),

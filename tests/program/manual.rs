@@ -109,7 +109,11 @@ fn every_alert_has_a_section_and_a_test() {
 #[test]
 fn every_metric_that_is_named_exists() {
     let metrics = Metrics::new();
-    let known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
+    let mut known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
+    for (name, _) in andante_ingest::METRICS {
+        assert!(page("src/docs/play-logs.md").text.contains(name), "{name} is not in the manual");
+        known.insert(name);
+    }
     let pages = PAGES.iter().filter(|page| page.path.starts_with("deploy/")).map(|page| page.text.as_str());
     let words = pages.chain([ALERTS]).flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for metric in words.filter(|word| word.starts_with("andante_")) {

@@ -76,8 +76,10 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("cluster/storage/file_lock.rs", "threads", "waits at a node's start for a lock that was just released"),
     ("src/backup/", "threads", "a client"),
     ("src/cli/", "threads", "the command line is not a node"),
+    ("src/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
     ("src/feed/", "threads", "a client"),
     ("src/files/sheet/child.rs", "monotonic time", "the deadline of a real process, which the simulation never starts"),
+    ("src/ingest/", "threads", "a client"),
     ("src/store/", "threads", "a client"),
     ("src/tools/load/", "threads", "a client"),
     ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
@@ -93,6 +95,13 @@ const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "clu
 const LAYERS: &[(&str, &[&str])] = &[
     ("cluster/src", &["fatal", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"]),
     ("src/cli", &["shared", "console", "commands", "examples"]),
+    (
+        "src/ingest",
+        &[
+            "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "state", "reject", "batch", "send",
+            "commit", "scan", "run",
+        ],
+    ),
     (
         "src/server",
         &[
@@ -233,7 +242,7 @@ fn no_modules_of_the_command_line_import_each_other() {
 
 #[test]
 fn crates_that_use_only_the_public_api_do_not_depend_on_the_server() {
-    for name in ["andante-client", "andante-feed", "andante-store"] {
+    for name in ["andante-client", "andante-feed", "andante-ingest", "andante-store"] {
         let mut inner = dependencies(name);
         inner.retain(|used| ["andante-server", "andante-cluster"].contains(&used.as_str()));
         assert!(inner.is_empty(), "{name} depends on {inner:?}");

@@ -82,7 +82,7 @@ Exit codes:
 #[derive(Debug, clap::Args)]
 pub(super) struct TargetArgs {
     /// Where the backups are kept: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required).
-    target: String,
+    pub(super) target: String,
     /// The URL of the storage service, such as https://minio.example:9000. For S3, the default is AWS_ENDPOINT_URL_S3,
     /// AWS_ENDPOINT_URL or Amazon's.
     #[arg(long, value_name = "URL")]

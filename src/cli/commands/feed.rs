@@ -92,7 +92,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Cancels `stop` at SIGTERM or Ctrl-C. Returns after the grace period that follows, or at a second signal. Poll it
 /// before the work that it guards, because that installs the signal handlers.
-async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
+pub(super) async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
     signal().await;
     stop.cancel();
     tokio::select! {

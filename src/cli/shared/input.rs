@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use andante_files::{FileError, text};
+use andante_ingest::WholeFileError;
 
 use super::failure::Failure;
 
@@ -17,5 +18,13 @@ pub(crate) fn unread(error: FileError) -> anyhow::Error {
         FileError::Unreadable { .. } => error.into(),
         // It is there, but not what it should be.
         _ => Failure::usage(error.to_string()).into(),
+    }
+}
+
+/// The failure of a command whose file of outcomes or reversals is refused.
+pub(crate) fn refused(error: WholeFileError) -> anyhow::Error {
+    match error {
+        WholeFileError::File(error) => unread(error),
+        WholeFileError::Content(why) => Failure::usage(why).into(),
     }
 }

@@ -19,7 +19,7 @@ use andante_files::{
 /// Every message of the contract.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let rules = Rules {
-        required: &["Candidate.track_id", "Candidate.relevance", "OutcomeEvent.token", "OutcomeEvent.kind"],
+        required: &["Candidate.track_id", "Candidate.relevance"],
         moments: Vec::from_iter(SETTINGS.iter().filter(|one| one.kind.is_moment()).map(|one| one.field)).leak(),
         moment: time::parse_at,
     };

@@ -1,0 +1,279 @@
+//! The same rows are read from every format, from any position, and around any damage.
+
+use std::{io::Write as _, sync::Arc};
+
+use ::parquet::{
+    basic::Compression,
+    data_type::{ByteArray, ByteArrayType, Int64Type},
+    file::{
+        properties::{WriterProperties, WriterVersion},
+        writer::SerializedFileWriter,
+    },
+    schema::parser::parse_message_type,
+};
+use andante_api::json::token_to_text;
+use andante_files::text::LINE_BYTES_MAX;
+use bytes::Bytes;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{MappingOptions, Play};
+
+const TOKEN: [u8; 64] = {
+    let mut token = [0xfb; 64];
+    token[0] = 3;
+    token
+};
+
+/// The rows with their lines and meanings, and each position with the number of rows before it.
+#[derive(Default)]
+struct Seen {
+    rows: Vec<(u64, String)>,
+    pauses: Vec<(Position, usize)>,
+}
+
+impl Sink for Seen {
+    fn row(&mut self, line: u64, entry: Entry) {
+        let meaning = match entry {
+            Entry::Outcome(event) => {
+                assert_eq!(event.token, TOKEN);
+                let kind = event.kind().as_str_name().trim_start_matches("OUTCOME_KIND_");
+                let (last, new) = (if event.last { " last" } else { "" }, if event.new_listener { " new" } else { "" });
+                format!("{kind} {}{last}{new}", event.stream_ms)
+            }
+            Entry::Reversal(Play::Token(token)) => (if token == TOKEN { "reversal" } else { "another" }).to_owned(),
+            Entry::Reversal(Play::Id(_)) => "reversal by id".to_owned(),
+            Entry::NoToken { .. } => "no token".to_owned(),
+            Entry::Ignored => "ignored".to_owned(),
+            Entry::Bad(bad) => format!("bad {}{}", bad.field.map(|field| field + ": ").unwrap_or_default(), bad.why),
+        };
+        self.rows.push((line, meaning));
+    }
+
+    fn pause(&mut self, position: Position) -> bool {
+        self.pauses.push((position, self.rows.len()));
+        true
+    }
+}
+
+fn mapping(options: Value) -> Result<Mapping, String> {
+    Mapping::new(&serde_json::from_value::<MappingOptions>(options).expect("has known keys"))
+}
+
+fn filled(text: &str) -> String {
+    let standard = token_to_text(&TOKEN).replace('-', "+").replace('_', "/") + "==";
+    text.replace("<T>", &token_to_text(&TOKEN))
+        .replace("<URL>", &standard.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D"))
+        .replace("<STANDARD>", &standard)
+        .replace("<HEX>", &TOKEN.map(|byte| format!("{byte:02X}")).concat())
+        .replace("<ID>", &format!("p{}", "0a".repeat(41)))
+}
+
+/// The blocks are small, so that the reader pauses often.
+fn read_from(bytes: &[u8], from: Position, is_complete: bool, options: Value) -> (Seen, Result<(), Unfinished>) {
+    let (bytes, mut seen) = (Bytes::copy_from_slice(bytes), Seen::default());
+    let (size, block_bytes) = (bytes.len() as u64, 50 + bytes.len() as u64 / 50);
+    let content = Content::new(size, block_bytes, Box::new(move |range| Ok(bytes.slice(range.start as usize..range.end as usize))));
+    let ended = file(&content, from, is_complete, &mapping(options).expect("is valid"), &mut seen);
+    (seen, ended)
+}
+
+#[track_caller]
+fn assert_means(text: &str, options: Value, expected: &[(u64, &str)]) {
+    let (seen, ended) = read_from(filled(text).as_bytes(), Position::default(), true, options);
+    assert_eq!((ended, seen.rows.len()), (Ok(()), expected.len()), "{:?}", seen.rows);
+    for ((line, meaning), (expected_line, expected)) in seen.rows.iter().zip(expected) {
+        let is_that = expected.strip_prefix("bad ").map_or(meaning == expected, |why| meaning.starts_with("bad ") && meaning.contains(why));
+        assert!(is_that && line == expected_line, "line {line} is {meaning:?}, not line {expected_line} with {expected:?}");
+    }
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).expect("writes");
+    encoder.finish().expect("writes")
+}
+
+fn zstd(bytes: &[u8]) -> Vec<u8> {
+    ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Fastest)
+}
+
+#[test]
+fn rows_mean_what_their_mapping_says() {
+    let cases: Value = serde_json::from_str(include_str!("cases.json")).expect("is JSON");
+    for case in cases["mappings"].as_array().expect("a list") {
+        let rows = case["rows"].as_array().expect("a list").iter();
+        let (texts, meanings): (Vec<_>, Vec<_>) = rows.map(|row| (row[0].as_str().unwrap(), row[1].as_str().unwrap())).unzip();
+        assert_means(&texts.join("\n"), case["mapping"].clone(), &(1..).zip(meanings).collect::<Vec<_>>());
+    }
+    for case in cases["refused"].as_array().expect("a list") {
+        let error = mapping(case[0].clone()).expect_err("is refused");
+        assert!(error.contains(case[1].as_str().expect("a text")), "{error}");
+    }
+}
+
+#[test]
+fn a_broken_row_takes_no_other_row_with_it() {
+    let (save, long) = ("{\"token\": \"<T>\", \"kind\": \"save\"}", "x".repeat(2 * LINE_BYTES_MAX));
+    let json = format!("en\": \"<T>\"}}\n{save}\n{{\"a\": [1,\nrubbish\n\u{feff}{save}\n{{\"a\": \"{long}\"}}\n\0\0{save}");
+    let expected = [(1, "bad expected a JSON object"), (2, "SAVE 0"), (3, "bad cut off"), (4, "bad rubbish"), (5, "SAVE 0")];
+    assert_means(&json, json!({}), &[&expected[..], &[(6, "bad longer than"), (7, "SAVE 0")]].concat());
+
+    let table = format!(
+        "Plays of March\n\nnote,token,kind\n\"a\nb\",<T>,save\n\"cut\nx,<T>,save\nx,<T>\nnote,token,kind\n{long}\n,,\n\
+         \"a\"b,<T>,save\nx,\\N,\n\"q\",<T>,save,\n\"open"
+    );
+    let expected = [(4, "SAVE 0"), (6, "bad never closed"), (7, "SAVE 0"), (8, "bad expected 3 fields"), (10, "bad longer")];
+    let more = [(12, "bad doubled"), (13, "no token"), (14, "SAVE 0"), (15, "bad never closed")];
+    assert_means(&table, json!({}), &[&expected[..], &more].concat());
+    let nested = "kind;payload\nsave;\"{\"\"promo\"\": \"\"<T>\"\"}\"\nsave;\n";
+    assert_means(nested, json!({"token_field": "payload.promo"}), &[(2, "SAVE 0"), (3, "no token")]);
+}
+
+#[test]
+fn lists_may_be_longer_than_a_line_may_be() {
+    let count = LINE_BYTES_MAX / 60;
+    let json = format!("[{}]", vec!["{\"token\": \"<T>\", \"kind\": \"save\"}"; count].join(","));
+    assert_means(&json, json!({}), &vec![(1, "SAVE 0"); count]);
+    let reverse = json!({"as": "reversal", "reason": "fraud"});
+    assert_means(&vec!["<T>"; count].join(", "), reverse, &vec![(1, "reversal"); count]);
+}
+
+#[test]
+fn what_is_no_log_is_refused_with_its_cause() {
+    let cases: [(Vec<u8>, &str); 8] = [
+        (b"promo,event\nx,y\n".into(), "a header with the column `token`. Its columns are \"promo, event\""),
+        (b"token,event\n".into(), "no column `kind`"),
+        (b"token,kind,Kind\nx,y,z\n".into(), "names `kind` twice"),
+        (filled("<T>,save\ntoken,kind\n").into(), "a header with the column `token`"),
+        (b"BZh91AY&SY".into(), "compressed with bzip2"),
+        (b"\x04\x22\x4d\x18....".into(), "compressed with LZ4"),
+        (b"Obj\x01....".into(), "Avro"),
+        (gzip(b"PAR1...."), "not compressed as a whole"),
+    ];
+    for (bytes, cause) in cases {
+        let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
+        assert!(matches!(&ended, Err(Unfinished::Unreadable(why)) if why.contains(cause)), "{cause}: {ended:?}");
+        assert!(seen.rows.is_empty());
+    }
+}
+
+/// Each of the 2,500 rows has its number as its length, in tenths of a second. Every third one has no token.
+fn parquet(compression: Compression, version: WriterVersion) -> Vec<u8> {
+    let schema = "message log { required int64 played (DECIMAL(9,1)); optional group promo { optional binary token; } }";
+    let properties = WriterProperties::builder().set_compression(compression).set_writer_version(version);
+    let properties = Arc::new(properties.set_data_page_row_count_limit(300).set_write_batch_size(100).build());
+    let mut writer = SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(schema).unwrap()), properties).unwrap();
+    for rows in [1..2_201, 2_201..2_501] {
+        let (rows, mut group): (Vec<i64>, _) = (rows.collect(), writer.next_row_group().unwrap());
+        let mut column = group.next_column().unwrap().unwrap();
+        column.typed::<Int64Type>().write_batch(&rows, None, None).unwrap();
+        column.close().unwrap();
+        let levels: Vec<i16> = rows.iter().map(|row| if row % 3 == 0 { (row % 2) as i16 } else { 2 }).collect();
+        let token = |row: &i64| if row % 3 == 1 { TOKEN.to_vec() } else { filled("<T>").into_bytes() };
+        let tokens: Vec<ByteArray> = rows.iter().filter(|row| *row % 3 != 0).map(|row| token(row).into()).collect();
+        let mut column = group.next_column().unwrap().unwrap();
+        column.typed::<ByteArrayType>().write_batch(&tokens, Some(&levels), None).unwrap();
+        column.close().unwrap();
+        group.close().unwrap();
+    }
+    writer.into_inner().unwrap()
+}
+
+fn of_parquet() -> Value {
+    json!({"token_field": "promo.token", "length_field": "played", "length_unit": "s", "as": "stream"})
+}
+
+/// pyarrow has written the samples, which have the first 30 of these rows.
+#[test]
+fn parquet_is_read_with_every_supported_compression_and_from_any_row() {
+    let meaning = |row: u64| if row.is_multiple_of(3) { "no token".to_owned() } else { format!("STREAM {}", row * 100) };
+    let expected: Vec<_> = (1..=2_500).map(|row| (row, meaning(row))).collect();
+    let own = [(Compression::SNAPPY, WriterVersion::PARQUET_1_0), (Compression::UNCOMPRESSED, WriterVersion::PARQUET_2_0)];
+    for bytes in own.map(|(compression, version)| parquet(compression, version)) {
+        for rows in [0, 1, 1_024, 2_200, 2_499, 2_500] {
+            let (seen, ended) = read_from(&bytes, Position { lines: rows, ..Position::default() }, true, of_parquet());
+            assert_eq!((ended, &seen.rows[..]), (Ok(()), &expected[rows as usize..]));
+            assert!(seen.pauses.iter().all(|(position, before)| position.lines == rows + *before as u64));
+        }
+        let (_, ended) = read_from(&bytes[..bytes.len() - 9], Position::default(), true, of_parquet());
+        assert!(matches!(ended, Err(Unfinished::Cut(why)) if why.contains("footer")));
+    }
+    let foreign: [&[u8]; 2] = [include_bytes!("samples/gzip-v1.parquet"), include_bytes!("samples/zstd-v2.parquet")];
+    for bytes in foreign {
+        let (seen, ended) = read_from(bytes, Position::default(), true, of_parquet());
+        assert_eq!((ended, &seen.rows[..]), (Ok(()), &expected[..30]));
+    }
+    let (_, ended) = read_from(include_bytes!("samples/brotli-v1.parquet"), Position::default(), true, of_parquet());
+    assert!(matches!(&ended, Err(Unfinished::Unreadable(why)) if why.contains("compressed with BROTLI")), "{ended:?}");
+}
+
+/// A log of good and bad rows, as JSON lines or as a table.
+fn log() -> impl Strategy<Value = String> {
+    let json = prop::sample::select(vec![
+        "{\"token\": \"<T>\", \"kind\": \"stream\", \"stream_ms\": #}",
+        "{\n \"token\": \"<T>\",\n \"kind\": \"stream\",\n \"stream_ms\": #\n}",
+        "{\"title\": \"é\"}",
+        "{\"token\": \"<T",
+        "{\"token\":",
+        "",
+    ]);
+    let table = prop::sample::select(vec!["<T>,stream,#,é", "<T>,stream,#,\"a\nb\"", ",,,x", "<T>,stream", "<T>,\"", ""]);
+    let joined = |head: &'static str| {
+        move |rows: Vec<&str>| {
+            let rows = rows.iter().zip(1_000..).map(|(row, number)| row.replace('#', &number.to_string()) + "\n");
+            filled(&(head.to_owned() + &rows.collect::<String>()))
+        }
+    };
+    prop_oneof![
+        prop::collection::vec(json, 0..12).prop_map(joined("{}\n")),
+        prop::collection::vec(table, 0..12).prop_map(joined("token,kind,stream_ms,note\n")),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_log_is_the_same_however_it_is_saved_and_wherever_it_is_continued(log in log(), split in any::<prop::sample::Index>()) {
+        let plain = read_from(log.as_bytes(), Position::default(), true, json!({})).0.rows;
+        let (first, second) = log.as_bytes().split_at(split.index(log.len()));
+        let skippable = b"\x50\x2a\x4d\x18\x01\0\0\0x".to_vec();
+        for bytes in [
+            log.clone().into_bytes(),
+            format!("\u{feff}{}", log.replace('\n', "\r\n")).into_bytes(),
+            log.replace('\n', "\r").into_bytes(),
+            log.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            [gzip(first), gzip(second)].concat(),
+            [skippable, zstd(first), zstd(second)].concat(),
+        ] {
+            let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
+            prop_assert_eq!((ended, &seen.rows), (Ok(()), &plain));
+            for (position, before) in seen.pauses {
+                // A position may lag behind the rows that were passed on, but never runs ahead.
+                let rest = read_from(&bytes, position, true, json!({})).0.rows;
+                prop_assert!(plain.ends_with(&rest) && before + rest.len() >= plain.len(), "{position:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn half_a_row_waits_for_its_other_half(log in log(), cut in any::<prop::sample::Index>()) {
+        let whole = read_from(log.as_bytes(), Position::default(), true, json!({})).0.rows;
+        let begun = read_from(&log.as_bytes()[..cut.index(log.len())], Position::default(), false, json!({})).0;
+        let position = begun.pauses.last().map(|(position, _)| *position).unwrap_or_default();
+        let rest = read_from(log.as_bytes(), position, true, json!({})).0.rows;
+        prop_assert!(whole.starts_with(&begun.rows) && whole.ends_with(&rest), "{:?}", begun.rows);
+        prop_assert!(begun.rows.len() + rest.len() >= whole.len());
+    }
+
+    #[test]
+    fn any_text_is_read_without_a_panic(text in r#"([\[\]{}:,\n\r 1é"\\]|"token"|"events":|token,kind\n){0,16}"#, is_whole_file: bool) {
+        let mut mapping = mapping(json!({"as": "reversal", "reason": "fraud"})).expect("is valid");
+        mapping.is_whole_file = is_whole_file;
+        let mut seen = Seen::default();
+        let _any = stream(Box::new(text.as_bytes()), &mapping, &mut seen);
+        prop_assert!(seen.rows.iter().all(|(line, _)| (1..=text.split(['\n', '\r']).count() as u64).contains(line)));
+    }
+}
