@@ -3,7 +3,7 @@
 # names.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-# Add backup.yaml to make backups on a schedule, and feed.yaml to export the feed.
+# Add backup.yaml to make backups on a schedule, feed.yaml to export the feed, and ingest.yaml to bill a play log.
 resources: [andante.yaml]
 images:
   - { name: andante, newName: andante, newTag: latest }

@@ -717,6 +717,40 @@ tests:
               summary: "Ticks on node-1:7401 start up to 1.99s late, so pacing reacts slowly"
               runbook: deploy/alerts.md#andantetickslate
 
+  - name: one reader of play logs waits, one gets its plays too late, and one finds no tokens
+    interval: 1m
+    input_series:
+      - { series: 'andante_ingest_waiting_seconds{job="andante-ingest",instance="a:7403"}', values: '0+60x20' }
+      - { series: 'andante_ingest_waiting_seconds{job="andante-ingest",instance="b:7403"}', values: '0x20' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="a:7403",result="billed"}', values: '0+99x20' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="a:7403",result="bad"}', values: '0+1x20' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="b:7403",result="billed"}', values: '0+90x20' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="b:7403",result="too_late"}', values: '0+10x20' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="c:7403",result="billed"}', values: '0x1520' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",instance="c:7403",result="no_token"}', values: '0+9x1520' }
+    alert_rule_test:
+      - alertname: AndanteIngestStalls
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { instance: "a:7403", job: andante-ingest, severity: critical }
+            exp_annotations:
+              summary: "The reader of play logs on a:7403 is down or waiting, so plays are not billed"
+              runbook: deploy/alerts.md#andanteingeststalls
+      - alertname: AndanteIngestLosesPlays
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { instance: "b:7403", job: andante-ingest, severity: warning }
+            exp_annotations:
+              summary: "The reader of play logs on b:7403 rejects many rows, or a whole file"
+              runbook: deploy/alerts.md#andanteingestlosesplays
+      - alertname: AndanteIngestFindsNoPlays
+        eval_time: 25h10m
+        exp_alerts:
+          - exp_labels: { instance: "c:7403", job: andante-ingest, severity: warning }
+            exp_annotations:
+              summary: "The reader of play logs on c:7403 has found no token for more than a day"
+              runbook: deploy/alerts.md#andanteingestfindsnoplays
+
   - name: one table is nearly full
     interval: 1m
     input_series:

@@ -376,6 +376,36 @@ groups:
           summary: "Ticks on {{ $labels.instance }} start up to {{ $value | humanizeDuration }} late, so pacing reacts slowly"
           runbook: deploy/alerts.md#andantetickslate
 
+  - name: andante-ingest
+    rules:
+      - alert: AndanteIngestStalls
+        expr: andante_ingest_waiting_seconds > 0 or up{job="andante-ingest"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The reader of play logs on {{ $labels.instance }} is down or waiting, so plays are not billed"
+          runbook: deploy/alerts.md#andanteingeststalls
+
+      - alert: AndanteIngestLosesPlays
+        # Rows without a token are left out, because most plays are not promoted.
+        expr: |
+          sum by (job, instance) (rate(andante_ingest_rows_total{result=~"bad|refused|too_late"}[1h]))
+            / sum by (job, instance) (rate(andante_ingest_rows_total{result!~"no_token|ignored"}[1h])) > 0.02
+            or sum by (job, instance) (increase(andante_ingest_bad_files_total[1h])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The reader of play logs on {{ $labels.instance }} rejects many rows, or a whole file"
+          runbook: deploy/alerts.md#andanteingestlosesplays
+
+      - alert: AndanteIngestFindsNoPlays
+        expr: sum by (job, instance) (increase(andante_ingest_rows_total{result!~"no_token|ignored"}[1h])) == 0
+        for: 25h
+        labels: { severity: warning }
+        annotations:
+          summary: "The reader of play logs on {{ $labels.instance }} has found no token for more than a day"
+          runbook: deploy/alerts.md#andanteingestfindsnoplays
+
   - name: andante-feed
     rules:
       - alert: AndanteFeedLags

@@ -1,5 +1,5 @@
-# Makes the Prometheus Operator scrape the nodes. Some installations select a PodMonitor only if it has a certain label,
-# such as `release`.
+# Makes the Prometheus Operator scrape the nodes and the reader of play logs. Some installations select a PodMonitor
+# only if it has a certain label, such as `release`.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -7,8 +7,9 @@ metadata:
   namespace: andante
 spec:
   selector:
-    matchLabels: { app.kubernetes.io/name: andante }
-  # The value of this label becomes the job's name. The alerts expect it to be `andante`.
+    matchExpressions:
+      - { key: app.kubernetes.io/name, operator: In, values: [andante, andante-ingest] }
+  # The value of this label becomes the job's name. The alerts expect these names.
   jobLabel: app.kubernetes.io/name
   podMetricsEndpoints:
     - { port: http, interval: 15s }

@@ -24,6 +24,9 @@ pub mod spreadsheets {}
 #[doc = include_str!("reports.md")]
 pub mod reports {}
 
+#[doc = include_str!("play-logs.md")]
+pub mod play_logs {}
+
 #[doc = include_str!("data.md")]
 pub mod data {}
 

@@ -47,8 +47,8 @@ impl Plays {
         self.counter.replace(self.counter.get() + 1)
     }
 
-    /// Bills at least this many plays, and returns their tokens.
-    pub(crate) fn bill(&self, count: usize) -> Vec<Vec<u8>> {
+    /// Returns the tokens of at least this many placements.
+    pub(crate) fn place(&self, count: usize) -> Vec<Vec<u8>> {
         let mut tokens = Vec::new();
         while tokens.len() < count {
             tokens.extend(until("placements", || {
@@ -58,6 +58,12 @@ impl Plays {
                 Some(placements.into_iter().map(|placement| placement.token)).filter(|tokens| tokens.len() > 0)
             }));
         }
+        tokens
+    }
+
+    /// Bills at least this many plays, and returns their tokens.
+    pub(crate) fn bill(&self, count: usize) -> Vec<Vec<u8>> {
+        let tokens = self.place(count);
         let reported = self.runtime.block_on(self.client.report(tokens.iter().map(stream).collect()));
         let is_billed = |status| matches!(status, v1::OutcomeStatus::Billed | v1::OutcomeStatus::Duplicate);
         assert!(reported.as_ref().is_ok_and(|all| all.iter().all(|one| is_billed(one.status))), "{reported:?}");

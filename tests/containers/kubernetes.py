@@ -158,7 +158,7 @@ def start_storage(kubernetes: Kubernetes) -> None:
     create = urllib.request.Request(BUCKET, method="PUT", headers=SIGNED)
     kubernetes.runtime.until("the storage service", lambda: fetch(create) is not None)
     keys = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "any"}
-    for secret in ("andante-backup", "andante-feed"):
+    for secret in ("andante-backup", "andante-feed", "andante-ingest"):
         kubernetes.secrets[secret] = keys | {"AWS_ENDPOINT_URL_S3": f"http://{GATEWAY}:{STORAGE_PORT}"}
 
 
@@ -191,6 +191,17 @@ def check(runtime: Runtime) -> None:
     scheduler = kubernetes.run_file("backup.yaml", "Deployment")
     runtime.until("a backup", lambda: any(one["latest_ms"] for one in ask(nodes[0], "cluster status")["backups"]))
     scheduler.stop(TERMINATED)
+
+    step("Kubernetes: read a play log")
+    ingest_token = nodes[0].andante("access token create ingest --role outcome")
+    kubernetes.secrets["andante-ingest-token"] = {"ingest-token": ingest_token}
+    log = f"token,kind\n{'A' * 86},SAVE\n".encode()
+    upload = urllib.request.Request(f"{BUCKET}/plays/a.csv", log, SIGNED | {"content-type": "text/csv"}, method="PUT")
+    assert fetch(upload) is not None
+    reader = kubernetes.run_file("ingest.yaml", "Deployment")
+    refused = 'andante_ingest_rows_total{result="refused"} 1'
+    runtime.until("the forged token", lambda: refused in (fetch(f"http://{reader.address}:7403/metrics") or ""))
+    reader.stop()
 
     step("Kubernetes: andante-0 loses its volume")
     nodes[0].kill()

@@ -30,6 +30,8 @@ mod failover;
 mod feed;
 mod files;
 mod formats;
+#[cfg(target_os = "linux")]
+mod ingest;
 mod labels;
 #[cfg(target_os = "linux")]
 mod maintenance;

@@ -84,9 +84,8 @@ class Cluster:
         self._tracks = [f"track-{number}" for number in range(campaigns)]
         for track in self._tracks:
             money = {"budget": Decimal(10**9), "price": Decimal("0.000001")}
-            self.client.create_campaign(
-                track, owner="label", track_ids=[track], end=timedelta(days=1), late_window=timedelta(hours=1), **money
-            )
+            times = {"end": timedelta(days=1), "hold": timedelta(minutes=10), "late_window": timedelta(hours=1)}
+            self.client.create_campaign(track, owner="label", track_ids=[track], **money, **times)
 
     def _ask(self, node: int, words: str) -> bytes | None:
         command = [self._program, *words.split(), "--json", "--addr", self._ports[node][0]]

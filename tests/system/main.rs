@@ -12,6 +12,7 @@ mod dangers;
 mod durability;
 mod failover;
 mod feed;
+mod ingest;
 mod java;
 mod market;
 mod python;

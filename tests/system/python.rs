@@ -10,7 +10,7 @@ use andante_testkit::skip::or_skip;
 
 use crate::{
     clients::{Nodes, python_environment},
-    common::{files, repository, succeed},
+    common::{ANDANTE, files, repository, succeed},
 };
 
 const SERVICE_CONFIG: &str = "src/client/service-config.json";
@@ -21,6 +21,7 @@ fn install() -> Result<PathBuf, String> {
     let folders = ["src/api/proto/andante/v1", "src/client/python", "src/client/python/andante"];
     let sources = folders.iter().flat_map(|folder| files(&repository(folder)));
     let inputs: Vec<PathBuf> = sources.chain([versions.clone()]).collect();
+    let client = format!("{}[kafka]", client.display());
     python_environment("python", &["--constraint".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
 }
 
@@ -56,4 +57,12 @@ fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
     let variables = plain.get_envs().filter_map(|(name, value)| Some((name, value?)));
     succeed(unittest(&python, &["live"]).envs(variables)).unwrap_or_else(|problems| panic!("{problems}"));
     nodes.fail_over(Command::new(&python).arg(repository("tests/python/load.py")));
+}
+
+#[test]
+fn the_kafka_consumer_bills_each_play_once_through_rebalances_and_kills() {
+    let test = "the_kafka_consumer_bills_each_play_once_through_rebalances_and_kills";
+    let Some(python) = or_skip(test, install()) else { return };
+    let ran = succeed(unittest(&python, &["kafka_consumer"]).env("PROGRAM", ANDANTE));
+    ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
