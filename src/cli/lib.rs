@@ -14,8 +14,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use self::shared::exit_code;
 use self::{
     commands::{
-        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, ingest, lift, man,
-        market, node, outcome, owner, replay, report, reverse, score, server, track,
+        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, ingest,
+        lift, man, market, node, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
 };

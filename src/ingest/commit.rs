@@ -111,7 +111,8 @@ impl Files {
     /// Fails early if the rejects could not be written later. It leaves no empty file behind.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let is_new = self.rejects.symlink_metadata().is_err();
-        let opened = open(&self.rejects, true).and_then(|_| if is_new { fs::remove_file(&self.rejects) } else { Ok(()) });
+        let opened =
+            open(&self.rejects, true).and_then(|_| if is_new { fs::remove_file(&self.rejects) } else { Ok(()) });
         opened.map_err(|source| StoreError::Io { path: self.rejects.clone(), source })
     }
 

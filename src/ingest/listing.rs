@@ -20,8 +20,19 @@ use crate::read::content::Content;
 const BUCKET_BLOCK_BYTES: u64 = 4 << 20;
 /// The endings of files that are still being copied, or that only describe other files.
 const TEMPORARY: [&str; 13] = [
-    ".tmp", ".temp", ".part", ".partial", ".filepart", ".crdownload", ".inprogress", "._copying_", ".swp", "~", ".crc",
-    ".lock", "_$folder$",
+    ".tmp",
+    ".temp",
+    ".part",
+    ".partial",
+    ".filepart",
+    ".crdownload",
+    ".inprogress",
+    "._copying_",
+    ".swp",
+    "~",
+    ".crc",
+    ".lock",
+    "_$folder$",
 ];
 
 /// What distinguishes the contents that a name has had.
@@ -104,7 +115,9 @@ impl Shelf {
             } else if self.is_wanted(name) {
                 match path.metadata() {
                     Ok(file) if file.is_file() => found(format!("{prefix}{name}"), Version::from(&file)),
-                    Err(error) if error.kind() != ErrorKind::NotFound => result = result.and(Err(io_error(&path)(error))),
+                    Err(error) if error.kind() != ErrorKind::NotFound => {
+                        result = result.and(Err(io_error(&path)(error)))
+                    }
                     _ => {}
                 }
             }
@@ -115,9 +128,10 @@ impl Shelf {
     /// Rotation appends a dot or a hyphen and a number to the name of the rejects.
     fn is_own(&self, path: &Path) -> bool {
         let path = path.as_os_str().as_encoded_bytes();
-        self.own.iter().filter_map(|own| path.strip_prefix(own.as_os_str().as_encoded_bytes())).any(|rest| {
-            matches!(rest, [] | [b'.' | b'-', b'0'..=b'9', ..])
-        })
+        self.own
+            .iter()
+            .filter_map(|own| path.strip_prefix(own.as_os_str().as_encoded_bytes()))
+            .any(|rest| matches!(rest, [] | [b'.' | b'-', b'0'..=b'9', ..]))
     }
 
     fn is_wanted(&self, name: &str) -> bool {
@@ -167,7 +181,8 @@ impl Shelf {
                 return Ok(Some((Content::of_file(file, &path, version.size), version)));
             }
         };
-        let key = Key::parse(format!("{}/{name}", bucket.prefix)).map_err(|error| StoreError::Invalid(error.to_string()))?;
+        let key =
+            Key::parse(format!("{}/{name}", bucket.prefix)).map_err(|error| StoreError::Invalid(error.to_string()))?;
         let (store, runtime, shown) = (Arc::clone(&bucket.store), self.runtime.clone(), self.shown(name));
         let expected = listed.clone();
         let fetch = move |range: std::ops::Range<u64>| {
@@ -181,7 +196,11 @@ impl Shelf {
                 Ok((Version::from(object.meta.clone()), object.bytes().await?))
             });
             match fetched {
-                Ok((now, bytes)) if is_same_object(&now, &expected) && bytes.len() as u64 == range.end - range.start => Ok(bytes),
+                Ok((now, bytes))
+                    if is_same_object(&now, &expected) && bytes.len() as u64 == range.end - range.start =>
+                {
+                    Ok(bytes)
+                }
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => Err(replaced()),
                 Err(error) => Err(failed("reading", &shown)(error)),
             }

@@ -9,8 +9,12 @@ use serde::{Deserialize, Serialize};
 /// The word that stands for all words without a meaning of their own.
 const ANY_WORD: &str = "*";
 /// Other names of fields in a log that has only reversals.
-const ALIASES: [(Part, &str); 4] =
-    [(Part::Token, "tokens"), (Part::Token, "delivery_token"), (Part::Token, "placement_token"), (Part::Id, "placement_ids")];
+const ALIASES: [(Part, &str); 4] = [
+    (Part::Token, "tokens"),
+    (Part::Token, "delivery_token"),
+    (Part::Token, "placement_token"),
+    (Part::Id, "placement_ids"),
+];
 
 /// A mapping as users write it, in options or in a JSON file. The Kafka consumer reads the same file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -67,7 +71,8 @@ impl FromStr for Action {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = ACTIONS.iter().find(|(name, _)| is_same(name, text.trim())).map(|(_, action)| *action);
-        found.ok_or_else(|| format!("{text:?} is not a kind. Write one of {}", ACTIONS.map(|(name, _)| name).join(", ")))
+        found
+            .ok_or_else(|| format!("{text:?} is not a kind. Write one of {}", ACTIONS.map(|(name, _)| name).join(", ")))
     }
 }
 
@@ -163,7 +168,9 @@ impl Mapping {
                 return Err(format!("--reason: must have 1 to {REVERSAL_REASON_BYTES_MAX} bytes, but has {bytes}"));
             }
         }
-        words.extend(ACTIONS.iter().filter(|(_, action)| *action != Action::Ignore).map(|&(name, to)| (name.into(), to)));
+        words.extend(
+            ACTIONS.iter().filter(|(_, action)| *action != Action::Ignore).map(|&(name, to)| (name.into(), to)),
+        );
         for ((name, action), number) in ACTIONS[..API_KINDS].iter().zip(1..) {
             words.extend([format!("outcome-kind-{name}"), format!("{number}")].map(|word| (word, *action)));
         }

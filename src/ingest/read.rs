@@ -119,7 +119,12 @@ fn decoded(input: Input<'_>) -> Result<Input<'_>, Unfinished> {
     Err(Unfinished::Unreadable(why.to_owned()))
 }
 
-fn rows(mut lines: Lines<'_>, mut layout: Layout<'_>, is_complete: bool, sink: &mut dyn Sink) -> Result<(), Unfinished> {
+fn rows(
+    mut lines: Lines<'_>,
+    mut layout: Layout<'_>,
+    is_complete: bool,
+    sink: &mut dyn Sink,
+) -> Result<(), Unfinished> {
     let mut done = if layout.is_between_rows() { lines.line_start() } else { Position::default() };
     let ended = loop {
         match lines.next() {

@@ -3,10 +3,7 @@
 //! A report that the cluster has refused keeps its fields under the API's names, so the file is itself a log that can be
 //! read again.
 
-use andante_api::{
-    json::token_to_text,
-    v1::{OutcomeEvent, OutcomeKind},
-};
+use andante_api::{json::token_to_text, v1::OutcomeEvent};
 use serde::Serialize;
 
 use crate::entry::{Bad, Play};
@@ -26,7 +23,7 @@ pub(crate) struct Reject {
 #[serde(untagged)]
 enum Row {
     Text { text: String },
-    Outcome { token: String, kind: OutcomeKind, stream_ms: u64, last: bool, new_listener: bool },
+    Outcome { token: String, kind: &'static str, stream_ms: u64, last: bool, new_listener: bool },
     Token { token: String, kind: &'static str },
     Id { placement_id: String, kind: &'static str },
     None {},
@@ -44,7 +41,8 @@ impl Reject {
 
     pub(crate) fn of_outcome(line: u64, event: &OutcomeEvent, status: impl Serialize, detail: String) -> Self {
         let OutcomeEvent { stream_ms, last, new_listener, .. } = *event;
-        let row = Row::Outcome { token: token_to_text(&event.token), kind: event.kind(), stream_ms, last, new_listener };
+        let kind = event.kind().as_str_name().trim_start_matches("OUTCOME_KIND_");
+        let row = Row::Outcome { token: token_to_text(&event.token), kind, stream_ms, last, new_listener };
         Self::refused(line, status, detail, row)
     }
 

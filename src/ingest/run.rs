@@ -12,7 +12,7 @@ use andante_client::Client;
 use andante_files::text::Input;
 use andante_store::{StoreError, Target, normalize};
 use async_recursion::async_recursion as boxed;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, stream::FuturesOrdered};
 use tokio::{
     runtime::Handle,
     sync::mpsc::{self, Receiver},
@@ -150,24 +150,27 @@ async fn send_all(
     finished: mpsc::Sender<Batch>,
     stop: &CancellationToken,
 ) -> Result<(), IngestError> {
-    let batches = stream::unfold(&mut unsent, |unsent| async move {
-        let batch = match stop.run_until_cancelled(unsent.recv()).await {
-            Some(batch) => batch,
-            None => timeout(SILENCE_MAX, unsent.recv()).await.ok()?,
-        };
-        Some((batch?, unsent))
-    });
-    let mut order = Order::default();
-    let sent = batches.map(|batch| AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order))));
-    let mut sent = std::pin::pin!(sent.buffered(BATCHES_AT_ONCE));
-    loop {
-        let next = tokio::select! {
-            next = sent.next() => next,
+    let (mut order, mut sending, mut is_reading) = (Order::default(), FuturesOrdered::new(), true);
+    while is_reading || !sending.is_empty() {
+        tokio::select! {
+            batch = next_batch(&mut unsent, stop), if is_reading && sending.len() < BATCHES_AT_ONCE => match batch {
+                Some(batch) => sending.push_back(AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order)))),
+                None => is_reading = false,
+            },
+            Some(sent) = sending.next() => {
+                let _has_failed = finished.send(sent.expect("a sender does not panic")?).await.is_err();
+            }
             // The committer has failed, and reports its own error.
-            () = finished.closed() => None,
-        };
-        let Some(batch) = next else { return Ok(()) };
-        let _has_failed = finished.send(batch.expect("a sender does not panic")?).await.is_err();
+            () = finished.closed() => break,
+        }
+    }
+    Ok(())
+}
+
+async fn next_batch(unsent: &mut Receiver<Batch>, stop: &CancellationToken) -> Option<Batch> {
+    match stop.run_until_cancelled(unsent.recv()).await {
+        Some(batch) => batch,
+        None => timeout(SILENCE_MAX, unsent.recv()).await.ok()?,
     }
 }
 

@@ -95,13 +95,19 @@ impl Scanner {
         while self.is_running() {
             let pass = self.pass();
             if is_first && pass.listed_files == 0 && pass.failure.is_none() {
-                monitor.tell("no_files", self.options.every.is_none(), format!("{} has no files to read", self.shelf.target));
+                monitor.tell(
+                    "no_files",
+                    self.options.every.is_none(),
+                    format!("{} has no files to read", self.shelf.target),
+                );
             }
             // A mistake in the source's name should show at once. Later, somebody can mount a disk or renew a key.
             let is_hopeless = self.options.every.is_none() || (is_first && pass.listed_files == 0);
             is_first = false;
             match pass.failure {
-                Some(error) if is_hopeless && !matches!(error, StoreError::Unavailable { .. }) => return Err(error.into()),
+                Some(error) if is_hopeless && !matches!(error, StoreError::Unavailable { .. }) => {
+                    return Err(error.into());
+                }
                 Some(error) => {
                     let outage = outage.get_or_insert_with(|| Outage::new(&monitor, self.patience));
                     runtime.block_on(self.stop.run_until_cancelled(outage.wait(error.to_string()))).transpose()?;
@@ -176,7 +182,8 @@ impl Scanner {
             if self.paused.contains_key(&name) {
                 return unread_ms = unread_ms.min(version.arrived_ms);
             }
-            let earlier = own.filter(|own| own.version.id == version.id).or_else(|| by_inode.get(&*version.id).copied());
+            let earlier =
+                own.filter(|own| own.version.id == version.id).or_else(|| by_inode.get(&*version.id).copied());
             due.push(Due { name, version, earlier: earlier.cloned() });
             backlog_bytes += due[due.len() - 1].unread_bytes();
             if due.len() == 2 * PASS_FILES_MAX {
@@ -220,7 +227,13 @@ impl Scanner {
         let ended = if progress.is_done {
             Ok(())
         } else {
-            let mut sink = FileSink { scanner: self, name: &name, progress: &mut progress, first_row: &mut first_row, recorded: began };
+            let mut sink = FileSink {
+                scanner: self,
+                name: &name,
+                progress: &mut progress,
+                first_row: &mut first_row,
+                recorded: began,
+            };
             read::file(&content, from, is_complete, &mapping, &mut sink)
         };
         // A compressed file that grows is decompressed from its start each time.

@@ -183,7 +183,8 @@ mod tests {
             (event::saved(&[]), InvalidToken, false, Tally::Refused),
         ] {
             let (detail, placement_id) = (String::new(), String::new());
-            let result = Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
+            let result =
+                Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
             assert_eq!(tally(&event, &result), expected, "{event:?} {status:?}");
         }
     }

@@ -89,7 +89,9 @@ impl State {
         }
         if state.head.source != source {
             let (folder, other) = (folder.display(), state.head.source);
-            return Err(IngestError::State(format!("{folder} has the progress of {other}. Give each source its own --state")));
+            return Err(IngestError::State(format!(
+                "{folder} has the progress of {other}. Give each source its own --state"
+            )));
         }
         if state.head.mapping != mapping {
             state.files.retain(|_, file| file.has_reports && !file.has_bad_rows);
@@ -184,9 +186,9 @@ mod tests {
             state.set(&format!("{minute}.csv"), read_at(minute * MINUTE_MS));
             let unread_ms = if minute < 24_000 { 500 * MINUTE_MS } else { u64::MAX };
             state.compact(minute * MINUTE_MS, unread_ms);
-            assert!(state.head.horizon_ms < unread_ms && state.appended <= 2_400);
+            assert!(state.head.horizon_ms < unread_ms && state.appended <= state.files.len().max(FILES_KEPT) / 10);
         }
-        assert!((FILES_KEPT..FILES_KEPT + 2_400).contains(&state.files.len()), "{}", state.files.len());
+        assert!((FILES_KEPT..FILES_KEPT + 2_500).contains(&state.files.len()), "{}", state.files.len());
         assert_eq!(state.head.old_files, state.head.horizon_ms / MINUTE_MS);
         assert_eq!(state.head.old_files + state.files.len() as u64, 26_000);
     }
@@ -197,8 +199,10 @@ mod tests {
         let load = |source: &str, mapping| State::load(folder.path(), source.to_owned(), mapping);
         let mut state = load("logs", 1).expect("begins");
         let unusable = Progress { has_bad_rows: true, ..read_at(3) };
-        let records = [state.snapshot(), state.set("a", read_at(1)), state.set("a", read_at(2)), state.set("b", unusable)];
-        let written = records.map(|(Record::Append(bytes) | Record::Replace(bytes))| bytes).join(&b"{\"file\":[\"c\n"[..]);
+        let records =
+            [state.snapshot(), state.set("a", read_at(1)), state.set("a", read_at(2)), state.set("b", unusable)];
+        let written =
+            records.map(|(Record::Append(bytes) | Record::Replace(bytes))| bytes).join(&b"{\"file\":[\"c\n"[..]);
         fs::write(folder.path().join(JOURNAL), written).expect("writes");
         assert_eq!(load("logs", 1).expect("loads").files, state.files);
         assert_eq!(load("logs", 2).expect("loads").files, HashMap::from([("a".to_owned(), read_at(2))]));

@@ -58,7 +58,9 @@ fn read(path: &Path, options: &MappingOptions) -> Result<Vec<(u64, Entry)>, Whol
         Some(content) => read::file(&content, Position::default(), true, &mapping, &mut all),
         None => match text::read(path, FILE_BYTES_MAX) {
             Ok(text) => read::stream(Box::new(text.as_bytes()), &mapping, &mut all),
-            Err(error @ FileError::TooLarge { .. }) => return Err(WholeFileError::Content(format!("{error}. {LARGER}"))),
+            Err(error @ FileError::TooLarge { .. }) => {
+                return Err(WholeFileError::Content(format!("{error}. {LARGER}")));
+            }
             Err(error) => return Err(WholeFileError::File(error)),
         },
     };

@@ -17,7 +17,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let [_, addresses, file] = &std::env::args().collect::<Vec<_>>()[..] else { bail!("usage: batches ADDRESSES FILE") };
+    let [_, addresses, file] = &std::env::args().collect::<Vec<_>>()[..] else {
+        bail!("usage: batches ADDRESSES FILE")
+    };
     let (tokens, client) = (std::fs::read(file)?, Client::production(ClientConfig::new(addresses.split(',')))?);
     // These are the sizes that `andante ingest` uses.
     let config = BatcherConfig { batch_events: 1_000, batches_in_flight: 8, ..BatcherConfig::default() };

@@ -88,7 +88,9 @@ def kills(bench: Bench) -> bool:
         with suppress(ValueError):
             rejects.append(json.loads(line))
     found, billed = {(reject["file"], reject["line"]) for reject in rejects}, cluster.billed()
-    print(f"{len(log.rows)} rows in {time.monotonic() - began:.1f} s, {killed} kills of the reader, {nodes_killed} of nodes")
+    print(
+        f"{len(log.rows)} rows in {time.monotonic() - began:.1f} s, {killed} readers and {nodes_killed} nodes killed"
+    )
     print(f"billed {billed} of {len(tokens)} plays")
     print(f"rejected {len(found & expected)} of {len(expected)} bad rows and {len(found - expected)} others")
     return billed == len(tokens) and found == expected
@@ -154,9 +156,15 @@ def memory(bench: Bench) -> bool:
     def write_parquet(size: int) -> None:
         # The token is inside a column of JSON text, so that the reader has to decode nearly every byte.
         def promo(token: bytes | None) -> str:
-            return json.dumps({"token": token and base64.b64encode(token).decode(), "trace": chance.randbytes(200).hex()})
+            return json.dumps(
+                {"token": token and base64.b64encode(token).decode(), "trace": chance.randbytes(200).hex()}
+            )
 
-        columns = {"event": ["ended"] * len(tokens), "played_s": [187.5] * len(tokens), "promo": list(map(promo, tokens))}
+        columns = {
+            "event": ["ended"] * len(tokens),
+            "played_s": [187.5] * len(tokens),
+            "promo": list(map(promo, tokens)),
+        }
         block = pa.table(columns)
         table = pa.concat_tables([block] * (size // block["promo"].nbytes + 1))
         parquet.write_table(table, file, row_group_size=len(table), use_dictionary=["event"])
@@ -191,7 +199,9 @@ def latency(bench: Bench) -> bool:
         until("the billing", lambda number=number: cluster.billed() == number, 0.002)
         seconds.append(time.monotonic() - began)
         time.sleep(0.05)
-    print(f"{len(seconds)} lines: median {statistics.median(seconds) * 1e3:.0f} ms, longest {max(seconds) * 1e3:.0f} ms")
+    print(
+        f"{len(seconds)} lines: median {statistics.median(seconds) * 1e3:.0f} ms, longest {max(seconds) * 1e3:.0f} ms"
+    )
     return max(seconds) <= LATENCY_MAX_S
 
 
@@ -208,7 +218,9 @@ def main() -> int:
     for name in args.measurements:
         print(f"== {name}: {MEASUREMENTS[name].__doc__}", flush=True)
         with TemporaryDirectory() as folder, Processes() as processes:
-            if not MEASUREMENTS[name](Bench(args.program.resolve(), args.scale, args.first_port, Path(folder), processes)):
+            if not MEASUREMENTS[name](
+                Bench(args.program.resolve(), args.scale, args.first_port, Path(folder), processes)
+            ):
                 missed.append(name)
     print(f"Missed: {', '.join(missed)}" if missed else "All targets were met.")
     return 1 if missed else 0

@@ -64,7 +64,8 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     let follow = "ingest logs --state state --mapping mapping.json --every 50ms --complete-after 1h";
 
     // Each part ends in the middle of a row.
-    let parts: Vec<&str> = text.as_bytes().chunks(text.len() / 6 + 1).map(|part| str::from_utf8(part).unwrap()).collect();
+    let parts: Vec<&str> =
+        text.as_bytes().chunks(text.len() / 6 + 1).map(|part| str::from_utf8(part).unwrap()).collect();
     for part in &parts[..2] {
         let (_reader, before) = (plays.spawn(follow), billed(&plays));
         append(&log, part);
@@ -80,7 +81,8 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     plays.cluster.kill(0);
     append(&log, &parts[3..].concat());
     reader.until_it_prints("the cluster does not answer", 1);
-    let address = reader.printed().split(['/']).find(|word| word.starts_with("127.0.0.1:")).expect("is named").to_owned();
+    let address =
+        reader.printed().split(['/']).find(|word| word.starts_with("127.0.0.1:")).expect("is named").to_owned();
     let (mut scrape, mut metrics) = (TcpStream::connect(address).expect("connects"), String::new());
     scrape.write_all(b"GET /metrics HTTP/1.1\r\nhost: reader\r\n\r\n").expect("sends");
     scrape.read_to_string(&mut metrics).expect("answers");
@@ -90,7 +92,9 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     second.until_it_prints("the cluster does not answer", 1);
     plays.cluster.restart(0);
     let end = format!("\"offset\":{}", text.len());
-    until("the end of the log", || fs::read_to_string(plays.path("state/progress.jsonl")).ok()?.contains(&end).then_some(()));
+    until("the end of the log", || {
+        fs::read_to_string(plays.path("state/progress.jsonl")).ok()?.contains(&end).then_some(())
+    });
     second.terminate();
 
     assert_eq!(billed(&plays), tokens.len() as u64);
@@ -98,7 +102,10 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     let rejects = rejects.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let lines: BTreeSet<u64> = rejects.map(|reject| reject["line"].as_u64().expect("a line")).collect();
     assert_eq!(lines, (1..).zip(&rows).filter(|(_, (_, is_bad))| *is_bad).map(|(line, _)| line).collect());
-    assert_eq!(plays.exits(0, "ingest logs --state state --mapping mapping.json --once").0, "There were no new rows.\n");
+    assert_eq!(
+        plays.exits(0, "ingest logs --state state --mapping mapping.json --once").0,
+        "There were no new rows.\n"
+    );
 }
 
 #[test]
@@ -109,14 +116,19 @@ fn a_pipe_bills_while_it_is_open_and_mistakes_get_their_exit_codes() {
     let (input, mut pipe) = pipe().expect("a pipe");
     let reader = plays.command("ingest - --json").stdin(input).stdout(Stdio::piped()).spawn();
     let mut reader = Killed(reader.expect("starts"));
-    for (count, line) in (1..).zip([format!("user;token;kind;stream_ms\nanna;{first};stream;187000\n"), format!("ben;{second};2;31000\n")]) {
+    for (count, line) in (1..)
+        .zip([format!("user;token;kind;stream_ms\nanna;{first};stream;187000\n"), format!("ben;{second};2;31000\n")])
+    {
         pipe.write_all(line.as_bytes()).expect("writes");
         until("the billing", || (billed(&plays) == count).then_some(()));
     }
     drop(pipe);
     let mut printed = String::new();
     reader.0.stdout.take().expect("is piped").read_to_string(&mut printed).expect("reads");
-    assert_eq!((reader.0.wait().expect("ends").code(), &summary(&printed)["billed_micros"]), (Some(0), &json!(2 * PRICE_MICROS)));
+    assert_eq!(
+        (reader.0.wait().expect("ends").code(), &summary(&printed)["billed_micros"]),
+        (Some(0), &json!(2 * PRICE_MICROS))
+    );
     assert!(!plays.path("andante-rejects.jsonl").exists());
 
     let id = placement_id::of_token(&tokens[1]).expect("is a token");

@@ -98,8 +98,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "src/ingest",
         &[
-            "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "state", "reject", "batch", "send",
-            "commit", "scan", "run",
+            "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "state", "reject", "batch",
+            "send", "commit", "scan", "run",
         ],
     ),
     (

@@ -76,7 +76,9 @@ class Cluster:
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.start(0)
         if nodes > 1:
-            self._join_token = json.loads(until("a join token", lambda: self._ask(0, "access join-token")))["join_token"]
+            self._join_token = json.loads(until("a join token", lambda: self._ask(0, "access join-token")))[
+                "join_token"
+            ]
         for node in range(1, nodes):
             self.start(node)
         until("a healthy cluster", lambda: self._ask(0, "cluster status"), 0.3)
@@ -174,7 +176,9 @@ class Kafka:
         about = [self._producer.list_topics(topic, PATIENCE_S) for topic in [*self.topics, self.REJECTS]]
         self.brokers = ",".join(f"{broker.host}:{broker.port}" for broker in about[0].brokers.values())
         self._partitions = len(about[0].topics[self.topics[0]].partitions)
-        self._reader = Consumer({"bootstrap.servers": self.brokers, "group.id": self.GROUP, "enable.auto.commit": False})
+        self._reader = Consumer(
+            {"bootstrap.servers": self.brokers, "group.id": self.GROUP, "enable.auto.commit": False}
+        )
         processes.callback(self._reader.close)
         self._ends = {(topic, number): 0 for topic in self.topics for number in range(self._partitions)}
 

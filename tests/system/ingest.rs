@@ -13,10 +13,16 @@ fn a_play_log_is_read_from_a_bucket() {
     let Some(program) = or_skip("a_play_log_is_read_from_a_bucket", install()) else { return };
     let plays = Plays::start(1, 1);
     let (storage, tokens) = (Storage::start(&program, plays.cluster.dir()), plays.place(3));
-    let run = |bucket: &str| format!("ingest s3://{bucket}/plays --endpoint http://{} --state {bucket} --once --json", storage.address);
-    let row = |at: usize| format!("{{\"token\": \"{}\", \"kind\": \"stream\", \"stream_ms\": 187000}}\n", token_to_text(&tokens[at]));
+    let run = |bucket: &str| {
+        format!("ingest s3://{bucket}/plays --endpoint http://{} --state {bucket} --once --json", storage.address)
+    };
+    let row = |at: usize| {
+        format!("{{\"token\": \"{}\", \"kind\": \"stream\", \"stream_ms\": 187000}}\n", token_to_text(&tokens[at]))
+    };
     plays.fails(4, &run("nowhere"), "NoSuchBucket");
-    let read = || plays.lines(&run("music")).pop().map(|summary| [summary["rows"].clone(), summary["results"]["billed"].clone()]);
+    let read = || {
+        plays.lines(&run("music")).pop().map(|summary| [summary["rows"].clone(), summary["results"]["billed"].clone()])
+    };
 
     // This object needs two requests.
     let filler = format!("{{\"note\": \"{}\"}}\n", "x".repeat(50_000)).repeat(100);

@@ -66,7 +66,11 @@ impl Storage {
     fn send(&self, method: &str, path: &str, body: &str) {
         let mut stream = TcpStream::connect(self.address).expect("connects");
         let end = "authorization: AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/s3/aws4_request\r\nconnection: close\r\n\r\n";
-        let head = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\ncontent-length: {}\r\n{end}{body}", self.address, body.len());
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nhost: {}\r\ncontent-length: {}\r\n{end}{body}",
+            self.address,
+            body.len()
+        );
         stream.write_all(head.as_bytes()).expect("sends");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("answers");

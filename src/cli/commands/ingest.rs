@@ -111,7 +111,8 @@ impl From<IngestError> for Failure {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let Args { source, state, rejects, once, name, every, complete_after, give_up_after, metrics, mapping, common } = args;
+    let Args { source, state, rejects, once, name, every, complete_after, give_up_after, metrics, mapping, common } =
+        args;
     let (mapping, client, output) = (mapping.mapping()?, common.client()?, Output::new(common.json));
     let is_bucket = source.target.contains("://");
     let every_ms = every.unwrap_or(if is_bucket { BUCKET_EVERY_MS } else { DIRECTORY_EVERY_MS });
@@ -123,7 +124,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let source = open(source, scan, output).await?;
     let has_end = match &source {
         Source::Files(..) if state.is_none() => {
-            return Err(Failure::usage("a directory or a bucket needs --state DIR, which remembers the progress").into());
+            return Err(
+                Failure::usage("a directory or a bucket needs --state DIR, which remembers the progress").into()
+            );
         }
         Source::Files(..) => once,
         Source::File(_) => true,
@@ -158,7 +161,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn open(source: TargetArgs, scan: ScanOptions, output: Output) -> anyhow::Result<Source> {
     if source.is_directory_with_bucket_options() {
-        let text = "--endpoint, --region, --addressing and --credentials are for a bucket, which begins with s3:// or gs://";
+        let text =
+            "--endpoint, --region, --addressing and --credentials are for a bucket, which begins with s3:// or gs://";
         return Err(Failure::usage(text).into());
     }
     let name = source.target.clone();

@@ -1,14 +1,13 @@
 //! `andante outcome`.
 
-use std::{io::Cursor, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use serde::Serialize;
-use serde_json::{Map, Value};
 
 use crate::shared::{
     connect::Common,
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
-    input::read_bounded,
+    input::refused,
     json,
     look::{counted, money},
     output::Output,
@@ -18,14 +17,9 @@ use andante_api::{
     json::token_from_text,
     v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
 };
-use andante_files::{
-    json::{Document, Node},
-    table::Table,
-    value,
-};
+use andante_files::value;
+use andante_ingest::{needs_length, read_outcomes};
 
-/// Largest file of events.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Shorter streams are rare: perhaps their length was told in seconds.
 const SHORT_MS: u64 = 1_000;
 
@@ -55,8 +49,8 @@ pub(crate) struct Args {
     /// Mark the listener as new to the track's artist. It counts for the audience in reports if the play is a stream.
     #[arg(long, requires = "stream_ms")]
     new_listener: bool,
-    /// Read the outcomes from a JSON or CSV file with the fields token, kind, stream_ms, last and new_listener. Use `-`
-    /// for standard input.
+    /// Read the outcomes from a JSON, CSV or Parquet file with the fields token, kind, stream_ms, last and new_listener.
+    /// Use `-` for standard input. One bad row refuses the whole file, so use `andante ingest` for a play log.
     #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms", "last", "new_listener"])]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -133,9 +127,7 @@ fn short_ms(event: &OutcomeEvent) -> Option<u64> {
 impl Args {
     fn events(&self) -> anyhow::Result<Vec<OutcomeEvent>> {
         let events: Result<Vec<_>, String> = match (&self.file, self.kind) {
-            (Some(path), _) => {
-                read_events(read_bounded(path, FILE_BYTES_MAX)?).map_err(|why| format!("{}: {why}", path.display()))
-            }
+            (Some(path), _) => return read_outcomes(path).map_err(refused),
             (None, Some(kind)) if self.stream_ms.is_none() && needs_length(kind, self.last) => {
                 Err("--last needs the play's total length. Add --stream-ms".to_owned())
             }
@@ -152,11 +144,6 @@ impl Args {
     }
 }
 
-/// Whether an event is judged by its length. Without one it would count as a short play, which does not bill a stream.
-fn needs_length(kind: OutcomeKind, last: bool) -> bool {
-    kind == OutcomeKind::Stream || (last && kind != OutcomeKind::NotUsed)
-}
-
 /// Tokens of the command line: `jq` leaves the quotes of JSON, and a variable that is not set leaves nothing.
 fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
     let tokens = typed.iter().flat_map(|tokens| value::list(tokens));
@@ -165,63 +152,6 @@ fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
         return Err("the token is empty, so nothing was reported".to_owned());
     }
     Ok(tokens)
-}
-
-/// Events as JSON in any layout, or as a table with a column for each field.
-fn read_events(text: String) -> Result<Vec<OutcomeEvent>, String> {
-    if !matches!(text.trim_start().chars().next(), Some('{' | '[') | None) {
-        return read_table(text);
-    }
-    let document = Document::new(&text);
-    let mut events = Vec::new();
-    for node in document.values()? {
-        // The contract's request has its events in a list.
-        let listed = node.members()?.into_iter().find(|(name, _)| name == "events");
-        let nodes = listed.map_or_else(|| Ok(vec![node]), |(_, list)| list.items())?;
-        for node in nodes {
-            events.push(read_event(node)?);
-        }
-    }
-    Ok(events)
-}
-
-fn read_table(text: String) -> Result<Vec<OutcomeEvent>, String> {
-    let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
-    let header = table.header().to_vec();
-    let mut events = Vec::new();
-    for row in table {
-        let row = row.map_err(|error| error.to_string())?;
-        // Some programs number the rows in a column without a name.
-        let cells = header.iter().cloned().zip(row.fields);
-        let cells = cells.filter(|(name, cell)| !name.is_empty() && !cell.is_empty());
-        let record: Map<String, Value> = cells.map(|(name, cell)| cell_to_json(name, cell)).collect();
-        let record = Value::Object(record).to_string();
-        let document = Document::at_line(row.line, &record);
-        for node in document.values()? {
-            events.push(read_event(node)?);
-        }
-    }
-    Ok(events)
-}
-
-/// Every cell is text, but a flag must be a JSON boolean. A cell that is not recognised gets the usual error later.
-fn cell_to_json(column: String, cell: String) -> (String, Value) {
-    let is_flag = matches!(&*column.to_lowercase().replace([' ', '_', '-'], ""), "last" | "newlistener");
-    let value = match cell.trim().to_lowercase().as_str() {
-        "true" | "yes" | "1" | "1.0" if is_flag => true.into(),
-        "false" | "no" | "0" | "0.0" if is_flag => false.into(),
-        _ => cell.into(),
-    };
-    (column, value)
-}
-
-fn read_event(node: Node<'_>) -> Result<OutcomeEvent, String> {
-    let (event, given): (OutcomeEvent, _) = json::record("OutcomeEvent", node)?;
-    if needs_length(event.kind(), event.last) && !given.iter().any(|field| field == "stream_ms") {
-        let line = node.line();
-        return Err(format!("line {line}, stream_ms: the value is missing. Write the stream's length, like 187000"));
-    }
-    Ok(event)
 }
 
 /// The highest code of a report's results is the command's.
@@ -241,7 +171,6 @@ fn exit_code(status: OutcomeStatus) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use andante_files::text;
 
     const PLAIN: &str = r#"{"token": "-_8AAQ", "kind": "STREAM", "stream_ms": 187000}"#;
     const TABLE: &str = "token,kind,stream_ms\n-_8AAQ,STREAM,187000\n";
@@ -251,7 +180,10 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<OutcomeEvent>, String> {
-        read_events(text::decode(bytes)?)
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, bytes).expect("writes");
+        read_outcomes(file.path())
+            .map_err(|error| error.to_string().replace(&format!("{}: ", file.path().display()), ""))
     }
 
     #[test]
@@ -272,6 +204,8 @@ mod tests {
             ("table with quotes", "\"token\",\"kind\",\"stream_ms\"\n\"-_8AAQ\",\"STREAM\",\"187000\"".to_owned()),
             ("table in another order", "Stream ms,Kind,Token\n187000,stream,-_8AAQ\n".to_owned()),
             ("table with empty rows", format!("{TABLE},,\n\n,,\n")),
+            ("further field", PLAIN.replace('{', "{\"user\": \"anna\", ")),
+            ("table with a title", format!("Plays of March\n\n{TABLE}")),
             ("table of pandas", ",token,kind,stream_ms\n0,-_8AAQ,STREAM,187000.0\n".to_owned()),
         ];
         variants.extend(texts.map(|(variant, text)| (variant, text.into_bytes())));
@@ -334,7 +268,7 @@ mod tests {
             (format!("{TABLE}-_8AAQ,BOUGHT,\n"), "line 3, kind: \"BOUGHT\" is unknown. Write one of IMPRESSION, "),
             (format!("{TABLE}-_8AAQ,SKIP\n"), "line 3: expected 3 fields as in the header, got 2"),
             (format!("{TABLE},SKIP,\n"), "line 3, token: the value is missing"),
-            ("token,kind,seconds\nAQID,STREAM,187\n".to_owned(), "line 2: unknown field `seconds`"),
+            ("token,kind,seconds\nAQID,STREAM,187\n".to_owned(), "line 2, stream_ms: the value is missing"),
             (r#"{"token": "AQID"}"#.to_owned(), "line 1, kind: the value is missing. Write one of"),
             (
                 r#"{"token": "AQID", "kind": "UNSPECIFIED"}"#.to_owned(),

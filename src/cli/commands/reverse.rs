@@ -6,12 +6,11 @@ use std::{mem::discriminant, path::PathBuf, process::ExitCode};
 
 use serde::Serialize;
 
-use self::tokens::{Play, Token};
+use self::tokens::Token;
 use crate::shared::{
     connect::Common,
     exit_code::{self, PARTLY_DONE},
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
-    input::read_bounded,
     json,
     look::{self, bar, counted, in_line, money},
     output::Output,
@@ -19,9 +18,8 @@ use crate::shared::{
 use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1::ReversalStatus};
 use andante_client::{Client, Reversed};
 use andante_files::value;
+use andante_ingest::Play;
 
-/// The largest file. It holds some 700,000 tokens.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 /// How many line numbers or token numbers a row of the table lists. `--json` has the result of every token.
 const PLACES_SHOWN: usize = 5;
 
@@ -37,8 +35,8 @@ pub(crate) struct Args {
     /// Why the plays are reversed, in up to 200 bytes. The feed shows it. Required.
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: String,
-    /// Read the plays from a file with one token or placement id on each line, or from a CSV or JSON file with the field
-    /// token or placement_id. Other fields are ignored. Use `-` for standard input.
+    /// Read the plays from a file with one token or placement id on each line, or from a CSV, JSON or Parquet file with
+    /// the field token or placement_id. Other fields are ignored. Use `-` for standard input.
     #[arg(long, short, conflicts_with = "tokens")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -72,8 +70,7 @@ struct Answer {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
     let tokens = match &args.file {
-        Some(path) => tokens::of_file(&read_bounded(path, FILE_BYTES_MAX)?)
-            .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?,
+        Some(path) => tokens::of_file(path, &args.reason)?,
         None => tokens::typed(&args.tokens).map_err(Failure::usage)?,
     };
     let answers = send(&args.common.client()?, &tokens, &args.reason, output).await?;

@@ -194,7 +194,8 @@ impl Row {
         if !mapping.is_whole_file || self.depth != 1 || self.is_rest {
             return false;
         }
-        let key = self.text.trim_ascii_end().strip_suffix(b":").and_then(|key| key.trim_ascii_end().strip_suffix(b"\""));
+        let key =
+            self.text.trim_ascii_end().strip_suffix(b":").and_then(|key| key.trim_ascii_end().strip_suffix(b"\""));
         let key = key.and_then(|key| key.rsplit(|byte| *byte == b'"').next()).unwrap_or_default();
         let has_no_token = || {
             let closed = format!("{}null}}", String::from_utf8_lossy(&self.text));

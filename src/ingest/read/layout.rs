@@ -59,7 +59,11 @@ impl<'a> Layout<'a> {
                 break Self::Json(Json::new(mapping));
             }
             let words = entries(&text);
-            if is_first && mapping.only_reverses() && words.iter().take(2).all(|word| is_play(word)) && !words.is_empty() {
+            if is_first
+                && mapping.only_reverses()
+                && words.iter().take(2).all(|word| is_play(word))
+                && !words.is_empty()
+            {
                 break Self::List(mapping, String::new());
             }
             // Lines above the header are skipped only if they have no token, because their plays would be lost.

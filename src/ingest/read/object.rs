@@ -16,14 +16,19 @@ use crate::{
 /// The cells of a row that is one JSON object.
 pub(super) fn cells<'a>(mapping: &Mapping, text: &'a str) -> serde_json::Result<Cells<'a>> {
     let mut cells = Cells::default();
-    members(text, &mapping.fields, |field: &Field| &field.path, |field, cell| {
-        let earlier = &mut cells[field.part as usize];
-        if matches!(earlier, Cell::Absent | Cell::Null) {
-            *earlier = cell;
-            return true;
-        }
-        matches!(cell, Cell::Absent | Cell::Null) || cell == *earlier
-    })?;
+    members(
+        text,
+        &mapping.fields,
+        |field: &Field| &field.path,
+        |field, cell| {
+            let earlier = &mut cells[field.part as usize];
+            if matches!(earlier, Cell::Absent | Cell::Null) {
+                *earlier = cell;
+                return true;
+            }
+            matches!(cell, Cell::Absent | Cell::Null) || cell == *earlier
+        },
+    )?;
     Ok(cells)
 }
 
@@ -32,12 +37,17 @@ pub(super) fn descend<'a>(cell: Cell<'a>, path: &str) -> serde_json::Result<Cell
     fn find<'a>(text: &'a str, path: &str) -> serde_json::Result<Cell<'a>> {
         let mut found = Cell::Absent;
         if text.trim_start().starts_with('{') {
-            members(text, &[path], |path| path, |_, cell| {
-                if matches!(found, Cell::Absent | Cell::Null) {
-                    found = cell;
-                }
-                true
-            })?;
+            members(
+                text,
+                &[path],
+                |path| path,
+                |_, cell| {
+                    if matches!(found, Cell::Absent | Cell::Null) {
+                        found = cell;
+                    }
+                    true
+                },
+            )?;
         }
         Ok(found)
     }

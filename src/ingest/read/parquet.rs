@@ -29,7 +29,8 @@ pub(super) fn read(content: &Content, skipped: u64, mapping: &Mapping, sink: &mu
 
 fn read_groups(content: &Content, skipped: u64, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
     let footer = ParquetMetaDataReader::new().parse_and_finish(content);
-    let footer = footer.map_err(|error| Unfinished::Cut(format!("its Parquet footer is missing or damaged ({error})")))?;
+    let footer =
+        footer.map_err(|error| Unfinished::Cut(format!("its Parquet footer is missing or damaged ({error})")))?;
     let schema = footer.file_metadata().schema_descr();
     let names: Vec<String> = schema.columns().iter().map(|column| column.path().string()).collect();
     let columns = mapping.columns(&names).map_err(|field| no_column(field, &names))?;
@@ -156,8 +157,12 @@ impl Chunk {
             ColumnReader::BoolColumnReader(reader) => values(reader, count, present, Stored::Flag),
             ColumnReader::Int32ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
             ColumnReader::Int64ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
-            ColumnReader::FloatColumnReader(reader) => values(reader, count, present, |x| Stored::Number(x.to_string())),
-            ColumnReader::DoubleColumnReader(reader) => values(reader, count, present, |x| Stored::Number(x.to_string())),
+            ColumnReader::FloatColumnReader(reader) => {
+                values(reader, count, present, |x| Stored::Number(x.to_string()))
+            }
+            ColumnReader::DoubleColumnReader(reader) => {
+                values(reader, count, present, |x| Stored::Number(x.to_string()))
+            }
             ColumnReader::ByteArrayColumnReader(reader) => values(reader, count, present, bytes),
             ColumnReader::FixedLenByteArrayColumnReader(reader) => values(reader, count, present, |x| bytes(x.into())),
             ColumnReader::Int96ColumnReader(_) => {

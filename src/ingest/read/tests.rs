@@ -74,7 +74,11 @@ fn filled(text: &str) -> String {
 fn read_from(bytes: &[u8], from: Position, is_complete: bool, options: Value) -> (Seen, Result<(), Unfinished>) {
     let (bytes, mut seen) = (Bytes::copy_from_slice(bytes), Seen::default());
     let (size, block_bytes) = (bytes.len() as u64, 50 + bytes.len() as u64 / 50);
-    let content = Content::new(size, block_bytes, Box::new(move |range| Ok(bytes.slice(range.start as usize..range.end as usize))));
+    let content = Content::new(
+        size,
+        block_bytes,
+        Box::new(move |range| Ok(bytes.slice(range.start as usize..range.end as usize))),
+    );
     let ended = file(&content, from, is_complete, &mapping(options).expect("is valid"), &mut seen);
     (seen, ended)
 }
@@ -84,8 +88,13 @@ fn assert_means(text: &str, options: Value, expected: &[(u64, &str)]) {
     let (seen, ended) = read_from(filled(text).as_bytes(), Position::default(), true, options);
     assert_eq!((ended, seen.rows.len()), (Ok(()), expected.len()), "{:?}", seen.rows);
     for ((line, meaning), (expected_line, expected)) in seen.rows.iter().zip(expected) {
-        let is_that = expected.strip_prefix("bad ").map_or(meaning == expected, |why| meaning.starts_with("bad ") && meaning.contains(why));
-        assert!(is_that && line == expected_line, "line {line} is {meaning:?}, not line {expected_line} with {expected:?}");
+        let is_that = expected
+            .strip_prefix("bad ")
+            .map_or(meaning == expected, |why| meaning.starts_with("bad ") && meaning.contains(why));
+        assert!(
+            is_that && line == expected_line,
+            "line {line} is {meaning:?}, not line {expected_line} with {expected:?}"
+        );
     }
 }
 
@@ -104,7 +113,8 @@ fn rows_mean_what_their_mapping_says() {
     let cases: Value = serde_json::from_str(include_str!("cases.json")).expect("is JSON");
     for case in cases["mappings"].as_array().expect("a list") {
         let rows = case["rows"].as_array().expect("a list").iter();
-        let (texts, meanings): (Vec<_>, Vec<_>) = rows.map(|row| (row[0].as_str().unwrap(), row[1].as_str().unwrap())).unzip();
+        let (texts, meanings): (Vec<_>, Vec<_>) =
+            rows.map(|row| (row[0].as_str().unwrap(), row[1].as_str().unwrap())).unzip();
         assert_means(&texts.join("\n"), case["mapping"].clone(), &(1..).zip(meanings).collect::<Vec<_>>());
     }
     for case in cases["refused"].as_array().expect("a list") {
@@ -116,15 +126,18 @@ fn rows_mean_what_their_mapping_says() {
 #[test]
 fn a_broken_row_takes_no_other_row_with_it() {
     let (save, long) = ("{\"token\": \"<T>\", \"kind\": \"save\"}", "x".repeat(2 * LINE_BYTES_MAX));
-    let json = format!("en\": \"<T>\"}}\n{save}\n{{\"a\": [1,\nrubbish\n\u{feff}{save}\n{{\"a\": \"{long}\"}}\n\0\0{save}");
-    let expected = [(1, "bad expected a JSON object"), (2, "SAVE 0"), (3, "bad cut off"), (4, "bad rubbish"), (5, "SAVE 0")];
+    let json =
+        format!("en\": \"<T>\"}}\n{save}\n{{\"a\": [1,\nrubbish\n\u{feff}{save}\n{{\"a\": \"{long}\"}}\n\0\0{save}");
+    let expected =
+        [(1, "bad expected a JSON object"), (2, "SAVE 0"), (3, "bad cut off"), (4, "bad rubbish"), (5, "SAVE 0")];
     assert_means(&json, json!({}), &[&expected[..], &[(6, "bad longer than"), (7, "SAVE 0")]].concat());
 
     let table = format!(
         "Plays of March\n\nnote,token,kind\n\"a\nb\",<T>,save\n\"cut\nx,<T>,save\nx,<T>\nnote,token,kind\n{long}\n,,\n\
          \"a\"b,<T>,save\nx,\\N,\n\"q\",<T>,save,\n\"open"
     );
-    let expected = [(4, "SAVE 0"), (6, "bad never closed"), (7, "SAVE 0"), (8, "bad expected 3 fields"), (10, "bad longer")];
+    let expected =
+        [(4, "SAVE 0"), (6, "bad never closed"), (7, "SAVE 0"), (8, "bad expected 3 fields"), (10, "bad longer")];
     let more = [(12, "bad doubled"), (13, "no token"), (14, "SAVE 0"), (15, "bad never closed")];
     assert_means(&table, json!({}), &[&expected[..], &more].concat());
     let nested = "kind;payload\nsave;\"{\"\"promo\"\": \"\"<T>\"\"}\"\nsave;\n";
@@ -161,10 +174,12 @@ fn what_is_no_log_is_refused_with_its_cause() {
 
 /// Each of the 2,500 rows has its number as its length, in tenths of a second. Every third one has no token.
 fn parquet(compression: Compression, version: WriterVersion) -> Vec<u8> {
-    let schema = "message log { required int64 played (DECIMAL(9,1)); optional group promo { optional binary token; } }";
+    let schema =
+        "message log { required int64 played (DECIMAL(9,1)); optional group promo { optional binary token; } }";
     let properties = WriterProperties::builder().set_compression(compression).set_writer_version(version);
     let properties = Arc::new(properties.set_data_page_row_count_limit(300).set_write_batch_size(100).build());
-    let mut writer = SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(schema).unwrap()), properties).unwrap();
+    let mut writer =
+        SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(schema).unwrap()), properties).unwrap();
     for rows in [1..2_201, 2_201..2_501] {
         let (rows, mut group): (Vec<i64>, _) = (rows.collect(), writer.next_row_group().unwrap());
         let mut column = group.next_column().unwrap().unwrap();
@@ -188,9 +203,11 @@ fn of_parquet() -> Value {
 /// pyarrow has written the samples, which have the first 30 of these rows.
 #[test]
 fn parquet_is_read_with_every_supported_compression_and_from_any_row() {
-    let meaning = |row: u64| if row.is_multiple_of(3) { "no token".to_owned() } else { format!("STREAM {}", row * 100) };
+    let meaning =
+        |row: u64| if row.is_multiple_of(3) { "no token".to_owned() } else { format!("STREAM {}", row * 100) };
     let expected: Vec<_> = (1..=2_500).map(|row| (row, meaning(row))).collect();
-    let own = [(Compression::SNAPPY, WriterVersion::PARQUET_1_0), (Compression::UNCOMPRESSED, WriterVersion::PARQUET_2_0)];
+    let own =
+        [(Compression::SNAPPY, WriterVersion::PARQUET_1_0), (Compression::UNCOMPRESSED, WriterVersion::PARQUET_2_0)];
     for bytes in own.map(|(compression, version)| parquet(compression, version)) {
         for rows in [0, 1, 1_024, 2_200, 2_499, 2_500] {
             let (seen, ended) = read_from(&bytes, Position { lines: rows, ..Position::default() }, true, of_parquet());
@@ -219,7 +236,8 @@ fn log() -> impl Strategy<Value = String> {
         "{\"token\":",
         "",
     ]);
-    let table = prop::sample::select(vec!["<T>,stream,#,é", "<T>,stream,#,\"a\nb\"", ",,,x", "<T>,stream", "<T>,\"", ""]);
+    let table =
+        prop::sample::select(vec!["<T>,stream,#,é", "<T>,stream,#,\"a\nb\"", ",,,x", "<T>,stream", "<T>,\"", ""]);
     let joined = |head: &'static str| {
         move |rows: Vec<&str>| {
             let rows = rows.iter().zip(1_000..).map(|(row, number)| row.replace('#', &number.to_string()) + "\n");

@@ -43,13 +43,21 @@ fn read(lengths: &[u64], events: &[&'static str]) -> Read {
 
 /// Runs once, as a new process would, and saves the journal.
 fn scan(target: Target, state: &Path, complete_after: Duration, mapping: &MappingOptions) -> Read {
-    let (runtime, events, (queue, mut batches)) = (Runtime::new().expect("starts"), Arc::new(Mutex::new(Vec::new())), mpsc::channel(100));
+    let (runtime, events, (queue, mut batches)) =
+        (Runtime::new().expect("starts"), Arc::new(Mutex::new(Vec::new())), mpsc::channel(100));
     let heard = Arc::clone(&events);
-    let (monitor, mapping) = (Monitor::new(move |notice| heard.lock().push(notice.event)), Mapping::new(mapping).expect("is valid"));
+    let (monitor, mapping) =
+        (Monitor::new(move |notice| heard.lock().push(notice.event)), Mapping::new(mapping).expect("is valid"));
     fs::create_dir_all(state).expect("creates");
     let scanner = Scanner {
         state: State::load(state, target.to_string(), mapping.digest).expect("loads"),
-        shelf: Shelf { target, only: None, patterns: Vec::new(), own: vec![state.to_owned()], runtime: runtime.handle().clone() },
+        shelf: Shelf {
+            target,
+            only: None,
+            patterns: Vec::new(),
+            own: vec![state.to_owned()],
+            runtime: runtime.handle().clone(),
+        },
         options: ScanOptions { complete_after, ..ScanOptions::default() },
         patience: Some(Duration::ZERO),
         stop: CancellationToken::new(),
@@ -122,7 +130,8 @@ fn a_bucket_is_read_again_after_a_wrong_mapping_and_where_an_object_was_replaced
         runtime.block_on(store.put(&key.into(), row.into())).expect("stores");
     };
     let run = |prefix: &str, token_field: &str| {
-        let bucket = Bucket { store: Arc::clone(&store), prefix: prefix.into(), url: "s3://music".into(), endpoint: None };
+        let bucket =
+            Bucket { store: Arc::clone(&store), prefix: prefix.into(), url: "s3://music".into(), endpoint: None };
         let mapping = MappingOptions { token_field: Some(token_field.to_owned()), ..MappingOptions::default() };
         scan(Target::Bucket(bucket), &folder.path().join(prefix), Duration::MAX, &mapping)
     };

@@ -49,7 +49,8 @@ pub(super) struct MappingArgs {
 }
 
 fn word_and_kind(typed: &str) -> Result<(String, String), &'static str> {
-    let (word, kind) = typed.rsplit_once('=').ok_or("write it like play_ended=last-stream, or use --as for all rows")?;
+    let (word, kind) =
+        typed.rsplit_once('=').ok_or("write it like play_ended=last-stream, or use --as for all rows")?;
     Ok((word.to_owned(), kind.to_owned()))
 }
 

@@ -39,7 +39,9 @@ impl View {
                 // A service keeps running even if its output is closed.
                 let _unread = output.next(&json!({"event": event, "message": message}), |_| String::new());
             } else {
-                bar.suspend(|| output.note(format!("{}{}", if is_warning { "warning: " } else { "" }, in_line(&message))));
+                bar.suspend(|| {
+                    output.note(format!("{}{}", if is_warning { "warning: " } else { "" }, in_line(&message)))
+                });
             }
         })
     }
@@ -109,7 +111,8 @@ impl View {
             text += &format!(" Credited {}.", money(counts.credited_micros));
         }
         let rejected = [(counts.rejects() - counts.bad_files, "row"), (counts.bad_files, "file")];
-        let rejected: Vec<String> = rejected.iter().filter(|(count, _)| *count > 0).map(|(n, noun)| counted(*n, noun)).collect();
+        let rejected: Vec<String> =
+            rejected.iter().filter(|(count, _)| *count > 0).map(|(n, noun)| counted(*n, noun)).collect();
         if !rejected.is_empty() {
             text += &format!(" Rejected {} into {}.", rejected.join(" and "), self.rejects.display());
         }
@@ -120,5 +123,9 @@ impl View {
 fn progress(counts: &Counts, backlog_bytes: u64) -> String {
     let (billed, skipped) = (counts.of(Tally::Billed), counts.of(Tally::NoToken) + counts.of(Tally::Ignored));
     let left = if backlog_bytes > 0 { format!(", {} MB to read", mb(backlog_bytes)) } else { String::new() };
-    format!("{}: {billed} billed, {skipped} skipped, {} rejected{left}", counted(counts.rows(), "row"), counts.rejects())
+    format!(
+        "{}: {billed} billed, {skipped} skipped, {} rejected{left}",
+        counted(counts.rows(), "row"),
+        counts.rejects()
+    )
 }

@@ -2,29 +2,11 @@
 //!
 //! A reversal cannot be undone. The whole input is therefore checked before the first token is sent.
 
-use std::{io::Cursor, path::Path};
+use std::path::Path;
 
-use crate::shared::json;
-use andante_api::{json::token_from_text, placement_id};
-use andante_files::{
-    json::{Document, Node},
-    table::Table,
-    value,
-};
-
-/// Every token is longer than this. The limit rejects ordinary words, many of which are valid base64.
-const TOKEN_BYTES_MIN: usize = 32;
-/// A table's header is looked for among this many lines.
-const TITLE_LINES_MAX: usize = 30;
-/// The names of the column or key that holds the plays.
-const FIELDS: [&str; 6] = ["token", "tokens", "delivery_token", "placement_token", "placement_id", "placement_ids"];
-
-/// What names a play.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Play {
-    Token(Vec<u8>),
-    Id(String),
-}
+use crate::shared::{input::refused, json};
+use andante_files::value;
+use andante_ingest::{Play, read_reversals};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Token {
@@ -35,11 +17,12 @@ pub(super) struct Token {
 
 /// Reads the tokens on the command line. An empty argument is an error, because it usually is an unset shell variable.
 pub(super) fn typed(typed: &[String]) -> Result<Vec<Token>, String> {
-    let entries = entries(&typed.join("\n"));
+    // `jq` prints a token with quotation marks.
+    let entries = value::list(&typed.join("\n").replace(['"', ' ', '\t'], "\n"));
     if entries.is_empty() {
         return Err("the token is empty, so nothing was reversed".to_owned());
     }
-    let token = |(text, place): (&String, u64)| match decode(text) {
+    let token = |(text, place): (&String, u64)| match text.parse() {
         Ok(play) => Ok(Token { play, place }),
         Err(why) if text.contains('.') || Path::new(text).is_file() => {
             Err(format!("{why}, or read a file with --file"))
@@ -50,75 +33,9 @@ pub(super) fn typed(typed: &[String]) -> Result<Vec<Token>, String> {
 }
 
 /// Reads JSON in any layout, a table with a column of tokens, or a list. An error names the line.
-pub(super) fn of_file(text: &str) -> Result<Vec<Token>, String> {
-    if text.trim_start().starts_with(['{', '[']) {
-        return of_json(text);
-    }
-    let table_at = |text: String| {
-        let table = Table::new(Box::new(Cursor::new(text))).ok()?;
-        Some((FIELDS.iter().find_map(|field| table.column(field))?, table))
-    };
-    let lines = || text.split_inclusive('\n');
-    // Lines above the header are skipped only if they have no token, because a skipped play would stay billed.
-    let mut titles =
-        lines().take(TITLE_LINES_MAX).take_while(|line| entries(line).iter().all(|cell| decode(cell).is_err()));
-    let header = titles.position(|line| table_at(line.to_owned()).is_some());
-    let without_title = |header: usize| "\n".repeat(header) + &lines().skip(header).collect::<String>();
-    let Some((column, table)) = header.map(without_title).and_then(table_at) else {
-        let listed =
-            lines().zip(1..).flat_map(|(line, place)| entries(line).into_iter().map(move |text| (text, place)));
-        return json::all(listed.map(|(text, place)| token(&text, place))).map_err(|why| {
-            format!(
-                "{why}\n  The file needs one token on each line, or a header with the column `token` or `placement_id`"
-            )
-        });
-    };
-    json::all(
-        table.map(|row| row.map_err(|error| error.to_string()).and_then(|row| token(&row.fields[column], row.line))),
-    )
-}
-
-fn of_json(text: &str) -> Result<Vec<Token>, String> {
-    let document = Document::new(text);
-    let mut found = Vec::new();
-    document.values()?.into_iter().try_for_each(|node| add(node, &mut found))?;
-    json::all(found.into_iter().map(|node| token(&node.text()?, node.line())))
-}
-
-/// Adds the tokens of a string, of an object with a token, or of a request of Report or Reverse.
-fn add<'a>(node: Node<'a>, found: &mut Vec<Node<'a>>) -> Result<(), String> {
-    if node.is_text() {
-        found.push(node);
-        return Ok(());
-    }
-    let members = node.members()?;
-    let is_wanted = |key: &str| key == "events" || FIELDS.iter().any(|field| field.eq_ignore_ascii_case(key));
-    match members.into_iter().find(|(key, _)| is_wanted(key)) {
-        Some((key, list)) if key.ends_with('s') => list.items()?.into_iter().try_for_each(|item| add(item, found)),
-        Some((_, token)) => {
-            found.push(token);
-            Ok(())
-        }
-        None => Err(format!("line {}, token: the value is missing", node.line())),
-    }
-}
-
-/// The entries of a list, without the quotation marks that `jq` prints.
-fn entries(text: &str) -> Vec<String> {
-    value::list(&text.replace(['"', ' ', '\t'], "\n"))
-}
-
-fn token(text: &str, line: u64) -> Result<Token, String> {
-    decode(text).map(|play| Token { play, place: line }).map_err(|why| format!("line {line}: {why}"))
-}
-
-fn decode(text: &str) -> Result<Play, String> {
-    if text.trim().starts_with(['p', 'P']) && text.trim()[1..].bytes().all(|letter| letter.is_ascii_hexdigit()) {
-        let id = placement_id::parse(text.trim()).map(|_| Play::Id(text.trim().to_owned()));
-        return id.ok_or_else(|| format!("{text:?} is not a placement id. Copy the whole id"));
-    }
-    let bytes = token_from_text(text.trim()).ok().filter(|bytes| bytes.len() >= TOKEN_BYTES_MIN);
-    bytes.map(Play::Token).ok_or_else(|| format!("{text:?} is not a token. Copy the whole token from the placement"))
+pub(super) fn of_file(path: &Path, reason: &str) -> anyhow::Result<Vec<Token>> {
+    let plays = read_reversals(path, reason).map_err(refused)?;
+    Ok(plays.into_iter().map(|(place, play)| Token { play, place }).collect())
 }
 
 #[cfg(test)]
@@ -127,7 +44,10 @@ mod tests {
 
     /// Reads a file in which `<1>` and `<2>` stand for two tokens.
     fn read(text: &str) -> Result<Vec<(u8, u64)>, String> {
-        let tokens = of_file(&text.replace("<1>", &"AQEB".repeat(20)).replace("<2>", &"AgIC".repeat(20)))?;
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, text.replace("<1>", &"AQEB".repeat(20)).replace("<2>", &"AgIC".repeat(20)))
+            .expect("writes");
+        let tokens = of_file(file.path(), "fraud").map_err(|error| error.to_string())?;
         let mark = |play: &Play| match play {
             Play::Token(bytes) => bytes[0],
             Play::Id(id) => id.len() as u8,
@@ -163,7 +83,7 @@ mod tests {
             ("<1>\nanna\n", "line 2: \"anna\" is not a token"),
             ("id,listener\n<1>,anna\n", "a header with the column `token`"),
             ("<1>\ntoken\n<2>\n", "line 2: \"token\" is not a token"),
-            ("token,listener\n<1>,anna\n,ben\n", "line 3: \"\" is not a token"),
+            ("token,listener\n<1>,anna\n,ben\n", "line 3, token: the value is missing"),
             ("token,listener\n<1>\n", "line 2: expected 2 fields"),
             ("{\"token\": \"<1>\"}\n{\"listener\": \"ben\"}", "line 2, token: the value is missing"),
         ] {

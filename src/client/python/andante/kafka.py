@@ -185,7 +185,9 @@ class PlayConsumer:
         for reject in rejects:
             key, value = reject
             try:
-                self._producer.produce(self._rejects, value.encode(), key.encode(), on_delivery=partial(on_delivery, reject))
+                self._producer.produce(
+                    self._rejects, value.encode(), key.encode(), on_delivery=partial(on_delivery, reject)
+                )
             except (BufferError, KafkaException) as error:
                 failed[reject] = error
         while self._producer.flush(5 * RETRY_S):
