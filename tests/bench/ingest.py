@@ -88,9 +88,7 @@ def kills(bench: Bench) -> bool:
         with suppress(ValueError):
             rejects.append(json.loads(line))
     found, billed = {(reject["file"], reject["line"]) for reject in rejects}, cluster.billed()
-    print(
-        f"{len(log.rows)} rows in {time.monotonic() - began:.1f} s, {killed} readers and {nodes_killed} nodes killed"
-    )
+    print(f"{len(log.rows)} rows in {time.monotonic() - began:.1f} s, {killed} readers and {nodes_killed} nodes killed")
     print(f"billed {billed} of {len(tokens)} plays")
     print(f"rejected {len(found & expected)} of {len(expected)} bad rows and {len(found - expected)} others")
     return billed == len(tokens) and found == expected
