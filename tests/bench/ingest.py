@@ -72,7 +72,7 @@ def kills(bench: Bench) -> bool:
         reader = bench.ingest(cluster, logs, "--state", "state", "--once")
         with suppress(subprocess.TimeoutExpired):
             # The lives grow, so that the run also ends on a slow machine.
-            assert reader.wait(chance.uniform(0.2, 0.5) + killed / 50) in (0, 8)
+            assert reader.wait(chance.uniform(0.3, 0.6) * 1.12**killed) in (0, 8)
             break
         if killed % 3 == 1 and nodes_killed < 4:
             node, nodes_killed = nodes_killed % 3, nodes_killed + 1
