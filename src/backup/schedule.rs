@@ -10,13 +10,16 @@
 //!
 //! The scheduler's working directory contains two entries:
 //! - `making/` is the backup in progress. If it has a manifest, it is complete but not yet stored in the target.
-//! - `andante-backup.lock` is locked by the process that uses the directory.
+//! - `andante-backup.lock` is locked by the process that uses the directory. If it disappears, the directory's volume
+//!   has been unmounted. The scheduler then waits, because backups below the mount point would be hidden later.
 
 use std::{
     convert::Infallible,
     fs::{File, TryLockError},
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -81,7 +84,7 @@ pub struct Scheduler {
     /// The name under which the cluster knows this scheduler. It stays the same after a restart.
     name: String,
     /// The lock on the working directory. Closing the file releases it.
-    _lock: File,
+    lock: Mutex<File>,
 }
 
 /// What a scheduler knows about its target.
@@ -119,12 +122,12 @@ impl Scheduler {
                 return Err(StoreError::Invalid(why.to_owned()).into());
             }
         };
-        let lock = lock(&work_dir).map_err(BackupError::io(&work_dir))?;
+        let lock = files::private_dir(&work_dir).and_then(|()| lock(&work_dir)).map_err(BackupError::io(&work_dir))?;
         let lock = lock.ok_or_else(|| TargetError::Busy(work_dir.clone()))?;
         // Only Linux has this file. On other systems, the path alone identifies the scheduler.
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let name = format!("{}:{}", host.trim(), work_dir.display());
-        Ok(Self { client, target, schedule, work_dir, name, _lock: lock })
+        Ok(Self { client, target, schedule, work_dir, name, lock: Mutex::new(lock) })
     }
 
     /// Makes backups until the future is dropped.
@@ -197,6 +200,21 @@ impl Scheduler {
         Ok(self.client.server_info().await.map_err(BackupError::from)?)
     }
 
+    /// Checks that a directory target is still there. If it has been mounted again or exchanged for another directory of
+    /// backups, this locks it again.
+    fn check_directory(&self) -> Result<(), TargetError> {
+        let Target::Directory(root) = &self.target else { return Ok(()) };
+        let present = match std::fs::metadata(root.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(TargetError::Gone(root.clone())),
+            present => present.map_err(BackupError::io(root))?,
+        };
+        let mut held = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if !held.metadata().is_ok_and(|held| (held.dev(), held.ino()) == (present.dev(), present.ino())) {
+            *held = lock(root).map_err(BackupError::io(root))?.ok_or_else(|| TargetError::Busy(root.clone()))?;
+        }
+        Ok(())
+    }
+
     /// Reports to the cluster, and returns whether this scheduler is the active one.
     async fn is_active(
         &self,
@@ -205,6 +223,7 @@ impl Scheduler {
         now_ms: u64,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<bool, TargetError> {
+        self.check_directory().inspect_err(|_| state.latest_ms = None)?;
         if state.latest_ms.is_none_or(|latest_ms| is_in_the_future(latest_ms, now_ms)) {
             let stored = store::list(&self.target).await?;
             state.latest_ms = Some(newest(&stored, cluster_id, now_ms).map_or(0, |backup| backup.begun_ms));
@@ -277,6 +296,7 @@ impl Scheduler {
         let manifest = match verify_async(&making).await {
             Ok(manifest) => manifest,
             Err(_) => {
+                self.check_directory()?;
                 clear(&making).await.map_err(BackupError::io(&making))?;
                 let on_read = |campaigns| notify(ScheduleEvent::Read(campaigns));
                 let on_stall = |reason: &str| notify(ScheduleEvent::Stalled(reason));
@@ -284,6 +304,7 @@ impl Scheduler {
                 verify_async(&making).await?
             }
         };
+        self.check_directory()?;
         let stored =
             store::put(&self.target, &making, &manifest, &|bytes| notify(ScheduleEvent::Stored(bytes))).await?;
         notify(ScheduleEvent::Made(&stored, &manifest));
@@ -327,9 +348,8 @@ async fn forget(client: &Client, target: &str) -> Result<Vec<String>, BackupErro
     Ok(client.report_backups(&request).await?.targets)
 }
 
-/// Creates the directory if necessary and locks it. Returns `None` if another process holds the lock.
+/// Locks a directory. Returns `None` if another process holds the lock.
 fn lock(dir: &Path) -> io::Result<Option<File>> {
-    files::private_dir(dir)?;
     let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),

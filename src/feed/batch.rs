@@ -41,6 +41,13 @@ impl Batch {
         Self { positions: start..start, has_begun: true, reserved_until: Some(end), ..Self::default() }
     }
 
+    /// A batch with only a gap row, for rows that a target lacks.
+    pub(crate) fn gap(shard: u32, positions: Range<u64>, at_ms: u64) -> Self {
+        let (kind, position, until_position) = (FeedRowKind::Gap.into(), positions.start, positions.end);
+        let rows = vec![FeedRow { shard, position, kind, at_ms, until_position, ..FeedRow::default() }];
+        Self { positions, rows, ..Self::default() }
+    }
+
     pub(crate) fn add(&mut self, message: ReadFeedResponse) -> Fill {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.positions = message.from_position..message.from_position;

@@ -1,10 +1,11 @@
 //! Writes the decision log. Its records cannot be read again, so they wait in memory until their files are stored.
 
-use std::{collections::BTreeMap, mem::take, pin::pin, time::Duration};
+use std::{collections::BTreeMap, mem::take, pin::pin, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use andante_api::v1::{ClaimRecord, WatchDecisionsRequest, WatchDecisionsResponse};
 use andante_env::{Rng as _, SystemRng};
 use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
 use jiff::civil::Date;
 use tokio::{
     sync::mpsc,
@@ -17,6 +18,7 @@ use crate::{
     ExportError, ExportEvent, Exporter,
     exporter::{FAILURES_MAX, RETRY},
     layout::{date_of, path},
+    pairing::ID_FILE,
     schema::{CLAIMS, DECISIONS, DecisionRow},
     table::Table,
 };
@@ -83,6 +85,7 @@ impl Exporter {
                 let stem = format!("{}_{:016x}", collected.first_ms.unwrap_or_default(), SystemRng.u64());
                 self.write(&DECISIONS, collected.decisions, &stem, share, stop).await?;
                 self.write(&CLAIMS, collected.claims, &stem, share, stop).await?;
+                self.unwritten_records.fetch_sub(collected.records, Relaxed);
             }
             Ok(())
         };
@@ -118,13 +121,11 @@ impl Exporter {
                             (self.notify)(ExportEvent::Unreachable(message.node_id));
                         }
                         dropped += message.dropped;
+                        let records = message.dropped + (message.decisions.len() + message.claims.len()) as u64;
+                        self.unwritten_records.fetch_add(records, Relaxed);
                         collected.add(message);
                     }
-                    Err(error) if !error.is_retried() => {
-                        // The writer gets no time to finish, so these records are lost too.
-                        self.report_dropped(dropped + collected.records);
-                        return Err(error);
-                    }
+                    Err(error) if !error.is_retried() => return Err(error),
                     Err(error) if take(&mut is_recording) => (self.notify)(ExportEvent::Failed(&error)),
                     Err(_) => {}
                 },
@@ -142,13 +143,14 @@ impl Exporter {
         Ok(())
     }
 
-    fn report_dropped(&self, records: u64) {
+    pub(crate) fn report_dropped(&self, records: u64) {
         if records > 0 {
+            self.unwritten_records.fetch_sub(records, Relaxed);
             (self.notify)(ExportEvent::Dropped(records));
         }
     }
 
-    /// Writes one file for each date. It keeps trying until `stop` is cancelled.
+    /// Writes one file for each date. It keeps trying until `stop` is cancelled or the target is gone.
     async fn write<Row: Send>(
         &self,
         table: &'static Table<Row>,
@@ -163,8 +165,8 @@ impl Exporter {
             let file =
                 spawn_blocking(move || table.encode(&rows, &metadata)).await.expect("the task does not panic")?;
             let mut failures = 0;
-            while let Err(error) = self.store(&path, count, file.clone()).await {
-                if stop.is_cancelled() && failures + 1 >= FAILURES_MAX {
+            while let Err(error) = self.store_in_own_target(&path, count, file.clone()).await {
+                if !error.is_retried() || stop.is_cancelled() && failures + 1 >= FAILURES_MAX {
                     return Err(error);
                 }
                 (self.notify)(ExportEvent::Failed(&error));
@@ -173,6 +175,12 @@ impl Exporter {
             }
         }
         Ok(())
+    }
+
+    async fn store_in_own_target(&self, path: &str, rows: usize, file: Bytes) -> Result<(), ExportError> {
+        self.check_target().await?;
+        self.store(path, rows, file, ID_FILE).await?;
+        self.check_target().await
     }
 }
 

@@ -12,12 +12,24 @@ pub enum ExportError {
     /// The target could not be read or written.
     #[error(transparent)]
     Target(#[from] StoreError),
-    /// The target belongs to another reader, or the options contradict the reader. The message says what to change.
+    /// The target is gone, has been replaced or belongs to another reader, or the options contradict the reader. The
+    /// message says what to change.
     #[error("{0}")]
     Mismatch(String),
     /// The shard lacks rows that were read or reserved a moment ago. Retry.
     #[error("shard {0} did not return all rows of its next batch")]
     Incomplete(u32),
+    /// The file at this path was there a moment ago. Retry.
+    #[error("the file {0} has disappeared from the target")]
+    Vanished(String),
+    /// A file in the target cannot be decoded. Somebody must replace or remove it.
+    #[error("the file {path} cannot be read: {why}. Replace it with a copy, or move it out of the target")]
+    Damaged {
+        /// Its path in the target.
+        path: String,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The Parquet library has refused the rows. This is a bug in Andante.
     #[error("the rows could not be encoded: {0}")]
     Encoding(#[from] parquet::errors::ParquetError),
@@ -29,8 +41,13 @@ impl ExportError {
     pub(crate) fn is_retried(&self) -> bool {
         match self {
             Self::Cluster(error) => error.transient(),
-            Self::Target(_) | Self::Incomplete(_) => true,
-            Self::Mismatch(_) | Self::Encoding(_) => false,
+            Self::Target(_) | Self::Incomplete(_) | Self::Vanished(_) => true,
+            Self::Mismatch(_) | Self::Damaged { .. } | Self::Encoding(_) => false,
         }
+    }
+
+    /// Returns a function for `map_err` that blames the file at this path.
+    pub(crate) fn damaged<E: ToString>(path: &str) -> impl FnOnce(E) -> Self {
+        move |why| Self::Damaged { path: path.to_owned(), why: why.to_string() }
     }
 }

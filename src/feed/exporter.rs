@@ -1,21 +1,32 @@
 //! Decides when batches are exported, and repeats the ones that fail.
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use andante_api::v1::{FeedReader, GetFeedStatusResponse};
 use andante_client::Client;
-use andante_env::Backoff;
+use andante_env::{Backoff, Clock as _, SystemClock};
 use andante_store::Target;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep, timeout_at};
+use jiff::civil::Date;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    ExportError,
+    ExportError, Gap,
     batch::ROWS_MAX,
-    pairing::{Paired, pair},
+    files::add,
+    marker::Completeness,
+    pairing::{self, Paired, pair},
     shard::Progress,
 };
 
@@ -37,12 +48,14 @@ pub struct ExportOptions {
     pub reader: String,
     /// Whether a new reader also gets the outcomes that do not bill.
     pub all_outcomes: bool,
-    /// Whether an existing reader may continue in a target that has none of its files.
+    /// Whether an existing reader may continue in a target that lacks rows which it has acknowledged.
     pub adopt: bool,
     /// The longest time for which rows wait. A shorter one makes more and smaller files.
     pub every: Duration,
     /// The share of listeners whose decisions are written too.
     pub decision_share: Option<f64>,
+    /// Whether each finished day is compacted before it is marked as complete.
+    pub compact: bool,
 }
 
 /// What an exporter reports while it works.
@@ -66,9 +79,27 @@ pub enum ExportEvent<'a> {
         /// The positions that were lost.
         positions: Range<u64>,
     },
+    /// The markers stay where they are until somebody accepts these gaps.
+    HeldByGaps(&'a [Gap]),
+    /// The marker of this day was written.
+    Completed(Date),
+    /// A merged file is durable. The files that it replaces are removed next.
+    Merged {
+        /// Its path in the target.
+        path: &'a str,
+        /// The number of files that it replaces.
+        files: usize,
+        /// The number of its rows.
+        rows: usize,
+        /// Its size.
+        bytes: usize,
+    },
+    /// A step has failed and is left out, because the export can continue without it.
+    Skipped(&'a ExportError),
     /// The nodes have begun to record decisions, for the first time or after an interruption.
     Recording,
-    /// This many records of the decision log were dropped, because the exporter or its target was too slow.
+    /// This many records of the decision log were dropped, because the exporter or its target was too slow, or
+    /// because the exporter has failed.
     Dropped(u64),
     /// The node with this id has stopped answering, so some of its decisions may be missing.
     Unreachable(u64),
@@ -82,12 +113,25 @@ pub struct Exporter {
     pub(crate) reader: FeedReader,
     pub(crate) options: ExportOptions,
     pub(crate) notify: Box<dyn Fn(ExportEvent<'_>) + Send + Sync>,
-    target: Target,
+    pub(crate) target: Target,
+    /// How far the export is complete, as of the latest marker.
+    pub(crate) completeness: watch::Sender<Completeness>,
+    /// The records of the decision log that are neither stored nor reported as dropped.
+    pub(crate) unwritten_records: AtomicU64,
     currency: String,
 }
 
+/// How far each shard has been exported.
+#[derive(Default)]
+struct Shards {
+    /// The shards that may have further rows.
+    behind: BTreeSet<u32>,
+    /// For each shard, a time before the latest read that has reached its end.
+    caught_up_ms: BTreeMap<u32, u64>,
+}
+
 impl Exporter {
-    /// Checks that the target is empty or belongs to the reader, and creates the reader if it does not exist.
+    /// Checks that the target is empty or has the reader's rows, and creates the reader if it does not exist.
     ///
     /// # Errors
     /// See [`ExportError`].
@@ -98,23 +142,34 @@ impl Exporter {
         options: ExportOptions,
         notify: Box<dyn Fn(ExportEvent<'_>) + Send + Sync>,
     ) -> Result<Self, ExportError> {
-        let Paired { reader, is_new, currency } = pair(&client, &target, &options).await?;
+        let Paired { reader, is_new, currency, is_whole } = pair(&client, &target, &options).await?;
         if is_new {
             notify(ExportEvent::Created(&reader.name));
         }
-        Ok(Self { client, reader, options, notify, target, currency })
+        let (completeness, unwritten_records) = Default::default();
+        let exporter = Self { client, reader, options, notify, target, completeness, unwritten_records, currency };
+        exporter.begin_markers(is_whole).await?;
+        exporter.align(&exporter.reader.cursors, exporter.options.adopt).await?;
+        Ok(exporter)
     }
 
-    /// Exports the rows that exist now.
+    /// Exports the rows that exist now, and writes the markers. Returns the gaps that nobody has accepted.
     ///
     /// # Errors
     /// A step has been refused, or has failed several times in a row.
     #[boxed]
-    pub async fn once(&self) -> Result<(), ExportError> {
-        let (mut behind, mut failures) = (self.shards().collect(), 0);
+    pub async fn once(&self) -> Result<Vec<Gap>, ExportError> {
+        self.catch_up().await?;
+        let completeness = self.completeness.borrow().clone();
+        self.close_days(&completeness).await??;
+        Ok(completeness.open_gaps())
+    }
+
+    async fn catch_up(&self) -> Result<(), ExportError> {
+        let (mut shards, mut failures) = (Shards { behind: self.shards().collect(), ..Shards::default() }, 0);
         loop {
-            match self.export_each(&mut behind).await {
-                Ok(()) if behind.is_empty() => return Ok(()),
+            match self.export_each(&mut shards).await {
+                Ok(()) if shards.behind.is_empty() => return Ok(()),
                 Ok(()) => failures = 0,
                 Err(error) if error.is_retried() && failures + 1 < FAILURES_MAX => {
                     (self.notify)(ExportEvent::Failed(&error));
@@ -126,34 +181,37 @@ impl Exporter {
         }
     }
 
-    /// Exports until `stop` is cancelled, and then exports what is left.
+    /// Exports until `stop` is cancelled, and then exports what is left. Returns the gaps that nobody has accepted.
     ///
     /// # Errors
     /// The cluster has refused a step, or the last rows could not be exported.
     #[boxed]
-    pub async fn run(&self, stop: &CancellationToken) -> Result<(), ExportError> {
+    pub async fn run(&self, stop: &CancellationToken) -> Result<Vec<Gap>, ExportError> {
         let feed = async {
-            stop.run_until_cancelled(self.follow()).await.transpose()?;
-            Ok::<_, ExportError>(self.once().await)
+            // A compaction can take long, so it must not hold up the batches.
+            let follow = async { tokio::try_join!(self.follow(), self.keep_closing_days()) };
+            stop.run_until_cancelled(follow).await.transpose()?;
+            Ok::<_, ExportError>(self.catch_up().await)
         };
         // A failure of the last batches must not keep the last decisions from being written.
-        let (last_batches, ()) = tokio::try_join!(feed, self.export_decisions(stop))?;
-        last_batches
+        let ended = tokio::try_join!(feed, self.export_decisions(stop));
+        self.report_dropped(self.unwritten_records.load(Relaxed));
+        ended?.0.map(|()| self.completeness.borrow().open_gaps())
     }
 
     /// Exports at every interval. It returns only after an error that a retry cannot fix.
     async fn follow(&self) -> Result<(), ExportError> {
-        let (mut behind, mut retry, mut due) = (BTreeSet::new(), RETRY, Instant::now());
+        let (mut shards, mut retry, mut due) = (Shards::default(), RETRY, Instant::now());
         loop {
-            if behind.is_empty() {
+            if shards.behind.is_empty() {
                 let _is_on_time = timeout_at(due, self.until_backlog_is_large()).await.is_err();
             }
             // A shard that keeps failing or is far behind must not hold up the others.
-            if behind.is_empty() || Instant::now() >= due {
-                behind.extend(self.shards());
+            if shards.behind.is_empty() || Instant::now() >= due {
+                shards.behind.extend(self.shards());
                 due = Instant::now() + self.options.every;
             }
-            match self.export_each(&mut behind).await {
+            match self.export_each(&mut shards).await {
                 Ok(()) => retry.reset(),
                 Err(error) if error.is_retried() => {
                     (self.notify)(ExportEvent::Failed(&error));
@@ -174,21 +232,39 @@ impl Exporter {
         }
     }
 
-    /// Exports one batch of each shard in `behind`, and removes the shards that have no further rows. A permanent error
-    /// is returned at once. A temporary one is returned after the other shards have been tried.
-    async fn export_each(&self, behind: &mut BTreeSet<u32>) -> Result<(), ExportError> {
+    /// Exports one batch of each shard that is behind, and then moves the marker. A permanent error is returned at once.
+    /// A temporary one is returned after the other shards have been tried.
+    async fn export_each(&self, Shards { behind, caught_up_ms }: &mut Shards) -> Result<(), ExportError> {
+        let begun_ms = self.now_ms().await?;
         let export = |shard| async move { (shard, self.export_batch(shard).await) };
         let mut exports = stream::iter(behind.clone()).map(export).buffer_unordered(SHARDS_AT_ONCE);
         let mut result = Ok(());
         while let Some((shard, exported)) = exports.next().await {
             match exported {
-                Ok(Progress::CaughtUp) => drop(behind.remove(&shard)),
+                Ok(Progress::CaughtUp) => {
+                    behind.remove(&shard);
+                    caught_up_ms.insert(shard, begun_ms);
+                }
                 Ok(Progress::Behind) => {}
                 Err(error) if error.is_retried() => result = Err(error),
                 Err(error) => return Err(error),
             }
         }
-        result
+        result?;
+        match self.shards().map(|shard| caught_up_ms.get(&shard)).min().flatten() {
+            Some(exported_ms) => self.mark(*exported_ms).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The earlier of the cluster's time and this machine's, so that one fast clock cannot complete a day.
+    pub(crate) async fn now_ms(&self) -> Result<u64, ExportError> {
+        Ok(self.client.server_info().await?.now_ms.min(SystemClock::default().now_ms()))
+    }
+
+    /// Checks that the target is still the reader's.
+    pub(crate) async fn check_target(&self) -> Result<(), ExportError> {
+        pairing::check(&self.target, &self.reader.id).await
     }
 
     fn shards(&self) -> impl Iterator<Item = u32> {
@@ -200,10 +276,10 @@ impl Exporter {
         vec![("reader_id", self.reader.id.clone()), ("currency", self.currency.clone())]
     }
 
-    /// Stores a file unless it exists, and returns whether it is new.
-    pub(crate) async fn store(&self, path: &str, rows: usize, file: Bytes) -> Result<bool, ExportError> {
+    /// Stores a file of a table unless it exists, and returns whether it is new. The file at `anchor` must exist.
+    pub(crate) async fn store(&self, path: &str, rows: usize, file: Bytes, anchor: &str) -> Result<bool, ExportError> {
         let bytes = file.len();
-        let is_new = self.target.create_file(path, file).await?;
+        let is_new = add(&self.target, path, file, &[anchor]).await?;
         if is_new {
             (self.notify)(ExportEvent::Wrote { path, rows, bytes });
         }

@@ -18,13 +18,16 @@ use crate::{
 /// that cannot be written.
 const NAME_FILE: &str = "_reader/name";
 /// The file with the reader's id, which differs between clusters and between readers of the same name.
-const ID_FILE: &str = "_reader/id";
+pub(crate) const ID_FILE: &str = "_reader/id";
 
 /// The reader of a target.
 pub(crate) struct Paired {
     pub(crate) reader: FeedReader,
     pub(crate) is_new: bool,
     pub(crate) currency: String,
+    /// Whether the target is known to get all rows of the reader. It may lack some if the reader is being adopted, or if
+    /// an older exporter has written to it.
+    pub(crate) is_whole: bool,
 }
 
 /// Finds or creates the reader, and checks that the target is new or belongs to it.
@@ -47,6 +50,13 @@ pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptio
         return Err(other_id(target));
     }
     if let Some(reader) = &existing {
+        // Creating the reader again in those shards would repeat their opening rows and their positions.
+        if !ids.is_empty() && reader.cursors.len() < client.server_info().await?.shards as usize {
+            return Err(ExportError::Mismatch(format!(
+                "some shards no longer have the reader {name:?}, because a recovery has lost it or its deletion has \
+                 begun. {target} cannot be continued. Run `andante feed delete {name}`, and choose an empty target"
+            )));
+        }
         if stored_name.is_none() && ids.is_empty() && !options.adopt {
             return Err(ExportError::Mismatch(format!(
                 "the reader {name:?} exists, but has never been exported to {target}. Rows that it has acknowledged \
@@ -70,10 +80,32 @@ pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptio
     if keep(target, ID_FILE, &reader.id).await?.is_some() {
         return Err(other_id(target));
     }
-    Ok(Paired { reader, is_new, currency: status.currency })
+    Ok(Paired { reader, is_new, currency: status.currency, is_whole: is_new || file.is_none() && !options.adopt })
 }
 
-async fn read(target: &Target, path: &str) -> Result<Option<String>, ExportError> {
+/// The id of the reader to which a target belongs.
+pub(crate) async fn reader_id(target: &Target) -> Result<String, ExportError> {
+    read(target, ID_FILE).await?.ok_or_else(|| {
+        ExportError::Mismatch(format!(
+            "{target} holds no export, because its file {ID_FILE} is missing. Check the name, and that its volume is \
+             mounted"
+        ))
+    })
+}
+
+/// Checks that a target still belongs to the reader with this id.
+pub(crate) async fn check(target: &Target, id: &str) -> Result<(), ExportError> {
+    let what = match read(target, ID_FILE).await? {
+        Some(stored) if stored == id => return Ok(()),
+        Some(_) => "has been replaced by the export of another reader",
+        None => "has been unmounted, moved or emptied",
+    };
+    Err(ExportError::Mismatch(format!(
+        "{target} {what}. Bring it back, and start the command again. The cluster keeps the feed's new rows meanwhile"
+    )))
+}
+
+pub(crate) async fn read(target: &Target, path: &str) -> Result<Option<String>, ExportError> {
     Ok(target.read_text(path).await?.map(|text| text.trim().to_owned()))
 }
 

@@ -47,6 +47,9 @@ pub(crate) static FEED: Table<FeedRow> = Table {
         ("author", Text(|row| text(&row.author))),
         ("changes", Json(|row| Some(serde_json::to_string(&of(row, &[Kind::Change])?.changes).ok()?.into()))),
         ("until_position", Integer(|row| number(of(row, &[Kind::Gap])?.until_position))),
+        ("labels", Text(|row| Some(serde_json::to_string(&described(row)?.labels).ok()?.into()))),
+        ("display_name", Text(|row| text(&row.display_name))),
+        ("time_zone", Text(|row| text(&row.time_zone))),
     ],
 };
 
@@ -135,6 +138,10 @@ fn of<'a>(row: &'a FeedRow, kinds: &[Kind]) -> Option<&'a FeedRow> {
 
 fn of_campaign(row: &FeedRow) -> Option<&FeedRow> {
     (!matches!(row.kind(), Kind::Gap | Kind::Adjustment)).then_some(row)
+}
+
+fn described(row: &FeedRow) -> Option<&FeedRow> {
+    (!row.time_zone.is_empty()).then_some(row)
 }
 
 fn of_money(row: &FeedRow) -> Option<&FeedRow> {

@@ -3,14 +3,17 @@
 use std::ops::Range;
 
 use andante_api::v1::{FeedCursor, FeedRow, FeedRowKind, ReadFeedRequest, ReserveFeedBatchRequest};
+use andante_client::FeedStream;
 use async_recursion::async_recursion as boxed;
-use tokio::task::spawn_blocking;
 
 use crate::{
-    ExportError, ExportEvent, Exporter,
+    ExportError, ExportEvent, Exporter, Gap,
     batch::{Batch, Fill},
-    layout::{date_of, feed_path, is_feed_path},
+    files::{blocking, read_whole},
+    layout::{date_in, date_of, feed_path, is_feed_path},
+    recovery::is_recovery,
     schema::FEED,
+    stored_rows,
 };
 
 /// The name of a batch that has only rows for other readers, such as their opening rows. It gets no file.
@@ -31,8 +34,14 @@ impl Exporter {
         if fill == Fill::Overtaken {
             return Ok(Progress::Behind);
         }
+        let stored_until = self.stored_until(shard, batch.positions.start).await?;
         if batch.positions.is_empty() {
-            return Ok(Progress::CaughtUp);
+            if stored_until == batch.positions.start {
+                return Ok(Progress::CaughtUp);
+            }
+            // Another process may have read and stored further rows meanwhile.
+            let has_grown = self.read(shard, Batch::default()).await?.0.positions.end > batch.positions.end;
+            return if has_grown { Ok(Progress::Behind) } else { Err(self.ahead_of_cluster(shard)) };
         }
         let path = |first: &FeedRow| feed_path(date_of(first.at_ms), &self.reader.id, shard, &batch.positions);
         let request = ReserveFeedBatchRequest {
@@ -49,17 +58,45 @@ impl Exporter {
         if positions.is_empty() {
             return Err(ExportError::Incomplete(shard));
         }
-        if positions == batch.positions && reserved.name == request.name {
-            self.finish(shard, batch, &reserved.name).await?;
-            return Ok(if fill == Fill::Open { Progress::CaughtUp } else { Progress::Behind });
+        if stored_until == positions.end {
+            self.acknowledge(shard, positions.end).await?;
+            return Ok(Progress::Behind);
         }
-        drop(batch);
-        self.take_over(shard, positions, &reserved.name).await?;
-        Ok(Progress::Behind)
+        if stored_until > positions.start {
+            let Some(lost_from) = self.find_recovery(shard, positions.start, stored_until).await? else {
+                return Ok(Progress::Behind);
+            };
+            // The recovery has kept these rows, and has lost only their acknowledgement.
+            if lost_from > positions.start {
+                self.acknowledge(shard, lost_from.min(stored_until)).await?;
+                return Ok(Progress::Behind);
+            }
+        }
+        let (is_own, start) = (positions == batch.positions && reserved.name == request.name, positions.start);
+        let finished = if is_own {
+            self.finish(shard, batch, &reserved.name, stored_until).await
+        } else {
+            drop(batch);
+            self.take_over(shard, positions, &reserved.name, stored_until).await
+        };
+        match finished {
+            Ok(()) if is_own && fill == Fill::Open => Ok(Progress::CaughtUp),
+            // Another process has finished the batch first, and has removed the record that was its anchor.
+            Err(ExportError::Vanished(_)) if self.stored_until(shard, start).await? > stored_until => {
+                Ok(Progress::Behind)
+            }
+            finished => finished.map(|()| Progress::Behind),
+        }
     }
 
     /// Finishes a batch that an earlier attempt or another process has reserved.
-    async fn take_over(&self, shard: u32, positions: Range<u64>, name: &str) -> Result<(), ExportError> {
+    async fn take_over(
+        &self,
+        shard: u32,
+        positions: Range<u64>,
+        name: &str,
+        stored_until: u64,
+    ) -> Result<(), ExportError> {
         if name != NO_ROWS && !is_feed_path(name, &self.reader.id, shard, &positions) {
             return Err(ExportError::Mismatch(format!(
                 "another program has reserved the batch {name:?} of the reader {:?}. Give the exporter a reader of its \
@@ -68,7 +105,7 @@ impl Exporter {
             )));
         }
         match self.read(shard, Batch::reserved(&positions)).await? {
-            (batch, Fill::Full) => self.finish(shard, batch, name).await,
+            (batch, Fill::Full) => self.finish(shard, batch, name, stored_until).await,
             (_, Fill::Overtaken) => Ok(()),
             (_, Fill::Open) => Err(ExportError::Incomplete(shard)),
         }
@@ -76,14 +113,7 @@ impl Exporter {
 
     /// Fills a batch from the acknowledged position on.
     async fn read(&self, shard: u32, mut batch: Batch) -> Result<(Batch, Fill), ExportError> {
-        let mut stream = self.client.read_feed(ReadFeedRequest {
-            reader: self.reader.name.clone(),
-            // The cursor makes the call fail if the reader has been deleted and created again.
-            cursors: vec![self.cursor(shard, 0)],
-            follow: false,
-            shards: vec![shard],
-        });
-        let mut fill = Fill::Open;
+        let (mut stream, mut fill) = (self.stream(shard), Fill::Open);
         while fill == Fill::Open
             && let Some(message) = stream.next().await?
         {
@@ -92,22 +122,72 @@ impl Exporter {
         Ok((batch, fill))
     }
 
-    /// Stores a reserved batch and acknowledges it.
-    async fn finish(&self, shard: u32, batch: Batch, name: &str) -> Result<(), ExportError> {
-        if name != NO_ROWS {
-            let gaps = batch.rows.iter().filter(|row| row.kind() == FeedRowKind::Gap);
-            let gaps: Vec<_> = gaps.map(|gap| gap.position..gap.until_position).collect();
-            let (count, rows, metadata) = (batch.rows.len(), batch.rows, self.metadata());
-            let file = spawn_blocking(move || FEED.encode(&rows, &metadata)).await.expect("the task does not panic")?;
-            // An existing file may have the rows that the cluster has dropped since, so only a new file reports gaps.
-            if self.store(name, count, file).await? {
-                gaps.into_iter().for_each(|positions| (self.notify)(ExportEvent::Gap { shard, positions }));
-            }
-        }
-        Ok(self.client.acknowledge_feed(&self.reader.name, vec![self.cursor(shard, batch.positions.end)]).await?)
+    /// The rows of a shard from the acknowledged position on.
+    pub(crate) fn stream(&self, shard: u32) -> FeedStream {
+        self.client.read_feed(ReadFeedRequest {
+            reader: self.reader.name.clone(),
+            // The cursor makes the call fail if the reader has been deleted and created again.
+            cursors: vec![self.cursor(shard, 0)],
+            follow: false,
+            shards: vec![shard],
+        })
     }
 
-    fn cursor(&self, shard: u32, position: u64) -> FeedCursor {
+    /// Stores a reserved batch, records its end in the target, and acknowledges it. Each write needs the previous
+    /// record, so none of them can go to another target or to an older copy.
+    async fn finish(&self, shard: u32, batch: Batch, name: &str, stored_until: u64) -> Result<(), ExportError> {
+        let (anchor, until) = (self.record_path(shard, stored_until), batch.positions.end);
+        if name == NO_ROWS {
+            self.record(shard, until, &[&anchor]).await?;
+        } else {
+            self.store_batch(shard, batch, name, stored_until).await?;
+            self.record(shard, until, &[&anchor, name]).await?;
+        }
+        self.forget(shard, &[stored_until]).await;
+        self.acknowledge(shard, until).await
+    }
+
+    /// Stores the file of a batch, together with all that its gaps call for. The latest record is at `stored_until`.
+    pub(crate) async fn store_batch(
+        &self,
+        shard: u32,
+        Batch { rows, positions, .. }: Batch,
+        path: &str,
+        stored_until: u64,
+    ) -> Result<(), ExportError> {
+        let (anchor, date) = (self.record_path(shard, stored_until), date_in(path).expect("the path was checked"));
+        let mut gaps = Vec::new();
+        for gap in rows.iter().filter(|row| row.kind() == FeedRowKind::Gap) {
+            gaps.push(gap.position..gap.until_position);
+            if is_recovery(&(gap.position..gap.until_position)) {
+                self.cancel_lost_rows(gap, stored_until, date).await?;
+            }
+        }
+        let (count, metadata) = (rows.len(), self.metadata());
+        let file = blocking(move || FEED.encode(&rows, &metadata)).await?;
+        // An existing file may have the rows that the cluster has dropped since.
+        if !self.store(path, count, file, &anchor).await? && !gaps.is_empty() {
+            let file = read_whole(&self.target, path).await?;
+            let rows = blocking(move || stored_rows::decode(file, shard, &positions)).await;
+            gaps = rows.map_err(ExportError::damaged(path))?.iter().filter_map(|row| row.gap()).collect();
+        }
+        for positions in gaps {
+            if (Gap { date, shard, positions: positions.clone(), is_accepted: false })
+                .note(&self.target, &anchor)
+                .await?
+            {
+                (self.notify)(ExportEvent::Gap { shard, positions });
+            }
+        }
+        Ok(())
+    }
+
+    async fn acknowledge(&self, shard: u32, position: u64) -> Result<(), ExportError> {
+        self.check_target().await?;
+        Ok(self.client.acknowledge_feed(&self.reader.name, vec![self.cursor(shard, position)]).await?)
+    }
+
+    pub(crate) fn cursor(&self, shard: u32, position: u64) -> FeedCursor {
         FeedCursor { shard, position, reader_id: self.reader.id.clone() }
     }
 }

@@ -69,7 +69,10 @@ impl<Row> Column<Row> {
     }
 }
 
-fn write<T: DataType>(cells: impl Iterator<Item = Option<T::T>>, to: &mut SerializedColumnWriter<'_>) -> Result<()> {
+pub(crate) fn write<T: DataType>(
+    cells: impl Iterator<Item = Option<T::T>>,
+    to: &mut SerializedColumnWriter<'_>,
+) -> Result<()> {
     let (mut values, mut levels) = (Vec::new(), Vec::new());
     for cell in cells {
         levels.push(i16::from(cell.is_some()));
@@ -81,6 +84,15 @@ fn write<T: DataType>(cells: impl Iterator<Item = Option<T::T>>, to: &mut Serial
 impl<Row> Table<Row> {
     /// Returns a file with one row group. `metadata` has further keys and values for its footer.
     pub(crate) fn encode(&self, rows: &[Row], metadata: &[(&str, String)]) -> Result<Bytes> {
+        self.encode_with(metadata, |at, to| self.columns[at].1.write(rows, to))
+    }
+
+    /// Works like [`Table::encode`], but calls `fill` with the index of each column to write its values.
+    pub(crate) fn encode_with(
+        &self,
+        metadata: &[(&str, String)],
+        mut fill: impl FnMut(usize, &mut SerializedColumnWriter<'_>) -> Result<()>,
+    ) -> Result<Bytes> {
         let columns: String = self.columns.iter().map(|(name, column)| column.declaration(name)).collect();
         let schema = parse_message_type(&format!("message {} {{ {columns} }}", self.name))?;
         let own = [("table", self.name.to_owned()), ("schema_version", SCHEMA_VERSION.to_string())];
@@ -90,9 +102,9 @@ impl<Row> Table<Row> {
             WriterProperties::builder().set_compression(Compression::SNAPPY).set_key_value_metadata(Some(metadata));
         let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties.build()))?;
         let mut group = file.next_row_group()?;
-        for (_, column) in self.columns {
+        for at in 0..self.columns.len() {
             let mut writer = group.next_column()?.expect("the schema was made from these columns");
-            column.write(rows, &mut writer)?;
+            fill(at, &mut writer)?;
             writer.close()?;
         }
         group.close()?;

@@ -57,6 +57,7 @@
 //!     ledgers of other owners. The directory holds the terms, credit, blocks and suspensions of owners.
 //!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
 //!     and the feed's opening rows are split by owner.
+//!   - Descriptions ([`DESCRIPTIONS`]): the feed's rows of a campaign have its labels, display name and time zone.
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
@@ -177,6 +178,9 @@ pub const OWNER_TERMS: u32 = 5;
 /// From this level on a token keeps its owner and its daily cap, and no owner can escape its late plays.
 pub const KEPT_TERMS: u32 = 5;
 
+/// From this level on the feed describes campaigns, and the rows of a restore have the time of the restore.
+pub const DESCRIPTIONS: u32 = 5;
+
 /// From this level on the book keeps adjustments and lost times, and the allowances of a recovery lapse.
 pub const JOURNAL: u32 = 5;
 
@@ -289,7 +293,8 @@ pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) ->
 pub fn caller(level: u32, caller: Option<&Caller>) -> Option<Caller> {
     let caller = caller.filter(|caller| level >= HISTORY || !caller.owners.is_empty())?.clone();
     let (is_known, is_bound) = (level >= OWNER_TERMS, !caller.owners.is_empty());
-    Some(Caller { locks_pause: is_known && !is_bound, spares_ledgers: is_known && is_bound, ..caller })
+    let describes = level >= DESCRIPTIONS;
+    Some(Caller { locks_pause: is_known && !is_bound, spares_ledgers: is_known && is_bound, describes, ..caller })
 }
 
 /// A command of an owner in a cluster of this level, with what the owner asked for.

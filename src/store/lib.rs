@@ -7,6 +7,7 @@
 mod bucket;
 mod credentials;
 mod error;
+mod folders;
 mod listing;
 mod objects;
 mod service;

@@ -1,12 +1,13 @@
-//! Single files in a target that are written once and never change, such as those of the feed's exporter.
+//! Stores single files in a target, such as those of the feed's exporter.
 //!
-//! A path is relative to the target, and has `/` between its parts.
+//! A path is relative to the target, and has `/` between its parts. An *anchor* is a file that must exist for a write
+//! to happen. It keeps a writer from filling an empty mount point, or a target that has been replaced.
 
 use std::{
     fs::{self, File, Permissions},
     io::{self, ErrorKind, Read as _, Write as _},
     os::unix::fs::PermissionsExt as _,
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -28,6 +29,13 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 /// [`Target::read_text`] reads at most this much of a file.
 const TEXT_BYTES_MAX: u64 = 4 << 10;
 
+/// What a write does with an existing file.
+#[derive(Clone, Copy)]
+enum Existing {
+    Keep,
+    Replace,
+}
+
 impl Target {
     /// Stores a file unless it exists, and returns whether this call has stored it. Either way the file is durable
     /// afterwards. Nobody ever sees a part of it.
@@ -36,9 +44,52 @@ impl Target {
     /// See [`StoreError`].
     #[boxed]
     pub async fn create_file(&self, path: &str, content: Bytes) -> Result<bool, StoreError> {
-        match self {
-            Self::Directory(root) => on_disk(root, path, move |root, file| create(root, file, &content)).await,
-            Self::Bucket(bucket) => bucket.create(&bucket.key(path)?, content).await,
+        Ok(self.write(path, content, &[], Existing::Keep).await? == Some(true))
+    }
+
+    /// Works like [`Target::create_file`], but stores nothing and returns `None` if one of the anchors is missing.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    #[boxed]
+    pub async fn add_file(&self, path: &str, content: Bytes, anchors: &[&str]) -> Result<Option<bool>, StoreError> {
+        self.write(path, content, anchors, Existing::Keep).await
+    }
+
+    /// Stores a file in place of an existing one, in one step. Returns `false` if the anchor is missing.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    #[boxed]
+    pub async fn replace_file(&self, path: &str, content: Bytes, anchor: &str) -> Result<bool, StoreError> {
+        Ok(self.write(path, content, &[anchor], Existing::Replace).await?.is_some())
+    }
+
+    async fn write(
+        &self,
+        path: &str,
+        content: Bytes,
+        anchors: &[&str],
+        existing: Existing,
+    ) -> Result<Option<bool>, StoreError> {
+        let bucket = match self {
+            Self::Directory(root) => {
+                let anchors: Vec<PathBuf> = anchors.iter().map(|anchor| root.join(anchor)).collect();
+                return on_disk(root, path, move |root, file| write(root, file, &content, &anchors, existing)).await;
+            }
+            Self::Bucket(bucket) => bucket,
+        };
+        for anchor in anchors {
+            if !bucket.exists(&bucket.key(anchor)?).await? {
+                return Ok(None);
+            }
+        }
+        let key = bucket.key(path)?;
+        match existing {
+            Existing::Keep => bucket.create(&key, content).await.map(Some),
+            Existing::Replace => {
+                bucket.store.put(&key, content.into()).await.map(|_| Some(true)).map_err(failed("uploading", &key))
+            }
         }
     }
 
@@ -73,7 +124,7 @@ impl Target {
 }
 
 impl Bucket {
-    fn key(&self, path: &str) -> Result<Key, StoreError> {
+    pub(crate) fn key(&self, path: &str) -> Result<Key, StoreError> {
         Key::parse(format!("{}/{path}", self.prefix)).map_err(|error| StoreError::Invalid(error.to_string()))
     }
 
@@ -119,7 +170,7 @@ impl Bucket {
 }
 
 /// Calls `work` with the root and the full path, on a thread that may block.
-async fn on_disk<T: Send + 'static>(
+pub(crate) async fn on_disk<T: Send + 'static>(
     root: &Path,
     path: &str,
     work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
@@ -129,16 +180,34 @@ async fn on_disk<T: Send + 'static>(
     done.await.expect("the task does not panic")
 }
 
-fn create(root: &Path, file: &Path, content: &[u8]) -> io::Result<bool> {
+fn write(
+    root: &Path,
+    file: &Path,
+    content: &[u8],
+    anchors: &[PathBuf],
+    existing: Existing,
+) -> io::Result<Option<bool>> {
+    let is_anchored = || anchors.iter().try_fold(true, |all, anchor| io::Result::Ok(all && anchor.try_exists()?));
+    if !is_anchored()? {
+        return Ok(None);
+    }
     let partial = root.join(PARTIAL);
     fs::create_dir_all(&partial)?;
-    fs::create_dir_all(file.parent().unwrap_or(root))?;
     remove_abandoned(&partial)?;
     // Other users' programs read these files, so the umask decides about their permissions.
     let mut written = tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(&partial)?;
     written.write_all(content)?;
     written.as_file().sync_all()?;
-    let is_new = match written.persist_noclobber(file) {
+    // If the directory is exchanged after this check, the partial file goes with it, and cannot be renamed.
+    if !is_anchored()? {
+        return Ok(None);
+    }
+    fs::create_dir_all(file.parent().unwrap_or(root))?;
+    let renamed = match existing {
+        Existing::Keep => written.persist_noclobber(file),
+        Existing::Replace => written.persist(file),
+    };
+    let is_new = match renamed {
         Ok(_) => true,
         Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,
         Err(refused) => return Err(refused.error),
@@ -151,7 +220,7 @@ fn create(root: &Path, file: &Path, content: &[u8]) -> io::Result<bool> {
     if let Some(Ok(parent)) = root.parent().map(File::open) {
         parent.sync_all()?;
     }
-    Ok(is_new)
+    Ok(Some(is_new))
 }
 
 fn remove_abandoned(partial: &Path) -> io::Result<()> {
@@ -165,7 +234,7 @@ fn remove_abandoned(partial: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

@@ -9326,9 +9326,22 @@ pub struct FeedRow {
     /// change log, the removed and added `track_ids` are complete, with one id on each line.
     #[prost(message, repeated, tag = "29")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-    /// For a GAP, the position after the lost rows.
+    /// For a GAP, the position after the lost rows. A gap of 2^40 positions or more comes from a forced recovery. Any rows
+    /// that you have read from its positions before are no longer part of the ledgers.
     #[prost(uint64, tag = "30")]
     pub until_position: u64,
+    /// The campaign's labels, in an OPENING or after a CHANGE. This field and the next two need feature level 5.
+    #[prost(btree_map = "string, string", tag = "32")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The campaign's display name, in the same rows.
+    #[prost(string, tag = "33")]
+    pub display_name: ::prost::alloc::string::String,
+    /// The campaign's time zone, such as `UTC`. It is set in exactly the rows that have the labels and the display name.
+    #[prost(string, tag = "34")]
+    pub time_zone: ::prost::alloc::string::String,
 }
 /// The request of AcknowledgeFeed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9535,7 +9548,8 @@ pub enum FeedRowKind {
     /// Not set.
     Unspecified = 0,
     /// A campaign's billings and credits from before the reader was created, or from a restored backup. From feature
-    /// level 5 on, each owner that the campaign has billed gets its own row.
+    /// level 5 on, each owner that the campaign has billed gets its own row. A campaign that has not billed then gets a
+    /// row too, if it has labels, a display name or a time zone.
     Opening = 1,
     /// A play was billed.
     Billing = 2,

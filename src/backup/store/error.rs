@@ -29,6 +29,13 @@ pub enum TargetError {
     /// Another process has locked the directory.
     #[error("another process is already making backups in {}", .0.display())]
     Busy(PathBuf),
+    /// The directory has lost the lock file that the scheduler created. Retry, because it may come back.
+    #[error(
+        "{} has been unmounted, moved or emptied, so no backup is made until it is back. To begin anew there, restart \
+         the command",
+        .0.display()
+    )]
+    Gone(PathBuf),
     /// Creating or verifying a backup failed.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -45,7 +52,7 @@ impl TargetError {
             Self::Store(error) => error.is_final(),
             Self::NoSuchBackup(_) | Self::NoSchedule { .. } | Self::Busy(_) => true,
             Self::Backup(BackupError::Call(error)) => !error.transient(),
-            Self::Differs(_) | Self::Backup(_) => false,
+            Self::Differs(_) | Self::Gone(_) | Self::Backup(_) => false,
         }
     }
 }

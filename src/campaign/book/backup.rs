@@ -237,7 +237,8 @@ impl Book {
                 format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
             return refused(Refusal::ShardFull, detail);
         }
-        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, restore.splits_owners));
+        let at_ms = self.time(restore.now_ms);
+        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, at_ms, restore.splits_owners));
         let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
         self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
         for (mut state, history) in states.into_values() {
@@ -250,12 +251,7 @@ impl Book {
             if let Some(history) = self.state(at).check_history(&history).expect(VALID) {
                 self.list_history(&history);
             }
-            self.feed_totals(
-                FeedEvent::Restored,
-                &self.state(at).to_proto(),
-                self.shard_time_ms,
-                restore.splits_owners,
-            );
+            self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), at_ms, restore.splits_owners);
             for part in Part::ALL {
                 self.mark(at, part);
             }
@@ -268,9 +264,9 @@ impl Book {
         Reply::default()
     }
 
-    fn restore_removed(&mut self, removed: &proto::Campaign, splits_owners: bool) {
+    fn restore_removed(&mut self, removed: &proto::Campaign, at_ms: u64, splits_owners: bool) {
         if let Some(entry) = &removed.journal {
-            return self.restore_journal_entry(removed.key, entry);
+            return self.restore_journal_entry(removed.key, entry, at_ms);
         }
         if removed.spec.is_some() {
             self.final_ledgers.add(proto::Campaign { archive: Vec::new(), ..removed.clone() }, &mut self.changes);
@@ -282,7 +278,7 @@ impl Book {
             self.unlist_unused(forgotten);
             self.list_history(&read);
             self.archive.put_all(id, &history);
-            self.feed_totals(FeedEvent::Restored, &read.campaign, self.shard_time_ms, splits_owners);
+            self.feed_totals(FeedEvent::Restored, &read.campaign, at_ms, splits_owners);
         }
     }
 

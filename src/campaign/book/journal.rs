@@ -130,11 +130,11 @@ impl Book {
     }
 
     /// Adds a valid entry of a backup, unless an earlier attempt has added it.
-    pub(super) fn restore_journal_entry(&mut self, key: u64, entry: &JournalEntry) {
+    pub(super) fn restore_journal_entry(&mut self, key: u64, entry: &JournalEntry, at_ms: u64) {
         match entry.entry.clone().expect(CHECKED) {
             Entry::Lost(lost) => self.merge_lost(key, lost),
             Entry::Adjustment(adjustment) if self.journal_entry(key).is_none() => {
-                self.feed_adjustment(FeedEvent::Restored, &adjustment, self.shard_time_ms);
+                self.feed_adjustment(FeedEvent::Restored, &adjustment, at_ms);
                 self.write_journal(key, Entry::Adjustment(adjustment));
             }
             Entry::Adjustment(_) => {}

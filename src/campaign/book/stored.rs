@@ -54,6 +54,15 @@ impl StoredCampaign {
         }
     }
 
+    /// Whether it has labels, a display name or a time zone.
+    pub(super) fn has_description(&self) -> bool {
+        let has = |spec: &Spec| !(spec.labels.is_empty() && spec.display_name.is_empty() && spec.time_zone.is_empty());
+        match &self.0 {
+            Form::Whole(state) => has(&state.spec),
+            Form::Packed(packed) => has(&packed.decode(Part::Settings).expect(OWN_BYTES)),
+        }
+    }
+
     /// Whether it promotes this track.
     pub fn has_track(&self, track: &str) -> bool {
         let is_in = |tracks: &[String]| tracks.iter().any(|own| own == track);

@@ -6,10 +6,12 @@ use andante_campaign::{
     book::{Book, Loss},
     limits::{FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
     proto::{
-        FeedBatch, FeedCommand,
+        Caller, Description, FeedBatch, FeedCommand,
         FeedEvent::{self, *},
-        FeedRow, Kind, Outcome, Refusal, Spec, command,
+        FeedRow, Kind, Outcome, OwnerCommand, Refusal, Restore, RestoreBegin, RestoreCampaigns, Spec, Update, command,
         feed_command::Action,
+        owner_command,
+        restore::Step,
     },
     traffic::HOUR_MS,
 };
@@ -108,6 +110,60 @@ fn changes_name_their_author_and_all_tracks() {
     assert_eq!(last(&rows[0]).unwrap(), ["editor", "track_ids", "t-1\nt-2\nt-3\nt-4", "u"]);
     assert_eq!(last(&rows[1]).unwrap(), ["editor", "state", "ACTIVE", "DELETING"]);
     assert_eq!(last(&rows[2]).unwrap(), ["editor", "track_ids", "", &TRACKS.join("\n")]);
+}
+
+#[test]
+fn only_commands_of_level_5_describe_campaigns() {
+    for is_level_5 in [false, true] {
+        let mut stage = Stage::new(0);
+        let labels: BTreeMap<_, _> = [("order".into(), "PO-7".into())].into();
+        let (display_name, time_zone) = ("Spring".to_owned(), "Europe/Oslo".to_owned());
+        let described = Spec { labels: labels.clone(), display_name: display_name.clone(), ..spec(0) };
+        let described = Spec { time_zone: time_zone.clone(), ..described };
+        let description = is_level_5.then_some(Description { labels, display_name, time_zone });
+        stage.bill(1);
+        stage.create(&[], Spec { name: "unbilled".into(), ..described.clone() });
+        let (labels, time_zone) = Default::default();
+        stage.create(&[], Spec { name: "bare".into(), labels, time_zone, ..spec(0) });
+        let create_reader = |stage: &mut Stage, reader: &str| {
+            let command = FeedCommand { reader: reader.into(), splits_owners: is_level_5, ..FeedCommand::default() };
+            stage.apply(command::Kind::Feed(FeedCommand { action: Some(Action::Create(false)), ..command }));
+        };
+        let rows = |stage: &Stage, reader| {
+            let row = |row: FeedRow| (row.campaign.clone(), row.due_micros() as u64, row.description);
+            let mut rows: Vec<_> = stage.read(reader).0.into_iter().map(row).collect();
+            rows.sort_by_key(|(campaign, ..)| campaign.clone());
+            rows
+        };
+
+        create_reader(&mut stage, "early");
+        let update = Update { spec: Some(described), now_ms: stage.now_ms, ..Update::default() };
+        let caller = Some(Caller { describes: is_level_5, ..Caller::default() });
+        let command = Some(owner_command::Command::Update(update));
+        stage.apply(command::Kind::Owner(OwnerCommand { command, caller, content: None }));
+        let updated = stage.read("early").0.pop().unwrap();
+        assert_eq!((updated.event(), &updated.description), (Updated, &description));
+
+        create_reader(&mut stage, "late");
+        let totals = [("a".to_owned(), PRICE_MICROS, description.clone()), ("unbilled".to_owned(), 0, description)];
+        let totals = &totals[..if is_level_5 { 2 } else { 1 }];
+        assert_eq!(rows(&stage, "late"), totals);
+
+        let (backup, now_ms) = (std::mem::take(&mut stage.book).back_up(), stage.now_ms + HOUR_MS);
+        create_reader(&mut stage, "restored");
+        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
+        let campaigns = RestoreCampaigns {
+            campaigns: backup.campaigns().collect(),
+            splits_owners: is_level_5,
+            now_ms: if is_level_5 { now_ms } else { 0 },
+            ..RestoreCampaigns::default()
+        };
+        for step in [Step::Begin(begin), Step::Campaigns(campaigns)] {
+            stage.apply(command::Kind::Restore(Restore { backup_id: vec![1; 16], step: Some(step) }));
+        }
+        assert_eq!(rows(&stage, "restored"), totals);
+        assert!(stage.read("restored").0.iter().all(|row| (row.at_ms == now_ms) == is_level_5));
+    }
 }
 
 #[test]

@@ -202,7 +202,7 @@ impl Stage {
         let campaigns = RestoreCampaigns {
             campaigns: backup.campaigns().collect(),
             final_ledgers: backup.removed().collect(),
-            splits_owners: false,
+            ..RestoreCampaigns::default()
         };
         let finish = RestoreFinish { campaigns: campaigns.campaigns.len() as u64, digest: vec![0; 16] };
         let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };

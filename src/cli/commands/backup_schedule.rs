@@ -217,7 +217,7 @@ impl From<TargetError> for Failure {
             TargetError::Store(error) => return error.into(),
             TargetError::NoSuchBackup(_) | TargetError::NoSchedule { .. } => NOT_FOUND,
             TargetError::Busy(_) => REFUSED,
-            TargetError::Differs(_) => FAILED,
+            TargetError::Differs(_) | TargetError::Gone(_) => FAILED,
         };
         Failure::new(exit, error.to_string())
     }

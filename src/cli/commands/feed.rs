@@ -1,7 +1,9 @@
 //! `andante feed`: reads and exports the feed and the decision log, and manages the feed's readers.
 
 mod decisions;
+mod events;
 mod export;
+mod files;
 mod read;
 mod readers;
 mod values;
@@ -30,6 +32,18 @@ enum Command {
     /// that are waiting and then exits. A second signal stops it at once.
     #[command(after_help = export::HELP)]
     Run(export::Args),
+    /// Replace the small files of an export's finished days with a few large ones.
+    ///
+    /// The command needs no cluster. It is safe to kill it, and to run it beside exporters and other compactions. It
+    /// needs the right to delete files in the target.
+    #[command(after_help = files::COMPACT_HELP)]
+    Compact(files::Compact),
+    /// Show the rows that an export has lost, or accept the loss.
+    ///
+    /// While a gap is not accepted, the exporter keeps writing rows, but marks no further time as complete. The command
+    /// needs no cluster.
+    #[command(after_help = files::GAPS_HELP)]
+    Gaps(files::Gaps),
     /// Print a reader's new rows as JSON lines.
     ///
     /// The command creates the reader if it does not exist. It acknowledges rows once it has written them to standard
@@ -60,6 +74,8 @@ impl Args {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
             Command::Run(args) => args.common.json,
+            Command::Compact(args) => args.json,
+            Command::Gaps(args) => args.json,
             Command::Read(args) => args.common.json,
             Command::Decisions(args) => args.common.json,
             Command::Status(common) => common.json,
@@ -72,6 +88,8 @@ impl Args {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.command {
         Command::Run(args) => export::run(args).await,
+        Command::Compact(args) => files::compact(args).await,
+        Command::Gaps(args) => return files::gaps(args).await.map(ExitCode::from),
         Command::Read(args) => read::run(args).await,
         Command::Decisions(args) => decisions::run(args).await,
         Command::Status(common) => readers::status(&common).await,

@@ -246,7 +246,11 @@ impl Node {
             shards.entry(self.host.shard_of(ledger.key)).or_default().final_ledgers.push(ledger);
         }
         self.restore_records(backup_id, &records, deadline).await?;
-        shards.values_mut().for_each(|batch| batch.splits_owners = level >= feature::KEPT_TERMS);
+        for batch in shards.values_mut() {
+            batch.splits_owners = level >= feature::KEPT_TERMS;
+            // Rows with an older time would belong to days that an exporter has already marked as complete.
+            batch.now_ms = if level >= feature::DESCRIPTIONS { self.now_ms() } else { 0 };
+        }
         let restore = |(shard, batch)| self.campaigns.restore(shard, backup_id, Step::Campaigns(batch), deadline);
         try_join_all(shards.into_iter().map(restore)).await?;
         Ok(())

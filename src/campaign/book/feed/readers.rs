@@ -80,9 +80,10 @@ impl Book {
             let campaign = histories::removed(&self.archive.records(id)).expect(CHECKED);
             self.feed_totals(FeedEvent::Opening, &campaign, created_ms, command.splits_owners);
         }
-        let billed: Vec<_> =
-            self.campaigns_after(None).map(|(_, stored)| stored).filter(|stored| stored.has_billed()).collect();
-        for stored in billed {
+        let all = self.campaigns_after(None).map(|(_, stored)| stored);
+        let opened: Vec<_> =
+            all.filter(|stored| stored.has_billed() || command.splits_owners && stored.has_description()).collect();
+        for stored in opened {
             self.feed_totals(FeedEvent::Opening, &stored.state().to_proto(), created_ms, command.splits_owners);
         }
         for adjustment in self.journal().adjustments {

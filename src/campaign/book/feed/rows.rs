@@ -10,7 +10,7 @@ use crate::{
         histories::{self, changed_fields},
         history::{Dimension, Tally},
     },
-    proto::{Adjustment, Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
+    proto::{Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
 };
 
 /// What happened to a token.
@@ -93,11 +93,12 @@ impl Book {
         changes.extend(changed_tracks(before.map_or(&[], |before| &before.spec.tracks), &after.spec.tracks));
         changes.iter_mut().for_each(|change| change.before_hash = 0);
         let author = caller.and_then(|caller| Some(caller.author.as_ref()?.name.clone())).unwrap_or_default();
-        self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });
+        let description = caller.filter(|caller| caller.describes).map(|_| describe(&after.spec));
+        self.append_to_feed(&FeedRow { author, changes, description, ..row(event, after, after.updated_ms) });
     }
 
     /// Appends the row with a campaign's totals, if it has billed. With `splits_owners`, each owner whom it has billed
-    /// gets a row.
+    /// gets a row with the campaign's description, and a description alone is worth a row.
     pub(in crate::book) fn feed_totals(
         &mut self,
         event: FeedEvent,
@@ -105,10 +106,11 @@ impl Book {
         at_ms: u64,
         splits_owners: bool,
     ) {
-        let Some(spec) = campaign.spec.as_ref().filter(|_| campaign.settled_micros > 0 && self.feed.has_readers())
-        else {
+        let Some(spec) = campaign.spec.as_ref().filter(|_| self.feed.has_readers()) else { return };
+        let (has_billed, description) = (campaign.settled_micros > 0, splits_owners.then(|| describe(spec)));
+        if !has_billed && description.as_ref().is_none_or(|description| *description == Description::default()) {
             return;
-        };
+        }
         let counters = campaign.counters.unwrap_or_default();
         let totals = FeedRow {
             event: event.into(),
@@ -120,9 +122,10 @@ impl Book {
             settled_micros: campaign.settled_micros,
             credited_micros: counters.credited_micros,
             plays: counters.billed.saturating_sub(counters.reversed),
+            description,
             ..FeedRow::default()
         };
-        if !splits_owners {
+        if !splits_owners || !has_billed {
             return self.append_to_feed(&totals);
         }
         let mut sum = Tally::default();
@@ -200,6 +203,11 @@ fn row(event: FeedEvent, state: &CampaignState, at_ms: u64) -> FeedRow {
         credited_micros: state.counters.credited_micros,
         ..FeedRow::default()
     }
+}
+
+fn describe(spec: &Spec) -> Description {
+    let Spec { labels, display_name, time_zone, .. } = spec;
+    Description { labels: labels.clone(), display_name: display_name.clone(), time_zone: time_zone.clone() }
 }
 
 /// The flight and the money of a new campaign, under their names in the API.

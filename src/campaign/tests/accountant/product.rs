@@ -124,6 +124,7 @@ impl Product {
             campaigns: backup.campaigns().collect(),
             final_ledgers: backup.removed().collect(),
             splits_owners: self.is_level_5,
+            ..RestoreCampaigns::default()
         });
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
         let finish = Step::Finish(RestoreFinish { campaigns: old.len() as u64, digest: vec![0; 16] });

@@ -43,6 +43,7 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
         campaigns: backup.campaigns().collect(),
         final_ledgers: backup.removed().collect(),
         splits_owners: true,
+        now_ms: draw.recorder.now_ms + DAY_MS,
     };
     let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
     let lost =
@@ -236,6 +237,7 @@ impl Draw {
         let mut caller = Caller { author, owners, changes: vec![change], accepted_loss_micros, ..Caller::default() };
         if self.level >= 5 {
             (caller.locks_pause, caller.spares_ledgers) = (caller.owners.is_empty(), !caller.owners.is_empty());
+            caller.describes = true;
             caller.owners_under_terms = caller.owners.clone();
             caller.stamp = self.pick(&[None, None, None, Some(0), Some(self.recorder.now_ms)]);
         }

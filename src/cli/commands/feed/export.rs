@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use andante_feed::{ExportError, ExportEvent, ExportOptions, Exporter};
-use serde_json::{Value, json};
+use andante_feed::{ExportEvent, ExportOptions, Exporter};
 use tokio_util::sync::CancellationToken;
 
-use super::{read, until_forced_to_end, values};
-use crate::{
-    commands::backup_schedule::TargetArgs,
-    shared::{
-        connect::Common,
-        failure::{FAILED, Failure, REFUSED, UNAVAILABLE},
-        look::counted,
-        output::Output,
-        time,
-    },
+use super::{
+    events::report,
+    files::{Place, incomplete},
+    until_forced_to_end, values,
+};
+use crate::shared::{
+    connect::Common,
+    failure::{Failure, ROWS_LOST, UNAVAILABLE},
+    output::Output,
+    time,
 };
 
 /// The time for the last files after a signal. Kubernetes kills a process after 30 seconds by default.
@@ -24,25 +23,21 @@ const GRACE: Duration = Duration::from_secs(25);
 pub(super) const HELP: &str = "\
 Examples:
   andante feed run /var/lib/andante-feed --once
-  andante feed run s3://music/andante-feed --decisions 1%
+  andante feed run s3://music/andante-feed --decisions 1% --compact
   andante feed run gs://music/andante-feed --reader warehouse --every 15m --all-outcomes
 
 Exit codes:
   0  All rows that were waiting have been written.
   2  An option is invalid or missing.
   3  The reader was deleted while the command ran.
-  4  The target belongs to another reader, or the storage service or the cluster refused a request.
-  5  The storage service or the cluster is unavailable. The next run writes the remaining rows.";
+  4  The target is gone, replaced or another reader's, or the storage service or the cluster refused a request.
+  5  The storage service or the cluster is unavailable. The next run writes the remaining rows.
+  9  With --once: the waiting rows were written, but the export has a gap that `andante feed gaps` has not accepted.";
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("target", |target| {
-    target
-        .help("Where the files are written: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required)")
-        .value_parser(values::target)
-}))]
 pub(super) struct Args {
     #[command(flatten)]
-    target_args: TargetArgs,
+    place: Place,
     /// The name of the reader. Each target needs its own.
     #[arg(long, value_name = "NAME", default_value = "parquet", value_parser = values::name)]
     reader: String,
@@ -58,8 +53,11 @@ pub(super) struct Args {
     /// Also write the decision log for this share of listeners, such as 1%.
     #[arg(long, value_name = "SHARE", value_parser = values::share, conflicts_with = "once")]
     decisions: Option<f64>,
-    /// Continue an existing reader in a target that has none of its files. The target will lack the rows that the
-    /// reader has already acknowledged.
+    /// Compact each finished day, as `andante feed compact` does, before its marker is written.
+    #[arg(long)]
+    compact: bool,
+    /// Continue an existing reader in an empty target or in an older copy of its target. The target will lack rows that
+    /// the reader has already acknowledged. Pass this option only once.
     #[arg(long)]
     adopt: bool,
     #[command(flatten)]
@@ -73,33 +71,15 @@ fn every(typed: &str) -> Result<Duration, String> {
     }
 }
 
-impl From<ExportError> for Failure {
-    fn from(error: ExportError) -> Self {
-        let exit = match error {
-            ExportError::Cluster(error) => return error.into(),
-            ExportError::Target(error) => return error.into(),
-            ExportError::Mismatch(_) => REFUSED,
-            ExportError::Incomplete(_) => UNAVAILABLE,
-            ExportError::Encoding(_) => FAILED,
-        };
-        Failure::new(exit, error.to_string())
-    }
-}
-
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
-    let Args { target_args, reader, every, once, all_outcomes, decisions, adopt, common } = args;
-    if target_args.is_directory_with_bucket_options() {
-        let text = "--endpoint, --region, --addressing and --credentials are for a bucket, but the target is a directory. \
-                    A bucket begins with s3:// or gs://";
-        return Err(Failure::usage(text).into());
-    }
-    let (target, client, output) = (target_args.target()?, common.client()?, Output::new(common.json));
+    let Args { place, reader, every, once, all_outcomes, decisions, compact, adopt, common } = args;
+    let (target, client, output) = (place.target()?, common.client()?, Output::new(common.json));
     let place = target.to_string();
-    let options = ExportOptions { reader, all_outcomes, adopt, every, decision_share: decisions };
+    let options = ExportOptions { reader, all_outcomes, adopt, every, decision_share: decisions, compact };
     let notify = Box::new(move |event: ExportEvent<'_>| report(&event, output));
     let exporter = Exporter::open(client, target, options, notify).await.map_err(Failure::from)?;
-    if once {
-        exporter.once().await.map_err(Failure::from)?;
+    let gaps = if once {
+        exporter.once().await.map_err(Failure::from)?
     } else {
         let stop = CancellationToken::new();
         let export = async {
@@ -111,53 +91,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<()> {
             biased;
             () = until_forced_to_end(&stop, GRACE) => Err(Failure::new(UNAVAILABLE, unfinished)),
             exported = export => exported,
-        }?;
+        }?
+    };
+    match (gaps.is_empty(), once) {
+        (true, _) => output.note(format!("The export in {place} is up to date.")),
+        (false, true) => return Err(Failure::new(ROWS_LOST, incomplete(&place, &gaps)).into()),
+        // A service manager would take another exit code for a failure of the stop.
+        (false, false) => output.note(format!("warning: {}", incomplete(&place, &gaps))),
     }
-    output.note(format!("The export in {place} is up to date."));
     Ok(())
-}
-
-/// Prints an event. New files go to standard output, and other events go to standard error. With `--json`, all events
-/// go to standard output.
-fn report(event: &ExportEvent<'_>, output: Output) {
-    let (value, text) = describe(event);
-    if output.is_json() || matches!(event, ExportEvent::Wrote { .. }) {
-        // A service keeps running even if its output is closed.
-        let _unread = output.next(&value, |_| text);
-    } else {
-        output.note(text);
-    }
-}
-
-fn describe(event: &ExportEvent<'_>) -> (Value, String) {
-    match event {
-        ExportEvent::Created(name) => (json!({"event": "created", "reader": name}), read::created(name)),
-        ExportEvent::Wrote { path, rows, bytes } => (
-            json!({"event": "wrote", "path": path, "rows": rows, "bytes": bytes}),
-            format!("wrote {path}: {}, {}", counted(*rows as u64, "row"), values::size(*bytes as u64)),
-        ),
-        ExportEvent::Gap { shard, positions } => (
-            json!({"event": "gap", "shard": shard, "position": positions.start, "until_position": positions.end}),
-            read::gap(*shard, positions),
-        ),
-        ExportEvent::Recording => (json!({"event": "recording"}), "The nodes are recording decisions.".to_owned()),
-        ExportEvent::Dropped(records) => (
-            json!({"event": "dropped", "records": records}),
-            format!(
-                "warning: dropped {} of the decision log. If the target is working, give --decisions a smaller share",
-                counted(*records, "record")
-            ),
-        ),
-        ExportEvent::Unreachable(node_id) => (
-            json!({"event": "unreachable", "node_id": node_id}),
-            format!("warning: node {node_id} does not answer, so some of its decisions may be missing"),
-        ),
-        ExportEvent::Failed(error) => {
-            let why = match error {
-                ExportError::Cluster(error) => Failure::from(error.clone()).to_string(),
-                error => error.to_string(),
-            };
-            (json!({"event": "failed", "message": why}), format!("warning: {why} (will be retried)"))
-        }
-    }
 }

@@ -83,6 +83,11 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
     row.author.push_str(&stored.author);
     let change = |proto::FieldChange { field, before, after, .. }| v1::FieldChange { field, before, after };
     row.changes.extend(stored.changes.iter().cloned().map(change));
+    if let Some(proto::Description { labels, display_name, time_zone }) = &stored.description {
+        row.labels.extend(labels.clone());
+        row.display_name.push_str(display_name);
+        row.time_zone.push_str(if time_zone.is_empty() { "UTC" } else { time_zone });
+    }
 }
 
 /// The names for the hashes and numbers in the tokens of one page.
