@@ -42,7 +42,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 const BACKLOG_ROW_BYTES: u64 = 256;
 
 /// What to export.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ExportOptions {
     /// The name of the reader. It is created if it does not exist.
     pub reader: String,

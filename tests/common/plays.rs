@@ -49,6 +49,13 @@ impl Plays {
 
     /// Bills at least this many plays, and returns their tokens.
     pub(crate) fn bill(&self, count: usize) -> Vec<Vec<u8>> {
+        let tokens = self.place(count);
+        self.report(&tokens);
+        tokens
+    }
+
+    /// Returns the tokens of at least this many placements.
+    pub(crate) fn place(&self, count: usize) -> Vec<Vec<u8>> {
         let mut tokens = Vec::new();
         while tokens.len() < count {
             tokens.extend(until("placements", || {
@@ -58,10 +65,14 @@ impl Plays {
                 Some(placements.into_iter().map(|placement| placement.token)).filter(|tokens| tokens.len() > 0)
             }));
         }
+        tokens
+    }
+
+    /// Reports a stream for each token, which must bill.
+    pub(crate) fn report(&self, tokens: &[Vec<u8>]) {
         let reported = self.runtime.block_on(self.client.report(tokens.iter().map(stream).collect()));
         let is_billed = |status| matches!(status, v1::OutcomeStatus::Billed | v1::OutcomeStatus::Duplicate);
         assert!(reported.as_ref().is_ok_and(|all| all.iter().all(|one| is_billed(one.status))), "{reported:?}");
-        tokens
     }
 
     pub(crate) fn reverse(&self, tokens: &[Vec<u8>]) {
@@ -80,7 +91,9 @@ impl Plays {
 
     /// `andante` with these words, in the cluster's folder and with the addresses of all its nodes.
     pub(crate) fn command(&self, words: &str) -> Command {
-        let words: Vec<&str> = words.split(' ').chain(["--timeout-ms", "60000"]).collect();
+        let is_offline = ["feed compact", "feed gaps"].iter().any(|command| words.starts_with(command));
+        let words: Vec<&str> =
+            words.split(' ').chain(["--timeout-ms", "60000"].into_iter().filter(|_| !is_offline)).collect();
         let mut command = andante(&self.cluster, &words);
         command.current_dir(self.cluster.dir()).env("ANDANTE_ADDR", self.cluster.addresses().join(","));
         command
@@ -138,6 +151,14 @@ impl Running {
         });
     }
 
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.process.0.try_wait().expect("it is our child").is_some()
+    }
+
+    pub(crate) fn signal(&self, name: &str) {
+        signal(self.process.0.id(), name);
+    }
+
     pub(crate) fn until_ended(&mut self) -> ExitStatus {
         until("the command to end", || self.process.0.try_wait().expect("it is our child"))
     }
@@ -145,7 +166,7 @@ impl Running {
     /// Sends SIGTERM, after which the command must succeed.
     #[track_caller]
     pub(crate) fn terminate(&mut self) {
-        signal(self.process.0.id(), "TERM");
+        self.signal("TERM");
         assert!(self.until_ended().success(), "{}", self.printed());
     }
 }

@@ -1,6 +1,8 @@
 //! The feed's exporter on real nodes. DuckDB reads the files, with the queries of `src/docs/data.md`.
 
+mod compaction;
 mod duckdb;
 mod export;
 mod faults;
+mod recovery;
 mod storage;

@@ -8,15 +8,17 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::Path,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    time::Duration,
 };
 
 use andante_api::{
     reason,
     v1::{self, OutcomeStatus},
 };
-use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest};
+use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest, Schedule, Scheduler, TargetError};
 use andante_campaign::{proto::State, version::Version};
 use andante_client::{CallError, Client, ClientConfig};
+use andante_store::Target;
 use andante_testkit::{
     campaign::spec,
     served::{self, Served},
@@ -259,4 +261,26 @@ fn play(block: &str, whole: &Path) -> String {
     // Lengths differ from run to run.
     let masked = said.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
     format!("{damages}----\n{}\n\n", masked.collect::<Vec<_>>().join(" "))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduler_makes_no_backup_while_its_directory_is_gone() {
+    let (node, dir) = (Served::start().await, tempfile::tempdir().expect("a folder"));
+    let [root, volume] = ["backups", "volume"].map(|name| dir.path().join(name));
+    let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
+    let open = || Scheduler::new(client([node.grpc]), Target::Directory(root.clone()), None, schedule);
+    let scheduler = open().expect("locks");
+    scheduler.once(&|_| {}).await.expect("backs up");
+
+    fs::rename(&root, &volume).expect("renames");
+    assert!(matches!(scheduler.once(&|_| {}).await, Err(TargetError::Gone(_))));
+    fs::create_dir(&root).expect("the scheduler has not created it anew");
+    assert!(matches!(scheduler.once(&|_| {}).await, Err(gone @ TargetError::Gone(_)) if !gone.is_final()));
+
+    // A volume that is mounted again has the same files, but no longer the lock.
+    andante_testkit::cluster::copy_dir(&volume, &root);
+    scheduler.once(&|_| {}).await.expect("backs up");
+    assert!(matches!(open(), Err(TargetError::Busy(_))));
+    assert_eq!(backup::list(&Target::Directory(root.clone())).await.expect("lists").len(), 2);
+    node.stop().await;
 }

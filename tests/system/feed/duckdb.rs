@@ -18,6 +18,9 @@ use crate::{
 };
 
 pub(super) const GUIDE: &str = include_str!("../../../src/docs/data.md");
+/// All files of the feed, as queries read them that were written for feature level 4.
+pub(super) const FILES: &str =
+    "read_parquet('export/feed/v1/*/*.parquet', hive_partitioning = true, union_by_name = true)";
 
 /// The guide's query that begins with this comment.
 pub(super) fn guide_query(comment: &str) -> &'static str {
@@ -50,10 +53,23 @@ impl DuckDb {
     /// Returns the money in the files and that in the gaps, in micros.
     #[track_caller]
     pub(super) fn reconcile(&self, plays: &Plays) -> [u64; 2] {
+        self.reconcile_after(plays, "")
+    }
+
+    /// Works like [`DuckDb::reconcile`], but with all rows of all files in place of the guide's view.
+    #[track_caller]
+    pub(super) fn reconcile_files(&self, plays: &Plays) -> [u64; 2] {
+        self.reconcile_after(plays, &format!("CREATE OR REPLACE VIEW feed AS FROM {FILES};"))
+    }
+
+    #[track_caller]
+    fn reconcile_after(&self, plays: &Plays, statement: &str) -> [u64; 2] {
         let (ledgers, _) = plays.exits(0, "campaign list --limit 1000000 --json");
         fs::write(plays.path("ledgers.json"), ledgers).expect("writes");
-        let twice = "SELECT count(*) - count(DISTINCT (shard, position)) FROM feed";
-        let sql = format!("SELECT *, ({twice}) AS twice FROM ({})", guide_query("Reconcile with the ledger."));
+        // The view would hide repeated rows. A recovery's gap has the position of the first row that was lost.
+        let twice = format!("SELECT count(*) - count(DISTINCT (shard, position, kind = 'gap')) FROM {FILES}");
+        let reconciled = guide_query("Reconcile with the ledger.");
+        let sql = format!("{statement} SELECT *, ({twice}) AS twice FROM ({reconciled})");
         let rows = self.query(plays.cluster.dir(), &sql);
         assert_eq!(rows.len(), CAMPAIGNS, "{rows:?}");
         for row in &rows {

@@ -22,7 +22,7 @@ fn documented(heading: &str, header: &str) -> Vec<Value> {
 }
 
 /// Claims the offer of the first campaign for a listener, and reports a stream. Returns how many claims that took.
-fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) -> u64 {
+pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) -> u64 {
     let mut claims = 0;
     let token = until("a placed offer", || {
         let mut request = v1::ScoreRequest { listener_id: listener.into(), offers: true, arm: 2, ..request([0], 0) };
@@ -42,12 +42,15 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     let Some(duckdb) = DuckDb::install(test) else { return };
     let plays = Plays::start(1, 2);
     let earlier = plays.bill(10).len();
+    // The first order reaches the files in an opening row, and the second one in a change.
+    plays.exits(0, "campaign update load-0 --label order=PO-7 --display-name Spring");
     let mut exporter = plays.spawn("feed run export --all-outcomes --decisions 100% --every 1s --json");
     exporter.until_it_prints("recording", 1);
     let tokens = plays.bill(10);
     plays.reverse(&tokens[..2]);
     let claims = stream_an_offer(&plays, "anna", false) + stream_an_offer(&plays, "ben", true);
     plays.exits(0, "campaign pause load-1");
+    plays.exits(0, "campaign update load-2 --label order=PO-8");
     // The claims are the node's last records.
     until("the files of the claims", || {
         let printed = exporter.printed();
@@ -78,8 +81,8 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
         ("SELECT count(listener) + count(price_micros) + count(day) FROM feed WHERE kind = 'opening'", json!(0)),
         ("SELECT list(reason) FROM feed WHERE kind = 'reversal'", json!(["fraud", "fraud"])),
         (
-            "SELECT list([campaign, changes->>'$[0].field']) FROM feed WHERE kind = 'change'",
-            json!([["load-1", "state"]]),
+            "SELECT list([campaign, changes->>'$[0].field'] ORDER BY campaign) FROM feed WHERE kind = 'change'",
+            json!([["load-1", "state"], ["load-2", "labels"]]),
         ),
         (
             "SELECT DISTINCT {'track_id': track_id, 'relevance': relevance, 'arm': arm, 'score': score}
@@ -102,6 +105,12 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     assert!(spend.iter().all(|row| row["track_id"].as_str().is_some_and(|id| id.starts_with("load-"))), "{spend:?}");
     let micros = |row: &Value| (row["spend"].as_f64().expect("an amount") * 1e6).round() as u64;
     assert_eq!(spend.iter().map(micros).sum::<u64>(), paid as u64 * PRICE_MICROS);
+
+    let orders = query(guide_query("Spend by order."));
+    let described = |row: &Value| json!([row["order_number"], row["display_name"], row["time_zone"]]);
+    let expected = [json!(["PO-7", "Spring", "UTC"]), json!(["PO-8", null, "UTC"])];
+    assert_eq!(orders.iter().take(2).map(described).collect::<Vec<_>>(), expected);
+    assert_eq!(orders.iter().map(micros).sum::<u64>(), (earlier + paid) as u64 * PRICE_MICROS);
 
     // Count the placements by whether they were held out and streamed, and by their cost.
     let mut placements = BTreeMap::new();

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink};
 
 use andante_api::v1;
 use andante_testkit::cluster::until;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::duckdb::DuckDb;
 use crate::common::plays::{CAMPAIGNS, PRICE_MICROS, Plays};
@@ -95,15 +95,20 @@ fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dr
     let Some(duckdb) = DuckDb::install(test) else { return };
     let plays = Plays::start(1, 1);
     let bill = || plays.bill(2 * CAMPAIGNS).len() as u64;
-    let export = || plays.lines("feed run export --once --json");
+    // Returns the events about files and gaps.
+    let export = |code| {
+        let (printed, _) = plays.exits(code, "feed run export --once --json");
+        let events = printed.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        events.filter(|event| event["event"] == "wrote" || event["event"] == "gap").collect::<Vec<_>>()
+    };
     let mut billed = bill();
-    export();
+    export(0);
 
     // The next exporter keeps the bounds and the name, although there are more rows now.
     let in_batch = bill();
     let path = leave_a_reserved_batch(&plays);
     billed += in_batch + bill();
-    let events = export();
+    let events = export(0);
     assert_eq!((events.len(), &events[0]["path"], &events[0]["rows"]), (2, &json!(path), &json!(in_batch)));
 
     // The rows of a reserved batch are dropped. Its file gets a gap that ends with the batch.
@@ -111,19 +116,27 @@ fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dr
     let in_batch = bill();
     let path = leave_a_reserved_batch(&plays);
     billed += in_batch + overflow(&plays);
-    let events = export();
-    let length = |gap: &serde_json::Value| Some(gap["until_position"].as_u64()? - gap["position"].as_u64()?);
+    let events = export(9);
+    let length = |gap: &Value| Some(gap["until_position"].as_u64()? - gap["position"].as_u64()?);
     assert_eq!((&events[0]["path"], length(&events[1])), (&json!(path), Some(in_batch)), "{events:?}");
     let lost: u64 = events.iter().filter_map(length).sum();
     assert_eq!(duckdb.reconcile(&plays), [(billed - lost) * PRICE_MICROS, lost * PRICE_MICROS]);
 
-    // An exporter has stored the file but not acknowledged it, and then its rows are dropped. The file stays.
-    bill();
-    let file = plays.path("export").join(leave_a_reserved_batch(&plays));
-    fs::create_dir_all(file.parent().expect("a folder")).and_then(|()| fs::write(&file, "rows")).expect("writes");
+    // An exporter has stored the file but not acknowledged it, and then its rows are dropped. The file stays, and its
+    // rows are no gap.
+    let in_batch = bill();
+    let path = leave_a_reserved_batch(&plays);
+    let (file, content) = (plays.path("export").join(&path), plays.path("rows.parquet"));
+    let from = reserved(&plays).from_position;
+    duckdb.query(
+        plays.cluster.dir(),
+        &format!("COPY (SELECT 0::BIGINT AS shard, {from}::BIGINT AS position) TO 'rows.parquet'; SELECT 1"),
+    );
+    fs::create_dir_all(file.parent().expect("a folder")).and_then(|()| fs::copy(&content, &file)).expect("copies");
     overflow(&plays);
-    export();
-    assert_eq!((fs::read_to_string(&file).expect("reads"), plays.reader("parquet").lag_rows), ("rows".to_owned(), 0));
+    let first_gap = export(9).iter().find_map(|event| event["position"].as_u64());
+    assert_eq!((first_gap, plays.reader("parquet").lag_rows), (Some(from + in_batch), 0));
+    assert_eq!(fs::read(&file).expect("reads"), fs::read(&content).expect("reads"));
 
     // The batch of another program is never written or acknowledged.
     bill();

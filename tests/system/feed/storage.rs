@@ -29,6 +29,10 @@ fn the_feed_goes_to_s3_and_google_cloud_storage() {
         plays.exits(0, &run("s3://music/s3"));
         plays.exits(0, &run("gs://music/gs --reader google"));
     }
+    for target in ["s3://music/s3", "gs://music/gs"] {
+        let merged = plays.lines(&format!("feed compact {target} --endpoint {endpoint} --before 9999-01-01 --json"));
+        assert!(merged.iter().any(|event| event["files"].as_u64() >= Some(2)), "{merged:?}");
+    }
     plays.fails(4, &run("s3://music/gs"), "belongs to the reader \"google\"");
     let mut download = Command::new(program.with_file_name("python"));
     download.arg(repository("tests/feed/download.py")).arg(&endpoint).current_dir(plays.cluster.dir());
