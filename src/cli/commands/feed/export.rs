@@ -50,6 +50,9 @@ pub(super) struct Args {
     /// Create the reader so that it also gets the outcomes that do not bill.
     #[arg(long)]
     all_outcomes: bool,
+    /// Leave the column `listener` empty in all tables. The reader keeps this setting until it is deleted.
+    #[arg(long)]
+    omit_listeners: bool,
     /// Also write the decision log for this share of listeners, such as 1%.
     #[arg(long, value_name = "SHARE", value_parser = values::share, conflicts_with = "once")]
     decisions: Option<f64>,
@@ -72,10 +75,18 @@ fn every(typed: &str) -> Result<Duration, String> {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
-    let Args { place, reader, every, once, all_outcomes, decisions, compact, adopt, common } = args;
+    let Args { place, reader, every, once, all_outcomes, omit_listeners, decisions, compact, adopt, common } = args;
     let (target, client, output) = (place.target()?, common.client()?, Output::new(common.json));
     let place = target.to_string();
-    let options = ExportOptions { reader, all_outcomes, adopt, every, decision_share: decisions, compact };
+    let options = ExportOptions {
+        reader,
+        all_outcomes,
+        omits_listeners: omit_listeners,
+        adopt,
+        every,
+        decision_share: decisions,
+        compact,
+    };
     let notify = Box::new(move |event: ExportEvent<'_>| report(&event, output));
     let exporter = Exporter::open(client, target, options, notify).await.map_err(Failure::from)?;
     let gaps = if once {
