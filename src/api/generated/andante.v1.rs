@@ -223,6 +223,10 @@ pub enum Role {
     ///
     /// It needs feature level 4.
     Reversal = 7,
+    /// Allows looking up the hashes under which listeners appear in the feed and the decision log.
+    ///
+    /// It needs feature level 5.
+    Privacy = 8,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -239,6 +243,7 @@ impl Role {
             Self::Reader => "ROLE_READER",
             Self::Feed => "ROLE_FEED",
             Self::Reversal => "ROLE_REVERSAL",
+            Self::Privacy => "ROLE_PRIVACY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -252,6 +257,7 @@ impl Role {
             "ROLE_READER" => Some(Self::Reader),
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
+            "ROLE_PRIVACY" => Some(Self::Privacy),
             _ => None,
         }
     }
@@ -8373,6 +8379,10 @@ pub struct Placement {
     /// Whether the placement was claimed as a hold-out, so that it never bills.
     #[prost(bool, tag = "7")]
     pub hold_out: bool,
+    /// The placement's id, as text of at most 83 letters and digits. The results of its outcomes, the feed and the decision
+    /// log have the same id. It does not contain the listener and cannot bill, but Reverse accepts it.
+    #[prost(string, tag = "8")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// How complete a response is. The campaigns of a missing shard could not compete, but the rest of the response is
 /// valid.
@@ -9090,6 +9100,10 @@ pub struct CreateFeedReaderRequest {
     /// that already exists. That flag stays set until the reader is deleted.
     #[prost(bool, tag = "3")]
     pub exported: bool,
+    /// Leaves `listener` empty in the reader's rows. It sets `FeedReader.omits_listeners`, even for a reader that already
+    /// exists. That flag stays set until the reader is deleted. It needs feature level 5.
+    #[prost(bool, tag = "4")]
+    pub omits_listeners: bool,
 }
 /// The response of CreateFeedReader.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -9165,6 +9179,9 @@ pub struct FeedReader {
     /// rows, because they would then be missing from the exported files.
     #[prost(bool, tag = "9")]
     pub exported: bool,
+    /// Whether `listener` is empty in its rows.
+    #[prost(bool, tag = "10")]
+    pub omits_listeners: bool,
 }
 /// The request of SetFeedLimit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9282,7 +9299,8 @@ pub struct FeedRow {
     /// The token's number within its allowance.
     #[prost(uint32, tag = "15")]
     pub sequence: u32,
-    /// A keyed hash of the listener's id, as 16 hexadecimal digits. It is the same in the decision log.
+    /// A keyed hash of the listener's id, as 16 hexadecimal digits. It is the same in the decision log. It is empty for a
+    /// reader that omits listeners, and in a row that a reversal by placement id has caused.
     #[prost(string, tag = "16")]
     pub listener: ::prost::alloc::string::String,
     /// The promoted track. It is empty if it is not known, as for tokens from before feature level 4.
@@ -9330,6 +9348,9 @@ pub struct FeedRow {
     /// that you have read from its positions before are no longer part of the ledgers.
     #[prost(uint64, tag = "30")]
     pub until_position: u64,
+    /// The id of the token's placement.
+    #[prost(string, tag = "31")]
+    pub placement_id: ::prost::alloc::string::String,
     /// The campaign's labels, in an OPENING or after a CHANGE. This field and the next two need feature level 5.
     #[prost(btree_map = "string, string", tag = "32")]
     pub labels: ::prost::alloc::collections::BTreeMap<
@@ -9501,9 +9522,12 @@ pub struct BidRecord {
     /// That token's number within its allowance.
     #[prost(uint32, tag = "12")]
     pub sequence: u32,
+    /// If the bid got a slot, the id of its placement.
+    #[prost(string, tag = "13")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// The result of claiming one offer.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimRecord {
     /// When the offer was claimed, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
@@ -9535,6 +9559,41 @@ pub struct ClaimRecord {
     /// That token's number within its allowance.
     #[prost(uint32, tag = "10")]
     pub sequence: u32,
+    /// With PLACED, the id of the placement.
+    #[prost(string, tag = "11")]
+    pub placement_id: ::prost::alloc::string::String,
+    /// Whether the placement counts for lift. That is so for a claim with `measures_lift`, `hold_out` or `hold_out_share`.
+    #[prost(bool, tag = "12")]
+    pub measures_lift: bool,
+    /// The share of listeners that the claim said are held out, or 0.
+    #[prost(double, tag = "13")]
+    pub hold_out_share: f64,
+}
+/// The request of LookUpListeners.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LookUpListenersRequest {
+    /// Required. 1 to 1,000 ids, exactly as score requests name the listeners.
+    #[prost(string, repeated, tag = "1")]
+    pub listener_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of LookUpListeners.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LookUpListenersResponse {
+    /// One entry for each id, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub listeners: ::prost::alloc::vec::Vec<ListenerHashes>,
+}
+/// The hashes of one listener.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListenerHashes {
+    /// The listener's id.
+    #[prost(string, tag = "1")]
+    pub listener_id: ::prost::alloc::string::String,
+    /// The hash in this cluster's rows. If a restore has changed the key, the hashes in the rows of earlier clusters follow.
+    #[prost(string, repeated, tag = "2")]
+    pub hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What a row of the feed says.
 #[cfg_attr(
@@ -9908,6 +9967,35 @@ pub mod feed_service_client {
                 .insert(GrpcMethod::new("andante.v1.FeedService", "WatchDecisions"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
+        /// and feature level 5.
+        ///
+        /// Safe to repeat.
+        pub async fn look_up_listeners(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LookUpListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpListenersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/LookUpListeners",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "LookUpListeners"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10016,6 +10104,18 @@ pub mod feed_service_server {
             request: tonic::Request<super::WatchDecisionsRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::WatchDecisionsStream>,
+            tonic::Status,
+        >;
+        /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
+        /// and feature level 5.
+        ///
+        /// Safe to repeat.
+        async fn look_up_listeners(
+            &self,
+            request: tonic::Request<super::LookUpListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpListenersResponse>,
             tonic::Status,
         >;
     }
@@ -10465,6 +10565,51 @@ pub mod feed_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/andante.v1.FeedService/LookUpListeners" => {
+                    #[allow(non_camel_case_types)]
+                    struct LookUpListenersSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::LookUpListenersRequest>
+                    for LookUpListenersSvc<T> {
+                        type Response = super::LookUpListenersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LookUpListenersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::look_up_listeners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LookUpListenersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -10577,21 +10722,28 @@ pub struct OutcomeResult {
     /// no money was free, and this event counted the play as unfunded.
     #[prost(bool, tag = "5")]
     pub late: bool,
+    /// The id of the event's placement. It is empty with INVALID_TOKEN, and if the event's token is malformed.
+    #[prost(string, tag = "6")]
+    pub placement_id: ::prost::alloc::string::String,
 }
 /// The request of Reverse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReverseRequest {
-    /// Required. The tokens of 1 to 1,000 plays.
+    /// The tokens of 1 to 1,000 plays. Set either this field or `placement_ids`.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub tokens: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// Required. Why the plays are reversed, in 1 to 200 bytes. The feed shows it.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// The placement ids of 1 to 1,000 plays. An id is valid for as long as its token. A placement from before feature
+    /// level 5 can be reversed only with its token, and its id gets INVALID_TOKEN.
+    #[prost(string, repeated, tag = "3")]
+    pub placement_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The response of Reverse.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReverseResponse {
-    /// One result for each token, in the order of the request.
+    /// One result for each token or placement id, in the order of the request.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ReversalResult>,
 }
@@ -10778,7 +10930,7 @@ pub enum ReversalStatus {
     NotBilled = 3,
     /// The token is no longer remembered, so nothing was credited. It may have billed.
     Forgotten = 4,
-    /// The token is damaged or was not issued by this cluster, or its key has been dropped.
+    /// The token or the placement id is damaged or was not issued by this cluster, or its key has been dropped.
     InvalidToken = 5,
     /// The token's campaign has been deleted, so nothing was credited.
     UnknownCampaign = 6,

@@ -592,6 +592,10 @@ pub struct Outcome {
     /// The share of listeners that the claim of a measured token said are held out, in millionths, or 0. Feature level 5.
     #[prost(uint32, tag = "19")]
     pub hold_out_ppm: u32,
+    /// The last eight bytes of the placement's id, if its token has version 3. The feed keeps them. With a seal, a listener
+    /// of 0 means that a reversal has named only the id. Feature level 5.
+    #[prost(fixed64, tag = "20")]
+    pub seal: u64,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -644,7 +648,7 @@ pub struct FeedCommand {
     /// The name of the reader. `limit_bytes` ignores it.
     #[prost(string, tag = "1")]
     pub reader: ::prost::alloc::string::String,
-    /// The id of the reader. `acknowledge`, `reserve` and `mark_exported` are refused if it has another one.
+    /// The id of the reader. Every action on a reader except `create` and `delete` is refused if it has another one.
     #[prost(fixed64, tag = "2")]
     pub reader_id: u64,
     /// The proposer's time.
@@ -655,7 +659,7 @@ pub struct FeedCommand {
     #[prost(bool, tag = "10")]
     pub splits_owners: bool,
     /// Exactly one.
-    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9, 11")]
     pub action: ::core::option::Option<feed_command::Action>,
 }
 /// Nested message and enum types in `FeedCommand`.
@@ -681,6 +685,9 @@ pub mod feed_command {
         /// Sets the reader's flag `exported`. The value of this field is ignored.
         #[prost(bool, tag = "9")]
         MarkExported(bool),
+        /// Sets the reader's flag `omits_listeners`. The value of this field is ignored. Feature level 5.
+        #[prost(bool, tag = "11")]
+        OmitListeners(bool),
     }
 }
 /// The rows that a reader is about to store together. Feature level 4.
@@ -1550,6 +1557,9 @@ pub struct FeedReader {
     /// Whether an exporter uses this reader. The flag is set only in shard 0's copy of the reader.
     #[prost(bool, tag = "9")]
     pub exported: bool,
+    /// Whether the reader gets its rows without listeners. Feature level 5.
+    #[prost(bool, tag = "10")]
+    pub omits_listeners: bool,
 }
 /// Rows with consecutive positions. In the archive, the key is the first position. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
