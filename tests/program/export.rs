@@ -1,6 +1,6 @@
 //! The exporter notices what happens to its target, and its markers claim no more than the target has.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, os::unix::fs::symlink, path::Path, time::Duration};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_feed::{ExportEvent, ExportOptions, Exporter, date_of};
@@ -71,7 +71,7 @@ fn a_running_exporter_stops_when_its_target_is_gone_or_replaced() {
     copy_dir(&plays.path("export"), &plays.path("copy"));
     assert_eq!(plays.bill(CAMPAIGNS).len(), export(&plays));
     for (substitute, why) in SUBSTITUTES {
-        // Only SIGTERM makes this exporter write again, so it cannot see the middle of the exchange.
+        // With this interval, the rows and the decisions wait for SIGTERM.
         let marked_ms = complete_until_ms(&plays);
         let mut exporter = plays.spawn("feed run export --every 1d --decisions 100%");
         exporter.until_it_prints("recording", 1);
@@ -80,7 +80,7 @@ fn a_running_exporter_stops_when_its_target_is_gone_or_replaced() {
         let billed = plays.bill(CAMPAIGNS).len();
         exporter.signal("TERM");
         assert_eq!(exporter.until_ended().code(), Some(4), "{}", exporter.printed());
-        assert!(exporter.printed().contains(why) || substitute == Some("copy"), "{}", exporter.printed());
+        assert!(exporter.printed().contains("Bring"), "{}", exporter.printed());
         if substitute.is_some_and(|name| name != "copy") {
             assert!(!plays.path("export/feed").exists() && !plays.path("export/decisions").exists());
         }
@@ -90,9 +90,18 @@ fn a_running_exporter_stops_when_its_target_is_gone_or_replaced() {
     }
     assert!(names(&plays.path("empty")).is_empty());
 
-    // An idle exporter notices it too.
+    // A target that cannot be read is only an outage. A link to itself makes every read of the file fail.
     let mut exporter = plays.spawn("feed run export --every 1s");
     exporter.until_it_prints("Exporting to", 1);
+    let [id, saved, link] = ["export/_reader/id", "id", "link"].map(|name| plays.path(name));
+    fs::copy(&id, &saved).and_then(|_| symlink("id", &link)).expect("prepares the outage");
+    rename(link, &id);
+    exporter.until_it_prints("will be retried", 1);
+    plays.bill(CAMPAIGNS);
+    rename(saved, id);
+    until("the export", || (plays.reader("parquet").lag_rows == 0).then_some(()));
+
+    // An idle exporter notices that its target is gone too.
     exchange(plays.cluster.dir(), None);
     assert_eq!(exporter.until_ended().code(), Some(4), "{}", exporter.printed());
 }
