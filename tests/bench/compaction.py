@@ -10,7 +10,6 @@ It needs Linux. Run `pip install duckdb pyarrow`, and then `python tests/bench/c
 from __future__ import annotations
 
 import argparse
-import os
 import re
 import subprocess
 import sys
@@ -120,7 +119,7 @@ def main() -> int:
         print(f"after: {describe(folder)} in {groups} row groups, query {query_s:.1f} s")
         print(f"compaction: {seconds:.1f} s, at most {peak_kib / 1024:.0f} MiB of memory")
         print(f"the view is {'the same' if before == after else 'DIFFERENT'}: {after}")
-        return int(before != after or len(os.listdir(folder)) > FILES_MAX)
+        return int(before != after or len(list(folder.iterdir())) > FILES_MAX)
 
 
 if __name__ == "__main__":
