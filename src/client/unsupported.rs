@@ -31,6 +31,21 @@ pub(super) fn explain_score(request: &v1::ScoreRequest, error: CallError) -> Cal
     }
 }
 
+/// Refuses a report that has ignored the request's label or left out its audience.
+pub(super) fn reject_plain_report(
+    request: &v1::GetReportRequest,
+    reply: &v1::GetReportResponse,
+) -> Result<(), CallError> {
+    let summary = reply.summary.clone().unwrap_or_default();
+    if summary.label != request.label {
+        return Err(too_old("reports by label"));
+    }
+    if request.audience && summary.audience.is_none() {
+        return Err(too_old("audience figures"));
+    }
+    Ok(())
+}
+
 /// Replaces the complaint that a reversal with placement ids has no tokens.
 pub(super) fn explain_ids(error: CallError) -> CallError {
     match &error {
