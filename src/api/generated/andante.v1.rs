@@ -1491,10 +1491,13 @@ pub struct GetReportRequest {
     /// What to group by: OWNER, CAMPAIGN or both, and at most one other dimension. An empty list gives only the total.
     #[prost(enumeration = "ReportDimension", repeated, tag = "1")]
     pub group_by: ::prost::alloc::vec::Vec<i32>,
-    /// The days to include: `today`, `yesterday`, `this-month`, `last-month`, a day such as `2027-03-14`, a month such as
-    /// `2027-03`, a year, or a range such as `2027-03-01..2027-03-15` with both ends included. Each campaign counts the
-    /// days in its own time zone. Empty means all time. A period cannot be combined with HOUR, TRACK, SURFACE, MARKET or
-    /// ARM.
+    /// The days to include: `today`, `yesterday`, `this-week`, `last-week`, `this-month`, `last-month`, a day such as
+    /// `2027-03-14`, an ISO week such as `2027-W11`, a month such as `2027-03`, a year, or a range such as
+    /// `2027-03-01..2027-03-15` with both ends included. Each campaign counts the days in its own time zone. Empty means
+    /// all time.
+    ///
+    /// A period cannot be combined with HOUR, SURFACE, MARKET or ARM. With TRACK, ARTIST or `audience`, it needs feature
+    /// level 5 and must consist of whole months, or of whole weeks among the last six.
     #[prost(string, tag = "2")]
     pub period: ::prost::alloc::string::String,
     /// The IANA time zone that decides which date a word such as `yesterday` means. Empty means UTC.
@@ -1506,6 +1509,13 @@ pub struct GetReportRequest {
     /// If set, only the campaigns that have or had this name are included.
     #[prost(string, tag = "5")]
     pub campaign: ::prost::alloc::string::String,
+    /// If set, only campaigns with this label are included, and no adjustments. Write it as `key` or `key=value`. A
+    /// campaign's latest labels count, also after its deletion. It needs feature level 5.
+    #[prost(string, tag = "6")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to estimate the audience. It cannot be combined with HOUR, and it needs feature level 5.
+    #[prost(bool, tag = "7")]
+    pub audience: bool,
 }
 /// A part of a report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1520,7 +1530,7 @@ pub struct GetReportResponse {
 }
 /// What applies to a whole report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportSummary {
     /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
     #[prost(string, tag = "1")]
@@ -1556,15 +1566,45 @@ pub struct ReportSummary {
     /// name.
     #[prost(int64, optional, tag = "10")]
     pub due_minor_units: ::core::option::Option<i64>,
+    /// The label that the report is limited to. An older node ignores the request's label, and leaves this empty.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// The audience of all rows together, if the request asked for it. A listener who is in several rows counts once.
+    #[prost(message, optional, tag = "12")]
+    pub audience: ::core::option::Option<Audience>,
+    /// Whether some rows lack their title and artist, because a part of the track register did not answer.
+    #[prost(bool, tag = "13")]
+    pub lacks_titles: bool,
+}
+/// The listeners of promoted plays, without hold-outs. All figures are estimates. They are almost always exact up to 512
+/// listeners, and within 5 % above that. Reversed plays are not subtracted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Audience {
+    /// The distinct listeners who streamed a track.
+    #[prost(uint64, tag = "1")]
+    pub estimated_listeners: u64,
+    /// Those among them whom an outcome has marked as new.
+    #[prost(uint64, tag = "2")]
+    pub estimated_new_listeners: u64,
+    /// The distinct listeners who saved a track.
+    #[prost(uint64, tag = "3")]
+    pub estimated_savers: u64,
+    /// The share of listeners who saved, from 0 to 1. It is taken of those who streamed or saved.
+    #[prost(double, tag = "4")]
+    pub estimated_save_share: f64,
+    /// Whether listeners are missing, because some plays are from before feature level 5 or their month is no longer kept.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// One group of a report. The fields that the report is not grouped by are empty.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRow {
     /// The owner. For totals over the whole flight, this is the campaign's latest owner.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
-    /// The name of the campaign. Campaigns that had the same name at different times share their rows.
+    /// The name of the campaign, or `(opt-in)`. Campaigns that had the same name at different times share their rows.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's display name.
@@ -1583,7 +1623,8 @@ pub struct ReportRow {
         )
     )]
     pub kind: i32,
-    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the surface, the market or the arm.
+    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the artist, the surface, the market or
+    /// the arm.
     #[prost(string, tag = "6")]
     pub key: ::prost::alloc::string::String,
     /// The money and the outcomes.
@@ -1593,6 +1634,20 @@ pub struct ReportRow {
         serde(flatten, serialize_with = "crate::json::message")
     )]
     pub figures: ::core::option::Option<ReportFigures>,
+    /// In a report by campaign, whether the row stands for all campaigns that carry an owner's opt-in. Such a row always
+    /// has its owner.
+    #[prost(bool, tag = "8")]
+    pub opt_in: bool,
+    /// In a report by track, the track's title from the register.
+    #[prost(string, tag = "9")]
+    pub title: ::prost::alloc::string::String,
+    /// In a report by track, the track's artist from the register or from its opt-in.
+    #[prost(string, tag = "10")]
+    pub artist: ::prost::alloc::string::String,
+    /// The row's audience, if the request asked for it. Only rows by owner, campaign and artist have one. An artist has
+    /// none if one of its campaigns also reached the listeners of another artist.
+    #[prost(message, optional, tag = "11")]
+    pub audience: ::core::option::Option<Audience>,
 }
 /// Money and outcomes. Each outcome counts for the time at which its placement was made.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1601,7 +1656,7 @@ pub struct ReportFigures {
     /// The money that was billed, in micros. It includes the adjustments that add money.
     #[prost(uint64, tag = "1")]
     pub spent_micros: u64,
-    /// The money that should have been billed so far, in micros. It is 0 by track, surface, market and arm.
+    /// The money that should have been billed so far, in micros. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "2")]
     pub planned_micros: u64,
     /// The number of streams or impressions that were billed.
@@ -1692,7 +1747,7 @@ pub enum ReportDimension {
     Day = 3,
     /// The hour of the placement, for the last 48 hours.
     Hour = 4,
-    /// The promoted track, over the whole flight.
+    /// The promoted track, over the whole flight or in whole months or weeks.
     Track = 5,
     /// The surface of the request, over the whole flight.
     Surface = 6,
@@ -1700,6 +1755,10 @@ pub enum ReportDimension {
     Market = 7,
     /// The arm of the ranker's experiment, over the whole flight.
     Arm = 8,
+    /// The artist of the promoted track, over the whole flight or in whole months or weeks.
+    ///
+    /// The artist comes from the track register, or else from the opt-in. It needs feature level 5.
+    Artist = 9,
 }
 impl ReportDimension {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1717,6 +1776,7 @@ impl ReportDimension {
             Self::Surface => "REPORT_DIMENSION_SURFACE",
             Self::Market => "REPORT_DIMENSION_MARKET",
             Self::Arm => "REPORT_DIMENSION_ARM",
+            Self::Artist => "REPORT_DIMENSION_ARTIST",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1731,6 +1791,7 @@ impl ReportDimension {
             "REPORT_DIMENSION_SURFACE" => Some(Self::Surface),
             "REPORT_DIMENSION_MARKET" => Some(Self::Market),
             "REPORT_DIMENSION_ARM" => Some(Self::Arm),
+            "REPORT_DIMENSION_ARTIST" => Some(Self::Artist),
             _ => None,
         }
     }
@@ -1750,13 +1811,18 @@ pub enum ReportRowKind {
     Opening = 1,
     /// The group that the row's fields name.
     Named = 2,
-    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms.
+    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms. In a report of a period,
+    /// the limit of tracks applies to each month or week.
     Other = 3,
-    /// Placements whose track, surface or market is not known, such as those from before feature level 4.
+    /// Placements whose track, artist, surface or market is not known, such as those from before feature level 4.
     Unknown = 4,
     /// Adjustments, in a report by campaign. The row has no campaign. Unless the report is also by day, each adjustment
-    /// has its own row, with its id as `key` and its reason as `display_name`.
+    /// has its own row, with its id as `key` and its reason as `display_name`. A report of a period by track or by
+    /// artist has one such row for all adjustments.
     Adjustment = 5,
+    /// Plays of the period whose tracks were not recorded for it. They are from before feature level 5, or their month is
+    /// no longer kept.
+    Unrecorded = 6,
 }
 impl ReportRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1771,6 +1837,7 @@ impl ReportRowKind {
             Self::Other => "REPORT_ROW_KIND_OTHER",
             Self::Unknown => "REPORT_ROW_KIND_UNKNOWN",
             Self::Adjustment => "REPORT_ROW_KIND_ADJUSTMENT",
+            Self::Unrecorded => "REPORT_ROW_KIND_UNRECORDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1782,6 +1849,7 @@ impl ReportRowKind {
             "REPORT_ROW_KIND_OTHER" => Some(Self::Other),
             "REPORT_ROW_KIND_UNKNOWN" => Some(Self::Unknown),
             "REPORT_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
+            "REPORT_ROW_KIND_UNRECORDED" => Some(Self::Unrecorded),
             _ => None,
         }
     }
@@ -1808,6 +1876,7 @@ pub struct CampaignSpec {
         ::prost::alloc::string::String,
     >,
     /// Required. The 1 to 500 tracks to promote, without duplicates. Each id has 1 to 64 bytes and no surrounding spaces.
+    /// An ISRC that the track register knows is replaced by the ids of its tracks.
     #[prost(string, repeated, tag = "4")]
     pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Up to 32 surfaces to promote on, such as `radio`. An empty list means all surfaces.
@@ -1958,6 +2027,24 @@ pub struct Campaign {
     /// nor delete it.
     #[prost(bool, tag = "13")]
     pub pause_locked: bool,
+    /// The tracks that the campaign does not promote because of its owner's term `own_tracks_only`, sorted by id.
+    #[prost(message, repeated, tag = "20")]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub barred_tracks: ::prost::alloc::vec::Vec<BarredTrack>,
+}
+/// A track of a campaign that its owner's terms forbid.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BarredTrack {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Why it is barred, as text for people.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// When it was barred, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
 }
 /// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
 /// budget.
@@ -2317,6 +2404,27 @@ pub struct ImportCampaignsResponse {
     /// The number of unchanged or updated campaigns that kept a setting which had changed after the record's `base`.
     #[prost(uint64, tag = "7")]
     pub kept_newer: u64,
+    /// The number of created or updated campaigns that got a track which the track register lacks.
+    #[prost(uint64, tag = "10")]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub warned: u64,
+    /// The warnings of up to 100 of these campaigns.
+    #[prost(message, repeated, tag = "11")]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub warnings: ::prost::alloc::vec::Vec<ImportWarning>,
+}
+/// A warning about a record that was imported.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportWarning {
+    /// The record's position in the import, counted from 0.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The campaign's name as given in the record.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The warning, as text for people.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
 }
 /// An existing campaign that an import updated.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2596,7 +2704,8 @@ pub struct CampaignChange {
     /// Whether this entry is the campaign's creation.
     #[prost(bool, tag = "5")]
     pub created: bool,
-    /// What changed. A pause, a resumption, an end or a deletion changes the field `state`.
+    /// What changed. A pause, a resumption, an end or a deletion changes the field `state`. A change of
+    /// the field `barred_tracks` has the lifted bars and the new ones.
     #[prost(message, repeated, tag = "6")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
@@ -2925,7 +3034,7 @@ pub enum DeliveryCondition {
     BudgetLeft = 3,
     /// The daily cap leaves enough for another delivery today, and allows the rest of the budget within the flight.
     DailyCap = 4,
-    /// At least one of the campaign's tracks is not blocked.
+    /// At least one of the campaign's tracks is neither blocked nor barred.
     TracksAllowed = 5,
     /// The campaign's actor works, and the disk of its leader has space.
     ClusterWorks = 6,
@@ -10693,6 +10802,12 @@ pub struct OutcomeEvent {
     #[prost(bool, tag = "4")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub last: bool,
+    /// Marks a listener who is new to the track's artist, by your own definition. Set it on a report that has the play's
+    /// length. It counts for the audience in reports if the play is a stream. Until the cluster uses feature level 5, it
+    /// has no effect.
+    #[prost(bool, tag = "5")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub new_listener: bool,
 }
 /// The response of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11413,6 +11528,10 @@ pub struct OwnerTerms {
     /// The most campaigns that the owner may have, including ended ones. 0 means no limit. The standard is 500.
     #[prost(uint64, optional, tag = "13")]
     pub max_campaigns: ::core::option::Option<u64>,
+    /// Whether the owner may promote only its own eligible tracks, as the track register lists them. This term binds every
+    /// caller, and also bars tracks in existing campaigns. The standard is false.
+    #[prost(bool, optional, tag = "14")]
+    pub own_tracks_only: ::core::option::Option<bool>,
 }
 /// An owner's terms and credit.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -11724,7 +11843,7 @@ pub mod owner_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
         ///
         /// Safe to repeat.
         pub async fn set_terms(
@@ -11869,7 +11988,7 @@ pub mod owner_service_server {
             tonic::Status,
         >;
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
         ///
         /// Safe to repeat.
         async fn set_terms(
@@ -12786,6 +12905,832 @@ pub mod server_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.ServerService";
     impl<T> tonic::server::NamedService for ServerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// A track in the register. Every text except the id may be empty.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Track {
+    /// The id that rankers send.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    /// The artist.
+    #[prost(string, tag = "3")]
+    pub artist: ::prost::alloc::string::String,
+    /// The ISRC, as 12 capital letters and digits. Several tracks can have the same one.
+    #[prost(string, tag = "4")]
+    pub isrc: ::prost::alloc::string::String,
+    /// The owner that holds the rights.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the track is eligible for promotion.
+    #[prost(bool, tag = "6")]
+    pub eligible: bool,
+    /// Why the track is not eligible.
+    #[prost(string, tag = "7")]
+    pub ineligible_reason: ::prost::alloc::string::String,
+}
+/// New values for a track. An unset field keeps its value, and an empty text clears it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackUpdate {
+    /// Required. The id that rankers send, of 1 to 64 bytes.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The title, of up to 500 bytes.
+    #[prost(string, optional, tag = "2")]
+    pub title: ::core::option::Option<::prost::alloc::string::String>,
+    /// The artist, of up to 500 bytes.
+    #[prost(string, optional, tag = "3")]
+    pub artist: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ISRC. Hyphens, spaces, lowercase letters and the prefix `ISRC` are accepted.
+    #[prost(string, optional, tag = "4")]
+    pub isrc: ::core::option::Option<::prost::alloc::string::String>,
+    /// The owner that holds the rights, of up to 63 bytes.
+    #[prost(string, optional, tag = "5")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the track is eligible for promotion. A new track is eligible unless this entry says otherwise.
+    #[prost(bool, optional, tag = "6")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Why the track is not eligible, in up to 200 bytes. Its rights owner can read this. An eligible track keeps no reason.
+    /// If `eligible` is unset, a reason makes the track ineligible, and an empty one makes it eligible.
+    #[prost(string, optional, tag = "7")]
+    pub ineligible_reason: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The request of PutTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutTracksRequest {
+    /// Up to 10,000 entries, in a request of at most 1 MiB. Entries with the same id are applied in their order. A large
+    /// import is fastest if it is sorted by id.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackUpdate>,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+}
+/// The response of PutTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutTracksResponse {
+    /// The number of tracks that were added.
+    #[prost(uint64, tag = "1")]
+    pub created: u64,
+    /// The number of tracks that were changed.
+    #[prost(uint64, tag = "2")]
+    pub updated: u64,
+    /// The number of tracks that already had the given values.
+    #[prost(uint64, tag = "3")]
+    pub unchanged: u64,
+    /// All entries that were not stored, in their order.
+    #[prost(message, repeated, tag = "4")]
+    pub failures: ::prost::alloc::vec::Vec<TrackFailure>,
+}
+/// An entry that was not stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackFailure {
+    /// The entry's position in the request, counted from 0.
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    /// The field of TrackUpdate that must be corrected. It is empty if the register is full.
+    #[prost(string, tag = "2")]
+    pub field: ::prost::alloc::string::String,
+    /// What is wrong, as text for people.
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+}
+/// The request of RemoveTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveTracksRequest {
+    /// The ids of up to 10,000 tracks.
+    #[prost(string, repeated, tag = "1")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of RemoveTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveTracksResponse {
+    /// The number of tracks that were removed.
+    #[prost(uint64, tag = "1")]
+    pub removed: u64,
+    /// The ids that the register did not have.
+    #[prost(string, repeated, tag = "2")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of GetTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTracksRequest {
+    /// Up to 2,000 ids or ISRCs. A name is read as an ISRC only if no track has it as its id.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of GetTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetTracksResponse {
+    /// The tracks, sorted by id. An ISRC gives up to 1,000 tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
+    /// The names for which the caller gets no track.
+    #[prost(string, repeated, tag = "2")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the register has any track.
+    #[prost(bool, tag = "3")]
+    pub has_register: bool,
+}
+/// The request of ListTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTracksRequest {
+    /// The most tracks to return, up to 2,000. 0 means 100. A page may be short or empty although more pages follow.
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous page, or empty for the first page.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// If set, only the tracks of this rights owner are listed.
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+    /// If set, only the tracks of this artist are listed. Case and accents do not matter.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// If set, only the eligible or only the ineligible tracks are listed.
+    #[prost(bool, optional, tag = "5")]
+    pub eligible: ::core::option::Option<bool>,
+    /// If set, only tracks that have each word of this text in their id, title, artist or ISRC are listed. Case and accents
+    /// do not matter. The text may have up to 500 bytes.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+}
+/// The response of ListTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTracksResponse {
+    /// The tracks of this page.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The number of tracks in the whole register. It is 0 for an access token that is bound to owners.
+    #[prost(uint64, tag = "3")]
+    pub registered: u64,
+    /// About how many tracks the register can hold.
+    #[prost(uint64, tag = "4")]
+    pub capacity: u64,
+}
+/// The request of CheckTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTracksRequest {
+    /// Required. The campaign's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Up to 2,000 ids or ISRCs, as in CampaignSpec.
+    #[prost(string, repeated, tag = "2")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks that the campaign already has under this owner. They are not checked again.
+    #[prost(string, repeated, tag = "3")]
+    pub kept_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of CheckTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckTracksResponse {
+    /// The tracks that the campaign would have, with ids in place of ISRCs.
+    #[prost(string, repeated, tag = "1")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The warnings that the campaign would get.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the owner's terms would refuse the tracks.
+    #[prost(message, repeated, tag = "3")]
+    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
+}
+/// Generated client implementations.
+pub mod track_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    ///
+    /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
+    #[derive(Debug, Clone)]
+    pub struct TrackServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> TrackServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TrackServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TrackServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Adds tracks or changes them. A bad entry is named in the response, and all other entries are stored.
+        ///
+        /// Safe to repeat. Tracks that already have the given values are counted as unchanged.
+        pub async fn put_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/PutTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "PutTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes tracks from the register. Campaigns keep them, but an owner with the term `own_tracks_only` cannot promote
+        /// them any more.
+        ///
+        /// Safe to repeat.
+        pub async fn remove_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/RemoveTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "RemoveTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns tracks by id or by ISRC.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/GetTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "GetTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one page of tracks, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/ListTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "ListTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports what the register says about the tracks of a campaign that is about to be created or updated.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn check_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.TrackService/CheckTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.TrackService", "CheckTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod track_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TrackServiceServer.
+    #[async_trait]
+    pub trait TrackService: std::marker::Send + std::marker::Sync + 'static {
+        /// Adds tracks or changes them. A bad entry is named in the response, and all other entries are stored.
+        ///
+        /// Safe to repeat. Tracks that already have the given values are counted as unchanged.
+        async fn put_tracks(
+            &self,
+            request: tonic::Request<super::PutTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutTracksResponse>,
+            tonic::Status,
+        >;
+        /// Removes tracks from the register. Campaigns keep them, but an owner with the term `own_tracks_only` cannot promote
+        /// them any more.
+        ///
+        /// Safe to repeat.
+        async fn remove_tracks(
+            &self,
+            request: tonic::Request<super::RemoveTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTracksResponse>,
+            tonic::Status,
+        >;
+        /// Returns tracks by id or by ISRC.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_tracks(
+            &self,
+            request: tonic::Request<super::GetTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTracksResponse>,
+            tonic::Status,
+        >;
+        /// Returns one page of tracks, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_tracks(
+            &self,
+            request: tonic::Request<super::ListTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTracksResponse>,
+            tonic::Status,
+        >;
+        /// Reports what the register says about the tracks of a campaign that is about to be created or updated.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn check_tracks(
+            &self,
+            request: tonic::Request<super::CheckTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckTracksResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    ///
+    /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
+    #[derive(Debug)]
+    pub struct TrackServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TrackServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TrackServiceServer<T>
+    where
+        T: TrackService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.TrackService/PutTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::PutTracksRequest>
+                    for PutTracksSvc<T> {
+                        type Response = super::PutTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::put_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/RemoveTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::RemoveTracksRequest>
+                    for RemoveTracksSvc<T> {
+                        type Response = super::RemoveTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::remove_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/GetTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::GetTracksRequest>
+                    for GetTracksSvc<T> {
+                        type Response = super::GetTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::get_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/ListTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::ListTracksRequest>
+                    for ListTracksSvc<T> {
+                        type Response = super::ListTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::list_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.TrackService/CheckTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckTracksSvc<T: TrackService>(pub Arc<T>);
+                    impl<
+                        T: TrackService,
+                    > tonic::server::UnaryService<super::CheckTracksRequest>
+                    for CheckTracksSvc<T> {
+                        type Response = super::CheckTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TrackService>::check_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TrackServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.TrackService";
+    impl<T> tonic::server::NamedService for TrackServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

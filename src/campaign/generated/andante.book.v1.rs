@@ -199,7 +199,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -256,7 +256,116 @@ pub mod command {
         /// Shuts out the writes of earlier reservations. Feature level 5.
         #[prost(message, tag = "16")]
         Fence(super::Fence),
+        /// Adds, changes and removes tracks of the register. Feature level 5.
+        #[prost(message, tag = "20")]
+        Register(super::RegisterChange),
+        /// Sets the tracks that campaigns must not promote. Feature level 5.
+        #[prost(message, tag = "21")]
+        SetBars(super::SetBars),
     }
+}
+/// A track of the register. No text has a control character. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Track {
+    /// The id that rankers send.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    /// The artist.
+    #[prost(string, tag = "3")]
+    pub artist: ::prost::alloc::string::String,
+    /// The ISRC in its normal form, or empty.
+    #[prost(string, tag = "4")]
+    pub isrc: ::prost::alloc::string::String,
+    /// The rights owner in its normal form, or empty.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Set if the track is not eligible. It is the reason, which may be empty.
+    #[prost(string, optional, tag = "6")]
+    pub ineligible: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Changes the shard's part of the track register. Repeating it changes nothing. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterChange {
+    /// The changes. Those of one track are applied in this order.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<TrackChange>,
+    /// A shard with this many tracks gets no new one.
+    #[prost(uint64, tag = "2")]
+    pub tracks_max: u64,
+}
+/// Adds, changes or removes a track. An unset field keeps its value. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackChange {
+    /// The id of the track.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The title.
+    #[prost(string, optional, tag = "2")]
+    pub title: ::core::option::Option<::prost::alloc::string::String>,
+    /// The artist.
+    #[prost(string, optional, tag = "3")]
+    pub artist: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ISRC.
+    #[prost(string, optional, tag = "4")]
+    pub isrc: ::core::option::Option<::prost::alloc::string::String>,
+    /// The rights owner.
+    #[prost(string, optional, tag = "5")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether it is eligible, as a new track is.
+    #[prost(bool, optional, tag = "6")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Why it is not eligible. An eligible track keeps no reason.
+    #[prost(string, optional, tag = "7")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the track is removed instead.
+    #[prost(bool, tag = "8")]
+    pub removes: bool,
+}
+/// Replaces the bars of some campaigns. Each change raises the campaign's revision, and is entered in its change log and
+/// in the feed. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetBars {
+    /// The campaigns.
+    #[prost(message, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<CampaignBars>,
+    /// The proposer's time.
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
+}
+/// All bars of a campaign. They are ignored if it has another version, or has been ended or deleted. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CampaignBars {
+    /// The key of the campaign, which is the hash of its name.
+    #[prost(uint64, tag = "1")]
+    pub campaign: u64,
+    /// The incarnation of the campaign.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The revision of the campaign.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// The bars. Their times are ignored.
+    #[prost(message, repeated, tag = "4")]
+    pub bars: ::prost::alloc::vec::Vec<Bar>,
+}
+/// Keeps a campaign from promoting one of its tracks. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Bar {
+    /// The id of the track.
+    #[prost(string, tag = "1")]
+    pub track: ::prost::alloc::string::String,
+    /// Why the owner's terms forbid the track.
+    #[prost(enumeration = "BarCause", tag = "2")]
+    pub cause: i32,
+    /// With INELIGIBLE, the register's reason.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// When the track was barred.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
 }
 /// Raises the shard's fence. Afterwards no Create or Update with a stamp up to the fence is applied, so the credit that
 /// was reserved for such a write can be returned. Feature level 5.
@@ -596,6 +705,9 @@ pub struct Outcome {
     /// of 0 means that a reversal has named only the id. Feature level 5.
     #[prost(fixed64, tag = "20")]
     pub seal: u64,
+    /// Whether the caller says that the listener is new to the artist. It counts only with a stream. Feature level 5.
+    #[prost(bool, tag = "21")]
+    pub new_listener: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -628,6 +740,9 @@ pub struct Settle {
     /// Feature level 5.
     #[prost(bool, tag = "7")]
     pub pages_plays: bool,
+    /// Whether histories also count tracks and listeners by month and by week. It needs `archives`. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub by_period: bool,
 }
 /// Reverses plays. A billed token is credited once. Any other token is released. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -800,6 +915,9 @@ pub struct RestoreCampaigns {
     /// The proposer's time, at which the feed's rows are recorded. Feature level 5.
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
+    /// Tracks of the register. They replace those with the same ids. Feature level 5.
+    #[prost(message, repeated, tag = "10")]
+    pub tracks: ::prost::alloc::vec::Vec<Track>,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -882,6 +1000,9 @@ pub struct Reply {
     /// The shard's fence after a Fence. Feature level 5.
     #[prost(uint64, tag = "14")]
     pub fence: u64,
+    /// One result for each change of a RegisterChange, in order. Feature level 5.
+    #[prost(enumeration = "TrackResult", repeated, tag = "20")]
+    pub track_results: ::prost::alloc::vec::Vec<i32>,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1007,6 +1128,13 @@ pub struct Campaign {
     /// Whether its deletion leaves no final ledger, to spare that of another owner. Feature level 5.
     #[prost(bool, tag = "35")]
     pub spares_ledger: bool,
+    /// The PeriodHistory records, sorted by span. Only a backup has them. They are not in `archive`, because programs of
+    /// feature level 4 refuse an unknown part there. Feature level 5.
+    #[prost(message, repeated, tag = "36")]
+    pub periods: ::prost::alloc::vec::Vec<ArchiveRecord>,
+    /// Its tracks that it must not promote, sorted by track. Feature level 5.
+    #[prost(message, repeated, tag = "40")]
+    pub bars: ::prost::alloc::vec::Vec<Bar>,
 }
 /// The money that grants leave for the late plays of the allowances from before a cut. Feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1108,7 +1236,7 @@ pub struct LostTime {
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRecord {
-    /// 1 for PastHistory, 2 for RecentHistory and 3 for ChangeLog.
+    /// 1 for PastHistory, 2 for RecentHistory and 3 for ChangeLog. For a PeriodHistory, it is the number of its span.
     #[prost(uint32, tag = "1")]
     pub part: u32,
     /// The encoded record.
@@ -1117,7 +1245,7 @@ pub struct ArchiveRecord {
 }
 /// The part of a campaign's history that outcomes change. The key consists of the campaign and the incarnation. Feature
 /// level 4.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecentHistory {
     /// The totals by track, surface, market and arm, and the latest hours and days. Each row is the difference between its
     /// key and the previous one, a mask of the counts that are not 0, and those counts in zigzag encoding.
@@ -1139,6 +1267,76 @@ pub struct RecentHistory {
     /// of its hold-outs and of their streams, in millionths. Feature level 5.
     #[prost(uint64, repeated, tag = "6")]
     pub weighted_buckets: ::prost::alloc::vec::Vec<u64>,
+    /// What no PeriodHistory contains yet. Feature level 5.
+    #[prost(message, repeated, tag = "7")]
+    pub pending: ::prost::alloc::vec::Vec<PendingDay>,
+}
+/// The latest outcomes of the placements that were made for one owner on one day. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingDay {
+    /// The position of the owner in RecentHistory.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The day, counted from 1970.
+    #[prost(uint32, tag = "2")]
+    pub day: u32,
+    /// The rows by track, encoded as in RecentHistory.
+    #[prost(uint64, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The code of a listener, times 4, plus 0 for a stream, 1 for the stream of a new listener or 2 for a save.
+    #[prost(fixed32, repeated, tag = "4")]
+    pub listeners: ::prost::alloc::vec::Vec<u32>,
+}
+/// A campaign's tracks and listeners in one span of time. The number of a span is 0 for all time, 2^30 plus a month since
+/// 1970, or 2^31 plus a week. Week 1 began on Monday, 5 January 1970. The key consists of the campaign, the incarnation,
+/// the byte 4 and that number. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PeriodHistory {
+    /// One entry for each owner for whom placements were made.
+    #[prost(message, repeated, tag = "1")]
+    pub owners: ::prost::alloc::vec::Vec<OwnerPeriod>,
+}
+/// One owner's part of a PeriodHistory. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerPeriod {
+    /// The position of the owner in RecentHistory.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The rows by track, encoded as in RecentHistory. For all time, one row has the sum of all tracks.
+    #[prost(uint64, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The listeners.
+    #[prost(message, optional, tag = "3")]
+    pub audience: ::core::option::Option<Audience>,
+}
+/// The listeners of promoted plays. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Audience {
+    /// Those who streamed a track.
+    #[prost(message, optional, tag = "1")]
+    pub streamed: ::core::option::Option<Sketch>,
+    /// Those among them whom the caller has flagged as new.
+    #[prost(message, optional, tag = "2")]
+    pub new: ::core::option::Option<Sketch>,
+    /// Those who saved a track.
+    #[prost(message, optional, tag = "3")]
+    pub saved: ::core::option::Option<Sketch>,
+}
+/// A set of listeners that can be counted and merged. It has either codes or registers. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sketch {
+    /// Up to 512 codes in rising order. Each is stored as its difference from the previous one.
+    #[prost(uint32, repeated, tag = "1")]
+    pub codes: ::prost::alloc::vec::Vec<u32>,
+    /// The lowest of the 4,096 registers.
+    #[prost(uint32, tag = "2")]
+    pub floor: u32,
+    /// Four bits for each register, the lower ones first. They hold the register minus `floor`, or 15 if that is more.
+    #[prost(bytes = "vec", tag = "3")]
+    pub registers: ::prost::alloc::vec::Vec<u8>,
+    /// The whole value of each register whose four bits are 15.
+    #[prost(bytes = "vec", tag = "4")]
+    pub high_registers: ::prost::alloc::vec::Vec<u8>,
 }
 /// The part of a campaign's history that changes at most a few times an hour. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1158,7 +1356,8 @@ pub struct PastHistory {
     /// The ids of tracks that the campaign no longer contains.
     #[prost(string, repeated, tag = "5")]
     pub former_tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The campaign as it was removed, without its labels and the tracks that have no row. It is unset while it exists.
+    /// The campaign as it was removed, without the tracks that have no row. Before feature level 5, it also lost its
+    /// labels. It is unset while it exists.
     #[prost(message, optional, tag = "6")]
     pub removed: ::core::option::Option<Campaign>,
 }
@@ -1460,6 +1659,13 @@ pub struct ShardMeta {
     /// The highest stamp of a Fence. Feature level 5.
     #[prost(uint64, tag = "7")]
     pub fence: u64,
+    /// Whether the histories of removed campaigns keep their labels. The first Settle with `by_period` or Delete with
+    /// `keeps_terms` sets it. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub keeps_labels: bool,
+    /// A hash of all changes of rights in the track register. Feature level 5.
+    #[prost(fixed64, tag = "10")]
+    pub rights_stamp: u64,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1731,6 +1937,92 @@ impl State {
             "STATE_PAUSED" => Some(Self::Paused),
             "STATE_ENDED" => Some(Self::Ended),
             "STATE_DELETING" => Some(Self::Deleting),
+            _ => None,
+        }
+    }
+}
+/// The result of a TrackChange. Feature level 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TrackResult {
+    /// Never used.
+    Unspecified = 0,
+    /// The track is new.
+    Created = 1,
+    /// The track has new values.
+    Updated = 2,
+    /// The track had these values, or there was none to remove.
+    Unchanged = 3,
+    /// The track was removed.
+    Removed = 4,
+    /// The shard has no room for a new track.
+    Full = 5,
+    /// The id is empty, or a text is too long or has a control character.
+    Invalid = 6,
+}
+impl TrackResult {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TRACK_RESULT_UNSPECIFIED",
+            Self::Created => "TRACK_RESULT_CREATED",
+            Self::Updated => "TRACK_RESULT_UPDATED",
+            Self::Unchanged => "TRACK_RESULT_UNCHANGED",
+            Self::Removed => "TRACK_RESULT_REMOVED",
+            Self::Full => "TRACK_RESULT_FULL",
+            Self::Invalid => "TRACK_RESULT_INVALID",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRACK_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "TRACK_RESULT_CREATED" => Some(Self::Created),
+            "TRACK_RESULT_UPDATED" => Some(Self::Updated),
+            "TRACK_RESULT_UNCHANGED" => Some(Self::Unchanged),
+            "TRACK_RESULT_REMOVED" => Some(Self::Removed),
+            "TRACK_RESULT_FULL" => Some(Self::Full),
+            "TRACK_RESULT_INVALID" => Some(Self::Invalid),
+            _ => None,
+        }
+    }
+}
+/// Why an owner's terms forbid a track. Feature level 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum BarCause {
+    /// Never used.
+    Unspecified = 0,
+    /// The register does not have the track.
+    Unknown = 1,
+    /// The owner does not hold the track's rights.
+    OtherOwner = 2,
+    /// The track is not eligible.
+    Ineligible = 3,
+}
+impl BarCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "BAR_CAUSE_UNSPECIFIED",
+            Self::Unknown => "BAR_CAUSE_UNKNOWN",
+            Self::OtherOwner => "BAR_CAUSE_OTHER_OWNER",
+            Self::Ineligible => "BAR_CAUSE_INELIGIBLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BAR_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+            "BAR_CAUSE_UNKNOWN" => Some(Self::Unknown),
+            "BAR_CAUSE_OTHER_OWNER" => Some(Self::OtherOwner),
+            "BAR_CAUSE_INELIGIBLE" => Some(Self::Ineligible),
             _ => None,
         }
     }
