@@ -2513,7 +2513,7 @@ pub struct ExplainCampaignResponse {
         )
     )]
     pub blocked_by: i32,
-    /// Every condition, in the order of DeliveryCondition.
+    /// Every condition, in the order of DeliveryCondition. An opt-in leaves out those about a budget or a plan.
     #[prost(message, repeated, tag = "2")]
     pub checks: ::prost::alloc::vec::Vec<DeliveryCheck>,
     /// Why the campaign is not delivering as planned, as in Campaign. Empty if it is on plan.
@@ -2538,6 +2538,10 @@ pub struct ExplainCampaignResponse {
     /// Whether the campaign has a goal in plays. The four amounts above are then numbers of plays.
     #[prost(bool, tag = "9")]
     pub counts_plays: bool,
+    /// Set if the campaign carries an opt-in. It is the factor from 1 to 3 on the campaign's boost, which rises while the
+    /// artist is below the floor. The budget, the plan and the projection are then 0.
+    #[prost(double, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f64>,
 }
 /// The result of checking one condition for delivery.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2624,7 +2628,7 @@ pub struct WatchPacingResponse {
     /// or the end, the plan starts again from the amount that was billed at that time.
     #[prost(uint64, tag = "4")]
     pub planned_micros: u64,
-    /// The campaign's budget, in micros.
+    /// The campaign's budget, in micros. An opt-in has no budget, plan or threshold, so all three are 0.
     #[prost(uint64, tag = "5")]
     pub budget_micros: u64,
     /// The pacing threshold. At 1, the campaign promotes candidates whose value for the price is above average. At higher
@@ -3044,7 +3048,7 @@ pub enum DeliveryCondition {
     Markets = 8,
     /// They come from the campaign's surfaces.
     Surfaces = 9,
-    /// They ask for offers or slots, and not only for previews.
+    /// They ask for offers or slots, and not only for previews. For an opt-in, they also give a slate length or a cutoff.
     BillableRequests = 10,
     /// Enough candidates pass the relevance floors.
     RelevanceFloor = 11,
@@ -3074,7 +3078,8 @@ pub enum DeliveryCondition {
     Allowance = 23,
     /// The candidates that remain are enough for the plan.
     EnoughTraffic = 24,
-    /// The limit on listener cost leaves the boost high enough. It is checked after TRACK_QUALITY.
+    /// The limit on listener cost leaves the boost high enough. For an opt-in, a limit is set and paid campaigns leave a
+    /// part of it. It is checked after TRACK_QUALITY.
     ListenerCost = 25,
     /// Enough candidates are outside their slates, and the boost cap can move them in. It is checked after LISTENER_COST.
     WithinReach = 26,
@@ -5590,6 +5595,12 @@ pub struct SurfaceCost {
     /// Whether the limit has lowered the boosts of campaigns lately.
     #[prost(bool, tag = "5")]
     pub is_limiting: bool,
+    /// The part of `cost` that opt-ins cause.
+    #[prost(double, tag = "6")]
+    pub opt_in_cost: f64,
+    /// The common boost of opt-ins, averaged over the nodes. It is 0 if no opt-in has bid lately.
+    #[prost(double, tag = "7")]
+    pub opt_in_ceiling: f64,
 }
 /// One schedule of backups, as its scheduler last reported it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8312,6 +8323,8 @@ pub struct Offer {
     /// With `slate_length`, it is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the
     /// track's quality. Without that field, it grows with the distance between the candidate's relevance and the campaign's
     /// pacing threshold. In both cases a random factor from 0.95 to 1.05 decides between equal candidates.
+    ///
+    /// An opt-in's score is the common boost of all opt-ins, multiplied by the track's quality and its artist's floor factor.
     #[prost(double, tag = "3")]
     pub score: f64,
     /// The name of the campaign. If several campaigns want the track, those compete whose scores move it into the slate.
@@ -8334,9 +8347,13 @@ pub struct Offer {
     pub quote: ::prost::alloc::vec::Vec<u8>,
     /// The track belongs to a running campaign and is in the slate without promotion, so no promoted track may displace it.
     /// Such an offer has no quote and no price, and nobody claims it. Its score is just enough to keep the track in the
-    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has a paid offer contains any.
+    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has an offer to claim contains any.
     #[prost(bool, tag = "8")]
     pub protects: bool,
+    /// The offer comes from an opt-in. Claim it like a paid offer, but never let it push a paid one out of the slate. Together
+    /// with `protects`, it means that the track is protected only against the offers of opt-ins.
+    #[prost(bool, tag = "9")]
+    pub opt_in: bool,
 }
 /// What one campaign decided about one candidate.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8372,7 +8389,7 @@ pub struct CampaignDecision {
     pub price_micros: u64,
     /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
     /// of this request and with the track's quality. With `slate_length`, it is the relevance from which the campaign's
-    /// boost moves the track into the slate. It leaves out the random factor.
+    /// boost moves the track into the slate. It leaves out the random factor. It is above 1,000,000 if no relevance would do.
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
@@ -8395,8 +8412,8 @@ pub struct ClaimRequest {
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
     /// The number of tracks in the slate that these quotes are for, or 0 if you do not say. The call then makes at most the
-    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first. Each call is
-    /// limited by itself, so claim a slate's offers in one call.
+    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first, and those of
+    /// opt-ins go last. Each call is limited by itself, so claim a slate's offers in one call.
     #[prost(uint32, tag = "5")]
     pub slate_size: u32,
     /// Says that the caller holds out a share of its listeners, and that this listener could have been one of them. The
@@ -8404,7 +8421,7 @@ pub struct ClaimRequest {
     #[prost(bool, tag = "6")]
     pub measures_lift: bool,
     /// The same as in ScoreRequest. The call makes at most the cluster's `listener_cap` less this number of placements or
-    /// hold-outs. Earlier quotes go first.
+    /// hold-outs. The quotes go in the same order as for `slate_size`.
     #[prost(uint32, tag = "7")]
     pub promoted_recently: u32,
     /// The share of listeners that the caller holds out, below 1, such as 0.1 for 10 %. Send it for both groups. GetLift
@@ -8585,6 +8602,10 @@ pub enum DecisionReason {
     Skipped = 23,
     /// Even the campaign's `boost_cap` would not move the candidate into the slate.
     BoostCap = 24,
+    /// The campaign carries an opt-in, and the request has neither `slate_length` nor `cutoff`.
+    NoSlateLength = 25,
+    /// The campaign carries an opt-in, and the surface has no limit on listener cost.
+    NoCostLimit = 26,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8618,6 +8639,8 @@ impl DecisionReason {
             Self::ListenerCap => "DECISION_REASON_LISTENER_CAP",
             Self::Skipped => "DECISION_REASON_SKIPPED",
             Self::BoostCap => "DECISION_REASON_BOOST_CAP",
+            Self::NoSlateLength => "DECISION_REASON_NO_SLATE_LENGTH",
+            Self::NoCostLimit => "DECISION_REASON_NO_COST_LIMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8648,6 +8671,8 @@ impl DecisionReason {
             "DECISION_REASON_LISTENER_CAP" => Some(Self::ListenerCap),
             "DECISION_REASON_SKIPPED" => Some(Self::Skipped),
             "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
+            "DECISION_REASON_NO_SLATE_LENGTH" => Some(Self::NoSlateLength),
+            "DECISION_REASON_NO_COST_LIMIT" => Some(Self::NoCostLimit),
             _ => None,
         }
     }
@@ -8683,9 +8708,9 @@ pub enum ClaimStatus {
     /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
     /// lost, the money of one token stays reserved until that token expires.
     Unavailable = 9,
-    /// Earlier quotes of this claim have filled the promoted share of the slate.
+    /// Other quotes of this claim have filled the promoted share of the slate.
     PromotedShare = 10,
-    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the earlier quotes of this claim.
+    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the other quotes of this claim.
     ListenerCap = 11,
 }
 impl ClaimStatus {

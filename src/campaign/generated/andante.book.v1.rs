@@ -2431,4 +2431,13 @@ pub struct PacingEstimates {
     /// How much the campaign starves, from 0 to 1.
     #[prost(float, tag = "26")]
     pub hunger: f32,
+    /// The tokens that an opt-in has issued, as of `last_seen_ms` (decayed).
+    #[prost(float, tag = "27")]
+    pub opt_in_takes: f32,
+    /// The placements that its floor has promised, decayed alike.
+    #[prost(float, tag = "28")]
+    pub floor_due: f32,
+    /// How many placements it is below its floor. The number is negative above the floor.
+    #[prost(float, tag = "29")]
+    pub floor_deficit: f32,
 }
