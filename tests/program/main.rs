@@ -37,6 +37,7 @@ mod labels;
 mod maintenance;
 mod manual;
 mod operations;
+mod opt_ins;
 mod pages;
 #[cfg(target_os = "linux")]
 mod recover;

@@ -132,6 +132,7 @@ impl Reader {
         let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
         let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
         book.fence = meta.fence;
+        book.opt_in_fences = meta.opt_in_fences;
         book.keeps_labels = meta.keeps_labels;
         book.register = Register::load(meta.rights_stamp, &book.archive)?;
         for deleted in self.deletions.into_values() {
