@@ -89,7 +89,7 @@ impl Book {
         });
         let changes = vec![logged(&before.bars, &self.state(at).bars)];
         let author = Some(Author { name: AUTHOR.into(), ..Author::default() });
-        let caller = Caller { author, changes, ..Caller::default() };
+        let caller = Caller { author, changes, describes: true, ..Caller::default() };
         self.record_change(at, &before, &caller);
         self.feed_change(at, FeedEvent::Updated, Some(&before), Some(&caller));
         self.record_opt_in(at, Some(&caller), now_ms);

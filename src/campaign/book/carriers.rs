@@ -144,7 +144,7 @@ impl Book {
         if carrier.expected_incarnation == 0 {
             attribute(&mut spec, None, name);
             spec.set_flight(now_ms, now_ms);
-            let caller = Caller { author: author.cloned(), ..Caller::default() };
+            let caller = Caller { author: author.cloned(), describes: true, ..Caller::default() };
             let create = Create { request_id: String::new(), spec: Some(spec), now_ms };
             return self.create(&create, Asked { id: "", content: None, caller: Some(&caller) });
         }
@@ -171,7 +171,12 @@ impl Book {
     fn replace_carrier(&mut self, at: u32, spec: Spec, author: Option<Author>, now_ms: u64) -> Reply {
         // A next month that has begun must be in the log before the settings forget it.
         self.record_opt_in(at, None, now_ms);
-        let caller = Caller { author, changes: changes::logged(&self.state(at).spec, &spec), ..Caller::default() };
+        let caller = Caller {
+            author,
+            changes: changes::logged(&self.state(at).spec, &spec),
+            describes: true,
+            ..Caller::default()
+        };
         let update = Update {
             spec: Some(spec),
             now_ms,
