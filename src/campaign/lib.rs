@@ -11,8 +11,10 @@
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
 //!   [`statement`] decides when a period is final, and [`audience`] estimates how many listeners it had.
+//!   The campaigns that carry opt-ins have [`carrier_names`].
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
+//!   Each [`opt_in`] bids for what paid campaigns leave of that cost.
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
@@ -20,6 +22,7 @@
 pub mod audience;
 pub mod backup;
 pub mod book;
+pub mod carrier_names;
 pub mod controller;
 pub mod explain;
 pub mod guardrails;
@@ -28,6 +31,7 @@ pub mod limits;
 pub mod listener_cost;
 pub mod markets;
 pub mod merge;
+pub mod opt_in;
 pub mod pacing;
 mod packed;
 pub mod quality;

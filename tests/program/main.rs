@@ -25,6 +25,8 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod credentials;
 #[cfg(target_os = "linux")]
+mod export;
+#[cfg(target_os = "linux")]
 mod failover;
 #[cfg(target_os = "linux")]
 mod feed;
@@ -37,6 +39,7 @@ mod labels;
 mod maintenance;
 mod manual;
 mod operations;
+mod opt_ins;
 mod pages;
 #[cfg(target_os = "linux")]
 mod recover;

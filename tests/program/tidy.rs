@@ -134,6 +134,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "actor",
             "peer",
             "decision_log",
+            "selection",
             "status",
             "topology",
             "exchange",

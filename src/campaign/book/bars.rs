@@ -44,7 +44,9 @@ impl CampaignState {
     }
 
     fn can_have(&self, bar: &Bar) -> bool {
-        bar.reason.len() <= REGISTER_TEXT_BYTES_MAX && self.spec.tracks.binary_search(&bar.track).is_ok()
+        let has_track = |tracks: &[String]| tracks.binary_search(&bar.track).is_ok();
+        bar.reason.len() <= REGISTER_TEXT_BYTES_MAX
+            && (has_track(&self.spec.tracks) || self.spec.next_month().is_some_and(|next| has_track(&next.tracks)))
     }
 }
 
@@ -87,9 +89,10 @@ impl Book {
         });
         let changes = vec![logged(&before.bars, &self.state(at).bars)];
         let author = Some(Author { name: AUTHOR.into(), ..Author::default() });
-        let caller = Caller { author, changes, ..Caller::default() };
+        let caller = Caller { author, changes, describes: true, ..Caller::default() };
         self.record_change(at, &before, &caller);
         self.feed_change(at, FeedEvent::Updated, Some(&before), Some(&caller));
+        self.record_opt_in(at, Some(&caller), now_ms);
         self.effects.events.push(Effect::Changed { key: before.key, incarnation: before.incarnation });
     }
 

@@ -345,6 +345,7 @@ impl Book {
             shard_time_ms: self.shard_time_ms,
             next_incarnation: self.next_incarnation,
             fence: self.fence,
+            opt_in_fences: self.opt_in_fences.clone(),
             keeps_labels: self.keeps_labels,
             rights_stamp: self.register.stamp,
             format: FORMAT,

@@ -54,6 +54,23 @@ impl StoredCampaign {
         }
     }
 
+    /// Whether it has labels, a display name or a time zone.
+    pub(super) fn has_description(&self) -> bool {
+        let has = |spec: &Spec| !(spec.labels.is_empty() && spec.display_name.is_empty() && spec.time_zone.is_empty());
+        match &self.0 {
+            Form::Whole(state) => has(&state.spec),
+            Form::Packed(packed) => has(&packed.decode(Part::Settings).expect(OWN_BYTES)),
+        }
+    }
+
+    /// Whether it carries a part of an opt-in.
+    pub fn is_carrier(&self) -> bool {
+        match &self.0 {
+            Form::Whole(state) => state.spec.opt_in.is_some(),
+            Form::Packed(packed) => packed.decode::<CarrierHead>(Part::Settings).expect(OWN_BYTES).opt_in.is_some(),
+        }
+    }
+
     /// Whether it promotes this track.
     pub fn has_track(&self, track: &str) -> bool {
         let is_in = |tracks: &[String]| tracks.iter().any(|own| own == track);
@@ -112,6 +129,13 @@ struct SpecHead {
     owner: String,
     #[prost(btree_map = "string, string", tag = "3")]
     labels: BTreeMap<String, String>,
+}
+
+/// The field of [`Spec`] that marks a carrier, without its content.
+#[derive(Message)]
+struct CarrierHead {
+    #[prost(message, optional, tag = "25")]
+    opt_in: Option<()>,
 }
 
 /// The fields of [`proto::Campaign`] that are read without the others.

@@ -16,6 +16,7 @@ use crate::{
     blocked::Blocked,
     calendar,
     cell::{Cell, HolderState, OffTarget, track_key},
+    settings::ClusterSettings,
     shard::{Role, Shard},
 };
 
@@ -53,7 +54,9 @@ pub(super) fn phase_of(
         State::Unspecified => CampaignPhase::Unspecified,
         State::Deleting => CampaignPhase::Deleting,
         State::Ended => CampaignPhase::Ended,
-        State::Active | State::Paused if now_ms >= spec.end_ms => CampaignPhase::Finished,
+        State::Active | State::Paused if now_ms >= spec.end_ms && spec.next_month().is_none() => {
+            CampaignPhase::Finished
+        }
         State::Paused => CampaignPhase::Paused,
         State::Active if now_ms < spec.start_ms => CampaignPhase::Scheduled,
         State::Active if open_micros == 0 && unbilled_micros < spec.price_micros => CampaignPhase::Exhausted,
@@ -106,6 +109,13 @@ pub(super) fn why_blocked(campaign: &proto::Campaign, blocked: &Blocked) -> Opti
             _ => "all its tracks are blocked or barred",
         },
     )
+}
+
+/// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.
+pub(super) fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
+    let is_targeted = |surface: &String| spec.surfaces.is_empty() || spec.surfaces.contains(surface);
+    let has_limit = || settings.listener_cost_limit > 0.0 || settings.surface_cost_limits.keys().any(is_targeted);
+    (spec.opt_in.is_some() && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
 }
 
 /// The current day of a campaign that has a daily cap.
@@ -173,6 +183,8 @@ fn without_traffic(off_target: OffTarget) -> String {
     let elsewhere = match off_target {
         OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
         OffTarget::Surface => "on other surfaces".into(),
+        OffTarget::NoSlate => "without a slate length, which opt-ins need".into(),
+        OffTarget::NoLimit => "on surfaces without a limit on listener cost, which opt-ins need".into(),
     };
     format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
 }

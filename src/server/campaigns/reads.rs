@@ -61,6 +61,7 @@ pub(crate) enum Read {
     LowestBudget(String),
     List(List),
     Changes(v1::ReadChanges),
+    Carriers(v1::ReadCarriers),
     Report(v1::ReadReport),
     Feed(v1::ReadFeed),
     Register(v1::ReadRegister),
@@ -76,6 +77,7 @@ impl Read {
             Wire::Checklist(name) => Read::Checklist(name),
             Wire::LowestBudget(name) => Read::LowestBudget(name),
             Wire::Changes(changes) => Read::Changes(changes),
+            Wire::Carriers(carriers) => Read::Carriers(carriers),
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
             Wire::Register(tracks) => Read::Register(tracks),
@@ -86,7 +88,13 @@ impl Read {
 
     /// The pool in which the read takes its place when another node asks for it.
     pub(crate) fn pool(&self) -> Pool {
-        if matches!(self, Read::List(_) | Read::Report(_) | Read::Register(v1::ReadRegister { list: Some(_), .. })) {
+        if matches!(
+            self,
+            Read::List(_)
+                | Read::Report(_)
+                | Read::Carriers(_)
+                | Read::Register(v1::ReadRegister { list: Some(_), .. })
+        ) {
             Pool::PeerScans
         } else {
             Pool::PeerReads
@@ -101,6 +109,7 @@ impl Read {
             Read::Checklist(name) => Wire::Checklist(name.clone()),
             Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
             Read::Changes(changes) => Wire::Changes(changes.clone()),
+            Read::Carriers(carriers) => Wire::Carriers(carriers.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
             Read::Register(tracks) => Wire::Register(tracks.clone()),
@@ -242,6 +251,7 @@ impl Campaigns {
                 &[self.shard_of(name)][..]
             }
             Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
+            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
             Read::Register(tracks) => &[ShardId(tracks.shard)][..],
@@ -280,6 +290,10 @@ impl Campaigns {
             }
             Read::LowestBudget(name) => {
                 response.lowest_budget_micros = self.lowest_budget_here(name);
+                Vec::new()
+            }
+            Read::Carriers(carriers) => {
+                response.carriers = self.carriers_here(carriers).await;
                 Vec::new()
             }
             Read::Changes(changes) => {
@@ -383,6 +397,8 @@ impl Campaigns {
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let shard = shard.map(|shard| &**shard);
         let blocked = explanation::why_blocked(&campaign, &self.topology.blocked);
+        let carrier = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some());
+        let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
         let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))

@@ -16,7 +16,7 @@ use andante_api::v1::{
 };
 use andante_campaign::{
     book::{CampaignState, Journal},
-    history::{Dimension, History, Member, Opening, OwnerPart, Spans, Tally},
+    history::{Dimension, FOLDED_DAY, History, Member, Opening, OwnerPart, Spans, Tally},
     limits::HISTORY_HOURS,
     proto::{Adjustment, Plan, Spec},
     request::admits,
@@ -334,7 +334,9 @@ impl<'a> Rows<'a> {
     /// Like [`Rows::add`], for the row of a day, or for that of the whole period if the report has no days.
     fn add_day(&mut self, owner: &str, day: u32, tally: Tally, planned: u64) {
         let is_by_day = detail(self.query) == ReportDimension::Day;
-        if !is_by_day || self.query.by_campaign {
+        if is_by_day && day == FOLDED_DAY && self.spec.opt_in.is_some() {
+            self.add(owner, key_of(Member::Other), tally, planned);
+        } else if !is_by_day || self.query.by_campaign {
             let key = if is_by_day { calendar::date(day).to_string() } else { String::new() };
             self.add(owner, (ReportRowKind::Named, key), tally, planned);
         } else if self.covers(owner) && (!tally.is_empty() || planned > 0) {

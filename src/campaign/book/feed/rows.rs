@@ -7,10 +7,11 @@ use crate::{
         Book, CampaignState,
         allowance::Note,
         archive::CHECKED,
+        carriers::changes::{self as carried, TRACK_FIELDS},
         histories::{self, changed_fields},
         history::{Dimension, Tally},
     },
-    proto::{Adjustment, Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
+    proto::{Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
 };
 
 /// What happened to a token.
@@ -90,15 +91,18 @@ impl Book {
         let mut changes =
             before.map_or_else(|| first_settings(&after.spec), |before| changed_fields(before, after, caller));
         // The caller has shortened the lists of tracks for the change log.
-        changes.retain(|change| change.field != "track_ids");
-        changes.extend(changed_tracks(before.map_or(&[], |before| &before.spec.tracks), &after.spec.tracks));
+        changes.retain(|change| !TRACK_FIELDS.contains(&change.field.as_str()));
+        let nothing = Spec::default();
+        changes
+            .extend(carried::tracks(before.map_or(&nothing, |before| &before.spec), &after.spec, |ids| ids.join("\n")));
         changes.iter_mut().for_each(|change| change.before_hash = 0);
         let author = caller.and_then(|caller| Some(caller.author.as_ref()?.name.clone())).unwrap_or_default();
-        self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });
+        let description = caller.filter(|caller| caller.describes).map(|_| describe(&after.spec));
+        self.append_to_feed(&FeedRow { author, changes, description, ..row(event, after, after.updated_ms) });
     }
 
     /// Appends the row with a campaign's totals, if it has billed. With `splits_owners`, each owner whom it has billed
-    /// gets a row.
+    /// gets a row with the campaign's description, and a description alone is worth a row.
     pub(in crate::book) fn feed_totals(
         &mut self,
         event: FeedEvent,
@@ -106,10 +110,11 @@ impl Book {
         at_ms: u64,
         splits_owners: bool,
     ) {
-        let Some(spec) = campaign.spec.as_ref().filter(|_| campaign.settled_micros > 0 && self.feed.has_readers())
-        else {
+        let Some(spec) = campaign.spec.as_ref().filter(|_| self.feed.has_readers()) else { return };
+        let (has_billed, description) = (campaign.settled_micros > 0, splits_owners.then(|| describe(spec)));
+        if !has_billed && description.as_ref().is_none_or(|description| *description == Description::default()) {
             return;
-        };
+        }
         let counters = campaign.counters.unwrap_or_default();
         let totals = FeedRow {
             event: event.into(),
@@ -121,9 +126,10 @@ impl Book {
             settled_micros: campaign.settled_micros,
             credited_micros: counters.credited_micros,
             plays: counters.billed.saturating_sub(counters.reversed),
+            description,
             ..FeedRow::default()
         };
-        if !splits_owners {
+        if !splits_owners || !has_billed {
             return self.append_to_feed(&totals);
         }
         let mut sum = Tally::default();
@@ -203,8 +209,16 @@ fn row(event: FeedEvent, state: &CampaignState, at_ms: u64) -> FeedRow {
     }
 }
 
+fn describe(spec: &Spec) -> Description {
+    let Spec { labels, display_name, time_zone, .. } = spec;
+    Description { labels: labels.clone(), display_name: display_name.clone(), time_zone: time_zone.clone() }
+}
+
 /// The flight and the money of a new campaign, under their names in the API.
 fn first_settings(spec: &Spec) -> Vec<FieldChange> {
+    if spec.opt_in.is_some() {
+        return carried::first(spec);
+    }
     let Spec { start_ms, end_ms, budget_micros, price_micros, daily_cap_micros, .. } = *spec;
     let money = match spec.counts_plays {
         true => vec![("goal_plays", budget_micros), ("daily_cap_plays", daily_cap_micros)],
@@ -217,17 +231,4 @@ fn first_settings(spec: &Spec) -> Vec<FieldChange> {
     let set = [("start_ms", start_ms), ("end_ms", end_ms)].into_iter().chain(money).filter(|(_, value)| *value > 0);
     set.map(|(field, value)| FieldChange { field: field.into(), after: value.to_string(), ..FieldChange::default() })
         .collect()
-}
-
-/// The removed and the added tracks, one on each line. Both lists are sorted.
-fn changed_tracks(before: &[String], after: &[String]) -> Option<FieldChange> {
-    let only_in = |one: &[String], other: &[String]| {
-        one.iter()
-            .filter(|track| other.binary_search(track).is_err())
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
-    let (removed, added) = (only_in(before, after), only_in(after, before));
-    (before != after).then(|| FieldChange { field: "track_ids".into(), before: removed, after: added, before_hash: 0 })
 }

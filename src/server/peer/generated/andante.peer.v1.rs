@@ -53,6 +53,22 @@ pub struct ScoreRequest {
     pub ceiling: f64,
     #[prost(double, tag = "17")]
     pub usual_price_micros: f64,
+    /// With `cutoff`, what opt-ins bid. It is unset if the surface has no limit on listener cost. Feature level 5.
+    #[prost(message, optional, tag = "18")]
+    pub opt_in: ::core::option::Option<OptInTerms>,
+}
+/// What all opt-ins have in common in one request.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OptInTerms {
+    /// Their common boost.
+    #[prost(double, tag = "1")]
+    pub ceiling: f64,
+    /// The placements that the floor promises for each opportunity.
+    #[prost(double, tag = "2")]
+    pub floor_share: f64,
+    /// Whether paid campaigns use nearly the whole limit on listener cost.
+    #[prost(bool, tag = "3")]
+    pub crowded_out: bool,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -171,7 +187,7 @@ pub struct ReadCampaignsRequest {
     /// Exactly one.
     #[prost(
         oneof = "read_campaigns_request::Read",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15"
     )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
@@ -207,6 +223,9 @@ pub mod read_campaigns_request {
         /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
         #[prost(string, tag = "9")]
         LowestBudget(::prost::alloc::string::String),
+        /// A part of the campaigns that carry opt-ins. Feature level 5.
+        #[prost(message, tag = "14")]
+        Carriers(super::ReadCarriers),
         /// Tracks of one shard's part of the register. Feature level 5.
         #[prost(message, tag = "15")]
         Register(super::ReadRegister),
@@ -274,6 +293,58 @@ pub struct RegisterPart {
     /// The hashes of the tracks whose rights have changed since then.
     #[prost(fixed64, repeated, tag = "6")]
     pub changed: ::prost::alloc::vec::Vec<u64>,
+}
+/// Selects the present and the former carriers of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCarriers {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// Their owner. Empty means all owners.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// Only the carriers after this name and the incarnation below are read.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+    /// See `after`.
+    #[prost(uint32, tag = "5")]
+    pub after_incarnation: u32,
+    /// If this is set, the answer has their logs as of this time, in UTC milliseconds. Otherwise it leaves out the former
+    /// carriers.
+    #[prost(uint64, optional, tag = "4")]
+    pub logs_at_ms: ::core::option::Option<u64>,
+}
+/// The carriers of some consecutive names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CarriersPart {
+    /// The carriers, sorted by name and incarnation.
+    #[prost(message, repeated, tag = "1")]
+    pub carriers: ::prost::alloc::vec::Vec<CarrierView>,
+    /// The read of the next part, if more may follow.
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<ReadCarriers>,
+    /// Roughly the memory that the records of these carriers take, including the former ones.
+    #[prost(uint64, tag = "4")]
+    pub recorded_bytes: u64,
+    /// The times whose commands the shard may have lost, if the request asked for logs.
+    #[prost(message, repeated, tag = "3")]
+    pub lost: ::prost::alloc::vec::Vec<::andante_campaign::proto::LostTime>,
+}
+/// A present or a former carrier.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CarrierView {
+    /// Its settings and its state. A former carrier has `deleted_ms`.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<::andante_campaign::proto::Campaign>,
+    /// The size of its log.
+    #[prost(uint64, tag = "2")]
+    pub log_bytes: u64,
+    /// How many present and former tracks its history knows.
+    #[prost(uint64, tag = "3")]
+    pub known_tracks: u64,
+    /// Its log, if the request asked for it.
+    #[prost(message, optional, tag = "4")]
+    pub log: ::core::option::Option<::andante_campaign::proto::OptInLog>,
 }
 /// Selects the latest campaigns with a name, including removed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -480,6 +551,9 @@ pub struct ListCampaigns {
     /// Whether `owners` is compared with the normal form of each campaign's owner. Feature level 5.
     #[prost(bool, tag = "14")]
     pub any_spelling: bool,
+    /// Whether the carriers of opt-ins are listed too. Feature level 5.
+    #[prost(bool, tag = "16")]
+    pub with_opt_ins: bool,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -517,6 +591,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
+    /// A part of the carriers, if the request asked for it. Feature level 5.
+    #[prost(message, optional, tag = "16")]
+    pub carriers: ::core::option::Option<CarriersPart>,
     /// A part of the track register, if the request asked for it. Feature level 5.
     #[prost(message, optional, tag = "20")]
     pub register: ::core::option::Option<RegisterPart>,
@@ -654,6 +731,9 @@ pub struct ListedCampaign {
     /// Whether its budget is a number of plays. Feature level 4.
     #[prost(bool, tag = "20")]
     pub counts_plays: bool,
+    /// Whether it carries an opt-in. Feature level 5.
+    #[prost(bool, tag = "25")]
+    pub opt_in: bool,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -711,6 +791,9 @@ pub struct Weights {
     /// The limit on a cell's wins. If it is unset, there is none. Feature level 4.
     #[prost(message, optional, tag = "9")]
     pub throttle: ::core::option::Option<Throttle>,
+    /// The factor on an opt-in's boost. If it is unset, it is 1. Feature level 5.
+    #[prost(float, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f32>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -790,7 +873,8 @@ pub struct CellReport {
     #[prost(bool, tag = "10")]
     pub runs_out: bool,
     /// Set if a recent request had one of the campaign's tracks and missed its targeting. It holds the request's market, or
-    /// is empty if the request missed the surfaces. Feature level 4.
+    /// is empty if the request missed the surfaces. Feature level 4. For an opt-in it can also be one byte, which is 1 for a
+    /// request without a slate and 2 for a surface without a limit on listener cost.
     #[prost(bytes = "vec", optional, tag = "11")]
     pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
@@ -863,6 +947,12 @@ pub struct Seen {
     /// Placements lost to the limit on listener cost. Feature level 5.
     #[prost(uint64, tag = "21")]
     pub lost_listener_cost: u64,
+    /// An opt-in's opportunities that were lost while paid campaigns used nearly the whole limit. Feature level 5.
+    #[prost(uint64, tag = "22")]
+    pub lost_paid_first: u64,
+    /// The placements that the floor promises an opt-in for these opportunities. Feature level 5.
+    #[prost(float, tag = "23")]
+    pub floor_due: f32,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
