@@ -14,6 +14,7 @@
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
+//!   The decision log has the [`propensity`] of each bid.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
@@ -29,6 +30,7 @@ pub mod markets;
 pub mod merge;
 pub mod pacing;
 mod packed;
+pub mod propensity;
 pub mod quality;
 pub mod quote;
 pub mod relevance;

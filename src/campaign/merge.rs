@@ -101,6 +101,9 @@ impl Queue {
 }
 
 impl Selection {
+    /// The share of a candidate's highest score below which [`Selection::for_ranker`] puts a bid last.
+    pub const WEAK_SHARE: f64 = 0.5;
+
     /// For a request with this number of candidates and at most `max_placements` winners
     /// (see [`super::guardrails::max_placements`]). Offers without a positive score are ignored.
     pub fn new(candidates: usize, offers: Vec<Offer>, max_placements: usize) -> Self {
@@ -110,7 +113,7 @@ impl Selection {
     /// Like [`Selection::new`], for winners that a ranker sees with their own scores. A bid with less than half of its
     /// candidate's highest score comes last. A high price with a useless lift would otherwise block the track.
     pub fn for_ranker(candidates: usize, offers: Vec<Offer>, max_offers: usize) -> Self {
-        Self::ranked(candidates, offers, max_offers, 0.5)
+        Self::ranked(candidates, offers, max_offers, Self::WEAK_SHARE)
     }
 
     fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {

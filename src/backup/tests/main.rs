@@ -260,3 +260,25 @@ fn play(block: &str, whole: &Path) -> String {
     let masked = said.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
     format!("{damages}----\n{}\n\n", masked.collect::<Vec<_>>().join(" "))
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
+    let hashes = async |node: &Served| {
+        client([node.grpc]).look_up_listeners(&["anna".into()]).await.expect("looks up").remove(0).hashes
+    };
+    let restore = async |from: Served, to: &Served| {
+        let dir = tempfile::tempdir().expect("a folder");
+        let manifest = backup::create(&client([from.grpc]), dir.path(), &|_| {}).await.expect("backs up");
+        assert_eq!(manifest.final_ledgers(), 0);
+        from.stop().await;
+        backup::restore(&client([to.grpc]), dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    };
+    // The second cluster has made its own key before its restore, and the third one has not.
+    let (first, second, third) = (Served::start().await, Served::start().await, Served::start().await);
+    let expected = [hashes(&second).await, hashes(&first).await].concat();
+    restore(first, &second).await;
+    assert_eq!(hashes(&second).await, expected);
+    restore(second, &third).await;
+    assert_eq!(hashes(&third).await, expected);
+    third.stop().await;
+}

@@ -95,6 +95,13 @@ mod tests {
     }
 
     #[test]
+    fn placements_without_any_stream_point_to_late_reports() {
+        let group = Some(LiftGroup { placements: 400, streams: 0 });
+        let text = describe(&GetLiftResponse { promoted: group, held_out: group, ..lift(None) }, "spring-ep");
+        assert!(text.starts_with("The lift of spring-ep is unknown.") && text.contains("a late window"), "{text}");
+    }
+
+    #[test]
     fn a_clear_effect_has_its_streams_and_their_price() {
         insta::assert_snapshot!(describe(&lift(Some([470.2, 666.7, 863.1])), "spring-ep"), @"
         The promotion of spring-ep added about 667 streams (95 % interval: 470 to 864).

@@ -6,7 +6,11 @@ use andante_api::v1::{GetLiftResponse, LiftEstimate, LiftGroup};
 pub(crate) const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
                             The ranker states that share as `hold_out_share` in every claim, and also sets `hold_out` \
                             for those listeners.";
+const NO_STREAMS: &str = "No stream has been counted in either group. If the plays are reported hours later, give the \
+                          campaign a late window. Without one, late reports are ignored.";
 const TOO_FEW_LISTENERS: &str = "A campaign counts only once it has several promoted and several held-out listeners.";
+/// From this many promoted placements on, a lack of streams is unlikely to be chance.
+const NO_STREAMS_FROM: u64 = 100;
 
 /// The parts of a lift report, which the command and the console lay out in their own ways.
 pub(crate) struct Account {
@@ -23,7 +27,10 @@ impl Account {
             let unknown = format!("The lift of {subject} is unknown, because no placement has been measured.");
             return Self { findings: vec![unknown], groups: Vec::new(), remarks: vec![HOW_TO_START.to_owned()] };
         }
+        let [promoted, held_out] = [lift.promoted, lift.held_out].map(Option::unwrap_or_default);
+        let has_no_streams = promoted.placements >= NO_STREAMS_FROM && promoted.streams + held_out.streams == 0;
         let findings = match &lift.estimate {
+            _ if has_no_streams => vec![format!("The lift of {subject} is unknown."), NO_STREAMS.to_owned()],
             Some(estimate) => sentences(estimate, subject, &lift.currency),
             None => vec![format!("There is not enough data yet to estimate the lift of {subject}."), needed(lift)],
         };

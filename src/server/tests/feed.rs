@@ -1,5 +1,7 @@
 //! Late outcomes, reversals, the feed, the decision log and lift on running nodes.
 
+mod placements;
+
 use std::{
     collections::BTreeSet,
     sync::{

@@ -1,0 +1,218 @@
+//! Placement ids, listeners' privacy, and lift from reports that come a day late.
+
+use andante_campaign::token::listener_hash;
+use andante_client::placement_id;
+
+use super::*;
+
+/// Moves the clock by a day, and waits until the shards have forgotten all allowances.
+async fn a_day_later(served: &Served, clock: &Moved) {
+    let deadline = Instant::now() + TIMEOUT;
+    // The first step closes the allowances, and the second one forgets them.
+    for is_closed in [false, true] {
+        clock.ahead_ms.fetch_add(DAY_MS / 2, Ordering::Relaxed);
+        let is_due = |state: &andante_campaign::book::CampaignState| {
+            !state.open.is_empty() || is_closed && !state.closed.is_empty()
+        };
+        while served.node.shards().any(|shard| shard.book().campaigns().any(is_due)) {
+            assert!(Instant::now() < deadline, "the allowances stay");
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Gets an offer for a listener and claims it. Returns the quote and the placement.
+async fn claim(served: &Served, campaign: &str, listener: &str, claim: v1::ClaimRequest) -> (Vec<u8>, v1::Placement) {
+    let (router, deadline) = (served.node.router(), Instant::now() + TIMEOUT);
+    let mut request = score_request(&format!("track-{campaign}"), 0);
+    (request.offers, request.listener_id, request.arm) = (true, listener.into(), 7);
+    loop {
+        assert!(Instant::now() < deadline, "there was no placement");
+        if let Some(v1::Offer { quote, .. }) = router.score(&request, deadline).await.offers.pop() {
+            let claim = v1::ClaimRequest { quotes: vec![quote.clone()], ..claim.clone() };
+            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
+                return (quote, placement);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn reverse_by_id(client: &Client, ids: &[&str]) -> Vec<ReversalStatus> {
+    let reversed = client.reverse_by_id(ids.iter().map(|&id| id.into()).collect(), "a farm of bots").await;
+    reversed.expect("answers").iter().map(|one| one.status).collect()
+}
+
+fn eager(name: &str, late_window_ms: u64) -> v1::CampaignSpec {
+    v1::CampaignSpec { budget_micros: 1 << 40, late_window_ms: Some(late_window_ms), ..spec(name) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_its_own_terms() {
+    let clock = Arc::new(Moved::default());
+    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+    let client = client(served.grpc);
+    served.create(eager("a", 7 * DAY_MS)).await;
+    create_reader(&client, "r").await;
+    let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    log.next().await.expect("starts");
+    let measured = v1::ClaimRequest { hold_out_share: 0.1, ..Default::default() };
+    let (claimed, slot) = (claim(&served, "a", "anna", measured).await.1, served.place("track-a").await);
+    let (id, unplayed) = (&*claimed.placement_id, served.place("track-a").await);
+    for placement in [&claimed, &slot] {
+        assert_eq!(placement_id(&placement.token).as_ref(), Some(&placement.placement_id));
+        let reported = client.report(streamed(&placement.token).events).await.expect("reports").remove(0);
+        assert_eq!((reported.status, &reported.placement_id), (OutcomeStatus::Billed, &placement.placement_id));
+    }
+    let (mut claims, mut slots) = (Vec::new(), Vec::new());
+    while !slots.contains(&slot.placement_id) {
+        let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
+        claims.extend(message.claims.into_iter().filter(|claim| !claim.placement_id.is_empty()));
+        slots.extend(message.decisions.into_iter().flat_map(|decision| decision.bids).map(|bid| bid.placement_id));
+    }
+    let logged: Vec<_> = claims.iter().map(|one| (&*one.placement_id, one.measures_lift, one.hold_out_share)).collect();
+    assert_eq!(logged, [(id, true, 0.1)]);
+
+    // An id cannot bill, even with the rest of another token.
+    let forged = [&unplayed.token[..54], &claimed.token[54..]].concat();
+    for token in [unplayed.placement_id.as_bytes(), &forged] {
+        assert_eq!(report(&served, token).await.0, OutcomeStatus::InvalidToken);
+    }
+    // The campaign of another cluster has the same name, and the same numbers of allowances and tokens.
+    let other = Served::start().await;
+    other.create(eager("a", 0)).await;
+    let foreign = other.place("track-a").await.placement_id;
+    other.stop().await;
+    let mistyped = (1..id.len()).map(|at| {
+        let digit = if &id[at..=at] == "0" { "1" } else { "0" };
+        format!("{}{digit}{}", &id[..at], &id[at + 1..])
+    });
+    let wrong: Vec<String> = mistyped.chain([foreign, id[..67].into(), id[..37].into(), String::new()]).collect();
+    let statuses = reverse_by_id(&client, &wrong.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    assert_eq!(statuses, vec![ReversalStatus::InvalidToken; wrong.len()]);
+    let both = v1::ReverseRequest { tokens: vec![slot.token], placement_ids: vec![id.into()], reason: "r".into() };
+    assert_eq!(fields(served.outcome().reverse(both).await), ["placement_ids"]);
+
+    let sold = v1::UpdateCampaignRequest {
+        spec: Some(v1::CampaignSpec { owner: "buyer".into(), track_ids: vec!["another".into()], ..spec("a") }),
+        update_mask: Some(prost_types::FieldMask { paths: vec!["owner".into(), "track_ids".into()] }),
+        ..Default::default()
+    };
+    client.update_campaign(sold).await.expect("updates");
+    a_day_later(&served, &clock).await;
+    assert_eq!(
+        reverse_by_id(&client, &[&id.to_uppercase(), id, &unplayed.placement_id]).await,
+        [ReversalStatus::Reversed, ReversalStatus::Duplicate, ReversalStatus::NotBilled]
+    );
+    assert_eq!(reverse(&served, &claimed.token).await, (ReversalStatus::Duplicate, 0));
+    assert_eq!(report(&served, &unplayed.token).await.0, OutcomeStatus::RefusedClosed);
+
+    let rows: Vec<_> = read(&client, "r").await.0.into_iter().filter(|row| row.placement_id == id).collect();
+    let [billing, reversal] = &rows[..] else { panic!("{rows:?}") };
+    let terms = |row: &v1::FeedRow| {
+        let texts = [&row.owner, &row.track_id, &row.surface, &row.market, &row.day].map(String::clone);
+        (texts, row.arm, row.issued_ms, row.amount_micros.abs())
+    };
+    assert_eq!((reversal.kind(), terms(reversal), &*reversal.listener), (Kind::Reversal, terms(billing), ""));
+    assert_eq!((&*reversal.owner, &*reversal.track_id, reversal.arm), ("label", "track-a", 7));
+    let request = v1::GetReportRequest { period: billing.day.clone(), owner: "label".into(), ..Default::default() };
+    let total = client.get_report(request).await.expect("reports").summary.and_then(|summary| summary.total);
+    assert_eq!(total.map(|total| total.credited_micros), Some(1_000));
+    drop(log);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_tokens_have_ids_that_join_with_the_feed_and_reverse_nothing() {
+    let trio = Trio::of_level(4, 1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let client = client(api.addr);
+    let request = v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager("a", 0)) };
+    client.create_campaign(request).await.expect("creates");
+    create_reader(&client, "r").await;
+    let v1::Placement { token, placement_id, .. } = trio.place(0, "a").await;
+    client.report(streamed(&token).events).await.expect("reports");
+    assert_eq!((token[0], &read(&client, "r").await.0[0].placement_id), (2, &placement_id));
+    let refused = client.reverse_by_id(vec![placement_id], "fraud").await.expect("answers").remove(0);
+    assert!(refused.status == ReversalStatus::InvalidToken && refused.detail.contains("with its token"), "{refused:?}");
+
+    let mut feed = FeedServiceClient::new(api.channel.clone());
+    let omitting = v1::CreateFeedReaderRequest { name: "r".into(), omits_listeners: true, ..Default::default() };
+    assert_eq!(why(feed.create_feed_reader(omitting).await).1, "UNSUPPORTED");
+    let token = v1::CreateTokenRequest { name: "a".into(), roles: vec![v1::Role::Privacy.into()], ..Default::default() };
+    assert_eq!(why(AccessServiceClient::new(api.channel.clone()).create_token(token).await).1, "UNSUPPORTED");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without() {
+    let served = Served::start().await;
+    let client = client(served.grpc);
+    served.create(eager("a", 0)).await;
+    create_reader(&client, "all").await;
+    create_reader(&client, "anonymous").await;
+    let (quote, placement) = claim(&served, "a", "anna", v1::ClaimRequest::default()).await;
+    for signed in [&quote, &placement.token] {
+        assert!(!signed.windows(8).any(|bytes| bytes == listener_hash("anna").to_be_bytes()));
+    }
+    report(&served, &placement.token).await;
+
+    let found = client.look_up_listeners(&["anna".into(), "ben".into()]).await.expect("looks up");
+    let (row, hashes) = (read(&client, "all").await.0.remove(0), [&found[0].hashes, &found[1].hashes]);
+    assert!(*hashes[0] == [row.listener.clone()] && hashes[1] != hashes[0], "{found:?}");
+    let mut feed = FeedServiceClient::new(channel(&served).await);
+    let empty = v1::LookUpListenersRequest { listener_ids: vec!["anna".into(), String::new()] };
+    assert_eq!(fields(feed.look_up_listeners(empty).await), ["listener_ids[1]"]);
+
+    // The flag also covers the rows that are waiting, and a later call without it does not clear it.
+    let omit = v1::CreateFeedReaderRequest { name: "anonymous".into(), omits_listeners: true, ..Default::default() };
+    client.create_feed_reader(&omit).await.expect("sets the flag");
+    assert!(create_reader(&client, "anonymous").await.reader.is_some_and(|reader| reader.omits_listeners));
+    assert_eq!(read(&client, "anonymous").await.0, [v1::FeedRow { listener: String::new(), ..row }]);
+    drop(feed);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_window() {
+    let clock = Arc::new(Moved::default());
+    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+    let (client, mut late) = (client(served.grpc), Vec::new());
+    for (name, late_window_ms) in [("on-time", 0), ("late", 7 * DAY_MS), ("too-late", 0)] {
+        served.create(eager(name, late_window_ms)).await;
+        let mut events = Vec::new();
+        // Of each group of 100, 60 promoted and 30 held-out listeners stream the track.
+        for number in 0..200 {
+            let hold_out = number % 2 == 1;
+            let terms = v1::ClaimRequest { hold_out, hold_out_share: 0.5, ..Default::default() };
+            let token = claim(&served, name, &format!("l-{number}"), terms).await.1.token;
+            let stream_ms = if number < if hold_out { 60 } else { 120 } { 187_000 } else { 5_000 };
+            events.push(v1::OutcomeEvent { stream_ms, last: true, ..streamed(&token).events.remove(0) });
+        }
+        if name == "on-time" {
+            client.report(events).await.expect("reports");
+        } else {
+            late.extend(events);
+        }
+    }
+    let lift = async |name: &str| {
+        client.lift(v1::GetLiftRequest { campaign: name.into(), ..Default::default() }).await.expect("answers")
+    };
+    // A claim is counted in the background.
+    for name in ["late", "too-late"] {
+        let counted = async || {
+            let v1::GetLiftResponse { promoted, held_out, .. } = lift(name).await;
+            [promoted, held_out].map(|group| group.unwrap_or_default().placements) == [100; 2]
+        };
+        timeout(TIMEOUT, async { while !counted().await {} }).await.expect("the claims are counted");
+    }
+    a_day_later(&served, &clock).await;
+    for _ in 0..2 {
+        client.report(late.clone()).await.expect("reports");
+    }
+    let (on_time, too_late) = (lift("on-time").await, lift("too-late").await);
+    assert_eq!((on_time.estimate.map(|estimate| estimate.additional_streams), on_time.spent_micros), (Some(30.0), 60_000));
+    assert_eq!(lift("late").await, on_time);
+    let nothing = Some(v1::LiftGroup { placements: 100, streams: 0 });
+    assert_eq!((too_late.promoted, too_late.held_out, too_late.estimate), (nothing, nothing, None));
+    served.stop().await;
+}
