@@ -16,6 +16,7 @@ use crate::{
     blocked::Blocked,
     calendar,
     cell::{Cell, HolderState, OffTarget, track_key},
+    settings::ClusterSettings,
     shard::{Role, Shard},
 };
 
@@ -91,15 +92,28 @@ pub(super) fn explain(
     known.into()
 }
 
-/// Says so if blocks or a suspension stop the whole campaign.
-pub(super) fn why_blocked(spec: &proto::Spec, blocked: &Blocked) -> Option<&'static str> {
+/// Says so if blocks, bars or a suspension stop the whole campaign.
+pub(super) fn why_blocked(campaign: &proto::Campaign, blocked: &Blocked) -> Option<&'static str> {
+    let spec = campaign.spec.as_ref()?;
     if blocked.is_suspended(&spec.owner) {
         return Some("its owner is suspended");
     }
-    let (for_all, mut tracks) = (blocked.hashes(), spec.tracks.iter().map(track_key));
-    tracks
-        .all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track))
-        .then_some("all its tracks are blocked")
+    let is_barred = |track: &&String| campaign.bars.binary_search_by(|bar| bar.track.cmp(track)).is_ok();
+    let (for_all, mut tracks) = (blocked.hashes(), spec.tracks.iter().filter(|track| !is_barred(track)).map(track_key));
+    tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(
+        match campaign.bars.len() {
+            0 => "all its tracks are blocked",
+            barred if barred == spec.tracks.len() => "all its tracks are barred",
+            _ => "all its tracks are blocked or barred",
+        },
+    )
+}
+
+/// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.
+pub(super) fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
+    let is_targeted = |surface: &String| spec.surfaces.is_empty() || spec.surfaces.contains(surface);
+    let has_limit = || settings.listener_cost_limit > 0.0 || settings.surface_cost_limits.keys().any(is_targeted);
+    (spec.opt_in.is_some() && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
 }
 
 /// The current day of a campaign that has a daily cap.
@@ -167,6 +181,8 @@ fn without_traffic(off_target: OffTarget) -> String {
     let elsewhere = match off_target {
         OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
         OffTarget::Surface => "on other surfaces".into(),
+        OffTarget::NoSlate => "without a slate length, which opt-ins need".into(),
+        OffTarget::NoLimit => "on surfaces without a limit on listener cost, which opt-ins need".into(),
     };
     format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
 }

@@ -15,7 +15,7 @@ pub struct CellSettings {
     pub revision: u64,
     /// Allowances with a lower number are recalled.
     pub recalled_below: u32,
-    /// Hashes of its tracks, sorted.
+    /// Hashes of the tracks that it may promote, sorted.
     pub tracks: Box<[u64]>,
     /// Hashes of its surfaces; empty: all.
     pub surfaces: Box<[u64]>,
@@ -29,6 +29,8 @@ pub struct CellSettings {
     pub price_micros: u64,
     /// Whether the budget is a number of plays. The price is then 1, which callers see as 0.
     pub counts_plays: bool,
+    /// Whether it carries an opt-in.
+    pub is_opt_in: bool,
     /// The relevance floor, as a multiple of the typical relevance.
     pub relative_floor: f64,
     /// Frequency cap.
@@ -41,7 +43,7 @@ impl CellSettings {
     /// From the campaign's state in the book.
     pub fn new(campaign: &CampaignState) -> Self {
         let spec = &campaign.spec;
-        let mut tracks: Vec<u64> = spec.tracks.iter().map(token::track_key).collect();
+        let mut tracks: Vec<u64> = campaign.promotable_tracks().map(token::track_key).collect();
         tracks.sort_unstable();
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
@@ -58,6 +60,7 @@ impl CellSettings {
             end_ms: spec.end_ms,
             price_micros: spec.price_micros,
             counts_plays: spec.counts_plays,
+            is_opt_in: spec.opt_in.is_some(),
             relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
             active: campaign.state == State::Active,

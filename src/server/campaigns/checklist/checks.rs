@@ -5,7 +5,7 @@ use andante_campaign::{
     book::CampaignState,
     day::Today,
     explain::{Diagnosis, LostReason},
-    proto::{Counters, Kind, State},
+    proto::{Bar, Counters, Kind, State},
 };
 use andante_files::value::{money_text, percent};
 
@@ -14,6 +14,9 @@ use crate::{
     cell::OffTarget,
     words,
 };
+
+/// The barred tracks that a finding names.
+const BARS_NAMED: usize = 3;
 
 /// What a node knows about a campaign.
 pub(super) struct Facts<'a> {
@@ -40,7 +43,8 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         checks.extend(of_requests(facts));
     }
     let has_traffic = checks.iter().all(|check| check.result() == CheckResult::Passes);
-    if let Some(diagnosis) = facts.diagnosis.filter(|_| has_traffic) {
+    if let Some(diagnosis) = facts.diagnosis.filter(|diagnosis| has_traffic && !diagnosis.blocks(LostReason::NoTraffic))
+    {
         checks.extend(of_candidates(facts, &diagnosis));
         checks.extend(of_placements(facts, &diagnosis));
     }
@@ -59,7 +63,7 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
     conditions.into_iter().map(check_of).collect()
 }
 
-fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
+pub(super) fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
     DeliveryCheck { condition: condition.into(), result: result.into(), finding: finding.into(), advice: advice.into() }
 }
@@ -147,6 +151,7 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
 
 pub(super) fn of_blocked_tracks(
     blocks: &[andante_api::v1::BlockedTrack],
+    bars: &[Bar],
     tracks: usize,
     is_suspended: bool,
     is_operator: bool,
@@ -164,6 +169,17 @@ pub(super) fn of_blocked_tracks(
         }
         format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
     });
+    if !bars.is_empty() {
+        let named: Vec<String> =
+            bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
+        let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
+        let (count, named) = (bars.len(), named.join(", "));
+        let of_bars = format!("Its owner's terms bar {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
+        let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
+        let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
+        let advice = "Promote other tracks, or ask the operator to correct the track register.";
+        return check(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice);
+    }
     check(
         Condition::TracksAllowed,
         blocked == tracks,
@@ -193,16 +209,17 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
             markets += &format!(" Its tracks are {also}requested in {}.", String::from_utf8_lossy(&market));
         }
         Some(OffTarget::Surface) => surfaces += &format!(" Its tracks are {also}requested on other surfaces."),
-        None => {}
+        Some(OffTarget::NoSlate | OffTarget::NoLimit) | None => {}
     }
-    let misses_markets = !is_on_target && facts.off_target != Some(OffTarget::Surface);
+    let misses_markets = !is_on_target && matches!(facts.off_target, Some(OffTarget::Market(_)));
+    let misses_surfaces = !is_on_target && facts.off_target == Some(OffTarget::Surface);
     let mut checks = vec![
         check(Condition::TracksRequested, false, "Requests contain its tracks.", ""),
         check(Condition::Markets, misses_markets, markets, "Add the markets in which its tracks are requested."),
     ];
     if !misses_markets {
         let advice = "Compare its surfaces with the ranker's names, or target all surfaces.";
-        checks.push(check(Condition::Surfaces, !is_on_target, surfaces, advice));
+        checks.push(check(Condition::Surfaces, misses_surfaces, surfaces, advice));
     }
     if is_on_target {
         let only_previews = facts.diagnosis.is_some_and(|diagnosis| diagnosis.blocks(LostReason::OnlyPreviews));

@@ -531,6 +531,9 @@ pub struct BackupRecords {
     /// The keys that hash listeners for the feed, each of 32 bytes, with the current one first.
     #[prost(bytes = "vec", tag = "5")]
     pub listener_keys: ::prost::alloc::vec::Vec<u8>,
+    /// Tracks of the register, each an encoded `andante.book.v1.Track`.
+    #[prost(bytes = "vec", repeated, tag = "10")]
+    pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// Empty.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -614,6 +617,12 @@ pub struct SurfaceCost {
     /// The highest boost at the usual price, or 0 if that has lowered no boost lately.
     #[prost(double, tag = "5")]
     pub ceiling: f64,
+    /// The part of `cost` that opt-ins cause.
+    #[prost(double, tag = "6")]
+    pub opt_in_cost: f64,
+    /// The common boost of opt-ins, or 0 if none has bid lately.
+    #[prost(double, tag = "7")]
+    pub opt_in_ceiling: f64,
 }
 /// The hash of a shard's whole state after one log entry. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -53,6 +53,22 @@ pub struct ScoreRequest {
     pub ceiling: f64,
     #[prost(double, tag = "17")]
     pub usual_price_micros: f64,
+    /// With `cutoff`, what opt-ins bid. It is unset if the surface has no limit on listener cost. Feature level 5.
+    #[prost(message, optional, tag = "18")]
+    pub opt_in: ::core::option::Option<OptInTerms>,
+}
+/// What all opt-ins have in common in one request.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OptInTerms {
+    /// Their common boost.
+    #[prost(double, tag = "1")]
+    pub ceiling: f64,
+    /// The placements that the floor promises for each opportunity.
+    #[prost(double, tag = "2")]
+    pub floor_share: f64,
+    /// Whether paid campaigns use nearly the whole limit on listener cost.
+    #[prost(bool, tag = "3")]
+    pub crowded_out: bool,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -169,7 +185,10 @@ pub struct Taken {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "read_campaigns_request::Read",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15"
+    )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -204,7 +223,73 @@ pub mod read_campaigns_request {
         /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
         #[prost(string, tag = "9")]
         LowestBudget(::prost::alloc::string::String),
+        /// Tracks of one shard's part of the register. Feature level 5.
+        #[prost(message, tag = "15")]
+        Register(super::ReadRegister),
     }
+}
+/// Selects tracks of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRegister {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The tracks with these ids.
+    #[prost(string, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks with these ISRCs, which are separated by spaces.
+    #[prost(string, tag = "3")]
+    pub isrcs: ::prost::alloc::string::String,
+    /// The tracks that pass a filter.
+    #[prost(message, optional, tag = "4")]
+    pub list: ::core::option::Option<ListTracks>,
+    /// Asks which rights have changed since the shard had this stamp.
+    #[prost(fixed64, optional, tag = "5")]
+    pub changed_since: ::core::option::Option<u64>,
+}
+/// Which tracks to list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTracks {
+    /// Only those with ids after this one.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// The list ends with the page in which it reaches this many tracks.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    /// If this is not empty, only those of these rights owners.
+    #[prost(string, repeated, tag = "3")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If this is not empty, only those of this artist.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// Only the eligible ones, or only the others.
+    #[prost(bool, optional, tag = "5")]
+    pub eligible: ::core::option::Option<bool>,
+    /// Only those with all words of this text.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+}
+/// Tracks of one shard.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterPart {
+    /// The tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<::andante_campaign::proto::Track>,
+    /// The last id that a list has read, if more may follow.
+    #[prost(string, optional, tag = "2")]
+    pub until: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of tracks in the shard.
+    #[prost(uint64, tag = "3")]
+    pub registered: u64,
+    /// The stamp of the shard's rights.
+    #[prost(fixed64, tag = "4")]
+    pub stamp: u64,
+    /// Whether the replica remembers all changes since `changed_since`.
+    #[prost(bool, tag = "5")]
+    pub knows_changes: bool,
+    /// The hashes of the tracks whose rights have changed since then.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub changed: ::prost::alloc::vec::Vec<u64>,
 }
 /// Selects the latest campaigns with a name, including removed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -249,6 +334,15 @@ pub struct ReadReport {
     /// Whether to read the lift instead of rows.
     #[prost(bool, tag = "10")]
     pub lift: bool,
+    /// If this is set, only the campaigns with this label count. It is `key` or `key=value`. Feature level 5.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to read the audience too. Feature level 5.
+    #[prost(bool, tag = "12")]
+    pub audience: bool,
+    /// The owners to which the caller's token is bound. They decide what it sees of the register. Feature level 5.
+    #[prost(string, repeated, tag = "13")]
+    pub bound_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -273,6 +367,34 @@ pub struct ReportPart {
     /// The sums for lift, if the request asked for them.
     #[prost(double, repeated, tag = "3")]
     pub lift: ::prost::alloc::vec::Vec<f64>,
+    /// The listeners of the rows that other parts may have too. Feature level 5.
+    #[prost(message, repeated, tag = "4")]
+    pub audiences: ::prost::alloc::vec::Vec<RowAudience>,
+    /// The listeners of the whole part. Feature level 5.
+    #[prost(message, optional, tag = "5")]
+    pub audience: ::core::option::Option<RowAudience>,
+    /// If this is set, the part is empty because the register could not be read. It says why. Feature level 5.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// The listeners of one row of a report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowAudience {
+    /// The row's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The row's campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The row's artist. It is empty if that is unknown, or if the report is not by artist.
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    /// The listeners. It is unset if they cannot be told apart from those of another row.
+    #[prost(message, optional, tag = "4")]
+    pub sketches: ::core::option::Option<::andante_campaign::proto::Audience>,
+    /// Whether some of the row's plays were not counted.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// Selects a part of one shard's feed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -411,6 +533,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
+    /// A part of the track register, if the request asked for it. Feature level 5.
+    #[prost(message, optional, tag = "20")]
+    pub register: ::core::option::Option<RegisterPart>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -545,6 +670,9 @@ pub struct ListedCampaign {
     /// Whether its budget is a number of plays. Feature level 4.
     #[prost(bool, tag = "20")]
     pub counts_plays: bool,
+    /// Whether it carries an opt-in. Feature level 5.
+    #[prost(bool, tag = "25")]
+    pub opt_in: bool,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -602,6 +730,9 @@ pub struct Weights {
     /// The limit on a cell's wins. If it is unset, there is none. Feature level 4.
     #[prost(message, optional, tag = "9")]
     pub throttle: ::core::option::Option<Throttle>,
+    /// The factor on an opt-in's boost. If it is unset, it is 1. Feature level 5.
+    #[prost(float, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f32>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -681,7 +812,8 @@ pub struct CellReport {
     #[prost(bool, tag = "10")]
     pub runs_out: bool,
     /// Set if a recent request had one of the campaign's tracks and missed its targeting. It holds the request's market, or
-    /// is empty if the request missed the surfaces. Feature level 4.
+    /// is empty if the request missed the surfaces. Feature level 4. For an opt-in it can also be one byte, which is 1 for a
+    /// request without a slate and 2 for a surface without a limit on listener cost.
     #[prost(bytes = "vec", optional, tag = "11")]
     pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
@@ -754,6 +886,12 @@ pub struct Seen {
     /// Placements lost to the limit on listener cost. Feature level 5.
     #[prost(uint64, tag = "21")]
     pub lost_listener_cost: u64,
+    /// An opt-in's opportunities that were lost while paid campaigns used nearly the whole limit. Feature level 5.
+    #[prost(uint64, tag = "22")]
+    pub lost_paid_first: u64,
+    /// The placements that the floor promises an opt-in for these opportunities. Feature level 5.
+    #[prost(float, tag = "23")]
+    pub floor_due: f32,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
