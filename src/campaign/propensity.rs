@@ -63,7 +63,8 @@ impl<'a> Field<'a> {
             bids.push((price_micros, score));
             highest_so_far.push(highest[0]);
         }
-        let mut ranking: Vec<_> = rivals.iter().map(|(at, rivals)| (choice.value(*at, rivals.highest[0]), *at)).collect();
+        let mut ranking: Vec<_> =
+            rivals.iter().map(|(at, rivals)| (choice.value(*at, rivals.highest[0]), *at)).collect();
         ranking.sort_by(|a, b| b.0.total_cmp(&a.0));
         let scores = bids.iter().map(|bid| ((bid.candidate, bid.campaign), bid.score)).collect();
         Self { choice, hurdles, scores, rivals, ranking }
@@ -155,12 +156,14 @@ mod tests {
                 1 => (Choice::ByScore(Selection::WEAK_SHARE), vec![0.0; room]),
                 _ => (Choice::ByScore(0.0), vec![0.0; room]),
             };
-            let expected = Field::new(choice, hurdles, bids.clone()).probability(own.candidate, 0, own.price_micros, score_at);
+            let expected =
+                Field::new(choice, hurdles, bids.clone()).probability(own.candidate, 0, own.price_micros, score_at);
 
             let wins = (0..DRAWS).filter(|draw| {
                 for bid in &mut bids {
                     bid.chance = rng.random();
-                    bid.score = if bid.campaign == 0 { score_at(f64::from(*draw) / f64::from(DRAWS)) } else { bid.score };
+                    bid.score =
+                        if bid.campaign == 0 { score_at(f64::from(*draw) / f64::from(DRAWS)) } else { bid.score };
                 }
                 let winners = match case % 3 {
                     0 => contest(&bids).winners,

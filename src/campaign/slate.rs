@@ -219,11 +219,20 @@ impl Contest {
         mut is_spared: impl FnMut(u32) -> bool,
     ) {
         self.spared = self.displaceable.iter().map(|(position, _)| position.is_some_and(&mut is_spared)).collect();
-        let lowest_paid = self.winners.iter().map(|bid| boosted(relevances, bid)).fold(f64::INFINITY, f64::min);
+        self.opt_in_cutoffs = self.fill(relevances, bids, self.opt_in_hurdles(relevances, room).into_iter(), room);
+    }
+
+    /// The relevances of the tracks that the first, the second and each further paid winner displaces.
+    pub fn hurdles(&self, room: usize) -> Vec<f64> {
+        self.displaceable.iter().take(room).map(|(_, relevance)| *relevance).collect()
+    }
+
+    /// The same for opt-ins. The list is empty without a second round.
+    pub fn opt_in_hurdles(&self, relevances: &[f64], room: usize) -> Vec<f64> {
+        let paid = self.winners[..self.paid].iter();
+        let lowest_paid = paid.map(|bid| boosted(relevances, bid)).fold(f64::INFINITY, f64::min);
         let open = self.open_to_opt_ins(self.paid).map(|at| self.displaceable[at].1);
-        let open = open.take_while(|relevance| *relevance < lowest_paid).take(room.saturating_sub(self.paid));
-        let open: Vec<f64> = open.collect();
-        self.opt_in_cutoffs = self.fill(relevances, bids, open.into_iter(), room);
+        open.take_while(|relevance| *relevance < lowest_paid).take(room.saturating_sub(self.paid)).collect()
     }
 
     /// The indices of the displaceable tracks that opt-ins may displace after this many paid winners.

@@ -78,6 +78,9 @@ pub(crate) static DECISIONS: Table<DecisionRow> = Table {
         ("allowance", Integer(|row| unless_zero(row.bid()?.allowance.into()))),
         ("sequence", Integer(|row| number(row.bid().filter(|bid| bid.allowance != 0)?.sequence))),
         ("placement_id", Text(|row| text(&row.bid()?.placement_id))),
+        ("cutoff", Double(|row| row.bid()?.cutoff)),
+        ("boost_needed", Double(|row| row.bid()?.boost_needed)),
+        ("probability", Double(|row| row.bid()?.probability)),
     ],
 };
 

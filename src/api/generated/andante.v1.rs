@@ -9646,6 +9646,17 @@ pub struct BidRecord {
     /// If the bid got a slot, the id of its placement.
     #[prost(string, tag = "13")]
     pub placement_id: ::prost::alloc::string::String,
+    /// The value that relevance × (1 + score) had to exceed, after the boosts of the other candidates. It is unset without
+    /// `slate_length` or `cutoff`, for a track that is heard anyway, and if no track could be displaced.
+    #[prost(double, optional, tag = "14")]
+    pub cutoff: ::core::option::Option<f64>,
+    /// The score that the candidate needed to exceed that cutoff, at least 0.001. It is unset if no score would be enough.
+    #[prost(double, optional, tag = "15")]
+    pub boost_needed: ::core::option::Option<f64>,
+    /// The probability that the campaign would promote the candidate, given the other bids of this request. It is unset for
+    /// a preview, and if another node has scored a part of the request.
+    #[prost(double, optional, tag = "16")]
+    pub probability: ::core::option::Option<f64>,
 }
 /// The result of claiming one offer.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -2,6 +2,7 @@
 
 mod decisions;
 mod export;
+mod id;
 mod listener;
 mod read;
 mod readers;
@@ -44,6 +45,11 @@ enum Command {
     /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),
+    /// Print the placement ids of tokens, as the feed and the decision log have them.
+    ///
+    /// The command needs no cluster, and does not check whether a token is valid.
+    #[command(after_help = id::HELP)]
+    Id(id::Args),
     /// Look up the hashes under which listeners appear in the feed and the decision log.
     ///
     /// Use it to answer a request for access or erasure. It needs the role `privacy`. Every id has a hash, so a mistyped
@@ -69,6 +75,7 @@ impl Args {
             Command::Run(args) => args.common.json,
             Command::Read(args) => args.common.json,
             Command::Decisions(args) => args.common.json,
+            Command::Id(args) => args.json,
             Command::Listener(args) => args.common.json,
             Command::Status(common) => common.json,
             Command::Delete(args) => args.common.json,
@@ -82,6 +89,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Run(args) => export::run(args).await,
         Command::Read(args) => read::run(args).await,
         Command::Decisions(args) => decisions::run(args).await,
+        Command::Id(args) => id::run(args),
         Command::Listener(args) => listener::run(args).await,
         Command::Status(common) => readers::status(&common).await,
         Command::Delete(args) => readers::delete(args).await,

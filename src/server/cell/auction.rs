@@ -10,7 +10,7 @@ use andante_campaign::{
     merge::{Offer, chance},
     opt_in::OptInSlate,
     quote::quoted_score,
-    score::{need, scattered, value_of_need},
+    score::{bounded, need, scattered, value_of_need},
     slate::Contest,
 };
 
@@ -217,6 +217,37 @@ impl Cell {
         settings.delivers(query.now_ms)
             && settings.off_target(query.market, query.surface).is_none()
             && settings.tracks.binary_search(&track).is_ok()
+    }
+
+    /// What chance can make of an opportunity, for the decision log. Returns the probability that its track is not held
+    /// back, the price, and the score for a draw from 0 to 1. That score is 0 if the campaign would make no bid.
+    pub(crate) fn bid_by_draw<'a>(
+        &self,
+        query: &'a ScoreQuery,
+        terms: Option<SlateTerms>,
+        (track, relevance): (u64, f64),
+    ) -> (f64, u64, impl Fn(f64) -> f64 + use<'a>) {
+        let view = self.view.load();
+        let (quality, price_micros) = (view.qualities.get(track), view.settings.price_micros);
+        let is_disliked = quality.is_held_back(query.skip_margin);
+        let (admitted, quality) =
+            if is_disliked { (view.weights.probe_chance, 1.0) } else { (1.0, quality.factor.into()) };
+        let score_at = move |draw| match terms {
+            Some(terms) => {
+                let [score, _] = scores(&view, query, (scattered(quality, draw), is_disliked), terms.ceiling);
+                if score > need(relevance, terms.cutoff) { score } else { 0.0 }
+            }
+            None => {
+                let value = quality * scattered(bounded(relevance / query.typical_relevance), draw);
+                view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros).score()
+            }
+        };
+        (admitted.min(1.0), price_micros, score_at)
+    }
+
+    /// Whether the throttle, the frequency cap and the tokens allow a bid.
+    pub(crate) fn can_deliver(&self, query: &ScoreQuery) -> bool {
+        self.check_delivery(query, &self.view.load()).is_ok()
     }
 
     /// A track's score without the random factor, and the relevance from which that score beats the cutoff.

@@ -14,6 +14,8 @@ use andante_campaign::{merge::Offer, score::Intent};
 const DECISIONS_BYTES_MAX: usize = 3 << 20;
 /// The most bytes of a decision's numbers, tags and offer id.
 const FIXED_BYTES: usize = 80;
+/// The bytes of the cutoff, the needed boost and the probability in a logged record.
+const ODDS_BYTES: usize = 28;
 
 /// What one campaign decided about the candidate at one position.
 #[derive(Clone, Copy)]
@@ -57,8 +59,9 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
     let mut bytes_of_turn = vec![0; turns.iter().max().map_or(0, |last| last + 1)];
     for (turn, Decided { position, cell, reason, .. }) in turns.iter().zip(&*decisions) {
         let settings = &cell.view().settings;
-        // A reply has the track and the detail, and a logged record has the owner.
-        let texts = (scoring.candidates.track_id(*position).len() + detail(*reason).len()).max(settings.owner.len());
+        // A reply has the track and the detail, and a logged record has the owner and the odds.
+        let texts = (scoring.candidates.track_id(*position).len() + detail(*reason).len())
+            .max(settings.owner.len() + ODDS_BYTES);
         bytes_of_turn[*turn] += FIXED_BYTES + settings.name.len() + texts;
     }
     let mut bytes = 0;

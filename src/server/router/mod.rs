@@ -22,6 +22,7 @@ mod demand;
 mod fanout;
 mod for_peers;
 mod mint;
+mod odds;
 mod outcome;
 mod place;
 mod reply;

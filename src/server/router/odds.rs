@@ -48,7 +48,8 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
         let cutoff = contest.filter(|_| !scoring.organic.contains(candidate, relevance));
         let cutoff = cutoff.map(|contest| standing(contest, candidate).cutoff).filter(|cutoff| cutoff.is_finite());
         let probability = || {
-            let is_taken = is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
+            let is_taken =
+                is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
             if is_taken || !depends_on_chance(reason) {
                 return 0.0;
             }

@@ -18,6 +18,8 @@ use andante_campaign::{
 /// The winners of a request so far.
 pub(super) struct Placing {
     pub(super) selection: Selection,
+    /// The most winners that the request can have.
+    pub(super) room: usize,
     /// Why the other offers lose.
     pub(super) lost: LostReason,
     /// The bids whose scores the reply shows, in the order of their candidates. With offers, these are the offers.
@@ -65,7 +67,7 @@ impl Placing {
                 (winners, selection)
             }
         };
-        Self { selection, lost, shown, placed: Vec::new(), at_leaders: Vec::new(), bids, awarded }
+        Self { selection, room: winners_max, lost, shown, placed: Vec::new(), at_leaders: Vec::new(), bids, awarded }
     }
 
     /// For a request with slots, takes tokens for the best offers, one per candidate; a refused take falls to the next

@@ -4,6 +4,7 @@ use super::{
     Router,
     decisions::{cut_to_fit, decided},
     mint::Token,
+    odds::odds,
     place::Placing,
     score::Scoring,
 };
@@ -22,6 +23,9 @@ impl Router {
             if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
         let mut decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
         let omitted = cut_to_fit(&mut decided, scoring);
+        let is_logged =
+            scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener);
+        let odds = is_logged.then(|| odds(scoring, &placing, &decided));
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let (paid_offers, mut slate) = (offers.len(), Vec::new());
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
@@ -64,8 +68,8 @@ impl Router {
             decisions_omitted: if scoring.request.explain { omitted } else { 0 },
             slate,
         };
-        if scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener) {
-            self.log_score(scoring, &decided, omitted, &response);
+        if let Some(odds) = odds {
+            self.log_score(scoring, (&decided, odds), omitted, &response);
         }
         response
     }

@@ -4,7 +4,7 @@ use andante_api::v1::{self, BidRecord, ClaimRecord, DecisionReason, DecisionReco
 use andante_campaign::score::Intent;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Router, decisions::Decided, score::Scoring};
+use super::{Router, decisions::Decided, odds::Odds, score::Scoring};
 use crate::decision_log::Record;
 
 impl Router {
@@ -12,36 +12,40 @@ impl Router {
     pub(super) fn log_score<L>(
         &self,
         scoring: &Scoring<L>,
-        decided: &[Decided],
+        (decided, odds): (&[Decided], Vec<Odds>),
         bids_omitted: u32,
         response: &v1::ScoreResponse,
     ) {
         let Scoring { request, query, candidates, .. } = scoring;
-        let bid = |&Decided { position, cell, reason, score, steady_score, relevance_needed }: &Decided| {
-            let view = cell.view();
-            let is_promoted = reason == DecisionReason::Promoted;
-            let offer = response.offers.iter().find(|offer| is_promoted && offer.candidate as usize == position);
-            let placement = response
-                .placements
-                .iter()
-                .find(|placed| is_promoted && placed.track_id == candidates.track_id(position));
-            let (allowance, sequence) = self.token_numbers(placement);
-            BidRecord {
-                candidate: position as u32,
-                campaign: String::from(&*view.settings.name),
-                incarnation: cell.incarnation,
-                owner: String::from(&*view.settings.owner),
-                reason: reason.into(),
-                score,
-                score_without_randomness: steady_score,
-                relevance_needed,
-                price_micros: view.settings.money(view.settings.price_micros),
-                offer_id: offer.map(|offer| offer_id(&offer.quote)).unwrap_or_default(),
-                allowance,
-                sequence,
-                placement_id: placement_id(placement),
-            }
-        };
+        let bid =
+            |(&Decided { position, cell, reason, score, steady_score, relevance_needed }, odds): (&Decided, Odds)| {
+                let view = cell.view();
+                let is_promoted = reason == DecisionReason::Promoted;
+                let offer = response.offers.iter().find(|offer| is_promoted && offer.candidate as usize == position);
+                let placement = response
+                    .placements
+                    .iter()
+                    .find(|placed| is_promoted && placed.track_id == candidates.track_id(position));
+                let (allowance, sequence) = self.token_numbers(placement);
+                BidRecord {
+                    candidate: position as u32,
+                    campaign: String::from(&*view.settings.name),
+                    incarnation: cell.incarnation,
+                    owner: String::from(&*view.settings.owner),
+                    reason: reason.into(),
+                    score,
+                    score_without_randomness: steady_score,
+                    relevance_needed,
+                    price_micros: view.settings.money(view.settings.price_micros),
+                    offer_id: offer.map(|offer| offer_id(&offer.quote)).unwrap_or_default(),
+                    allowance,
+                    sequence,
+                    placement_id: placement_id(placement),
+                    cutoff: odds.cutoff,
+                    boost_needed: odds.boost_needed,
+                    probability: odds.probability,
+                }
+            };
         let mode = match query.intent {
             Intent::Offers => "offers",
             Intent::Slots => "slots",
@@ -59,7 +63,7 @@ impl Router {
             mode: mode.into(),
             track_ids: (0..candidates.len()).map(|position| candidates.track_id(position).into()).collect(),
             relevances: candidates.given_relevances().to_vec(),
-            bids: decided.iter().map(bid).collect(),
+            bids: decided.iter().zip(odds).map(bid).collect(),
             bids_omitted,
         };
         self.topology.decisions.add(query.listener, Record::Decision(record));

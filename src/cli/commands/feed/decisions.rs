@@ -113,6 +113,7 @@ fn bid(bid: &BidRecord) -> Value {
         "reason": bid.reason(), "score": bid.score, "score_without_randomness": bid.score_without_randomness,
         "relevance_needed": bid.relevance_needed, "price_micros": bid.price_micros, "offer_id": bid.offer_id,
         "allowance": bid.allowance, "sequence": bid.sequence, "placement_id": bid.placement_id,
+        "cutoff": bid.cutoff, "boost_needed": bid.boost_needed, "probability": bid.probability,
     })
 }
 

@@ -139,7 +139,8 @@ async fn older_tokens_have_ids_that_join_with_the_feed_and_reverse_nothing() {
     let mut feed = FeedServiceClient::new(api.channel.clone());
     let omitting = v1::CreateFeedReaderRequest { name: "r".into(), omits_listeners: true, ..Default::default() };
     assert_eq!(why(feed.create_feed_reader(omitting).await).1, "UNSUPPORTED");
-    let token = v1::CreateTokenRequest { name: "a".into(), roles: vec![v1::Role::Privacy.into()], ..Default::default() };
+    let token =
+        v1::CreateTokenRequest { name: "a".into(), roles: vec![v1::Role::Privacy.into()], ..Default::default() };
     assert_eq!(why(AccessServiceClient::new(api.channel.clone()).create_token(token).await).1, "UNSUPPORTED");
 }
 
@@ -210,9 +211,37 @@ async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_windo
         client.report(late.clone()).await.expect("reports");
     }
     let (on_time, too_late) = (lift("on-time").await, lift("too-late").await);
-    assert_eq!((on_time.estimate.map(|estimate| estimate.additional_streams), on_time.spent_micros), (Some(30.0), 60_000));
+    assert_eq!(
+        (on_time.estimate.map(|estimate| estimate.additional_streams), on_time.spent_micros),
+        (Some(30.0), 60_000)
+    );
     assert_eq!(lift("late").await, on_time);
     let nothing = Some(v1::LiftGroup { placements: 100, streams: 0 });
     assert_eq!((too_late.promoted, too_late.held_out, too_late.estimate), (nothing, nothing, None));
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_decision_log_says_what_each_bid_needed_and_how_likely_it_was_to_win() {
+    let served = Served::start().await;
+    for (name, tracks) in [("a", ["near", "far"]), ("b", ["near", "top"])] {
+        served.create(v1::CampaignSpec { track_ids: tracks.map(String::from).into(), ..eager(name, 0) }).await;
+    }
+    let mut log =
+        client(served.grpc).watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    log.next().await.expect("starts");
+    let candidates = [("top", 1.0), ("last", 0.9), ("near", 0.75), ("far", 0.1)];
+    let candidates = candidates.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
+    let request = v1::ScoreRequest { offers: true, slate_length: 2, candidates, ..score_request("", 0) };
+    served.node.router().score(&request, Instant::now() + TIMEOUT).await;
+    let mut bids = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error").decisions.remove(0).bids;
+    bids.sort_by_key(|bid| bid.candidate);
+    let rounded = |figure: Option<f64>| figure.map(|figure| (figure * 1e3).round() / 1e3);
+    let logged: Vec<_> = bids.iter().map(|bid| [bid.cutoff, bid.boost_needed, bid.probability].map(rounded)).collect();
+    // Both campaigns bid their boost cap for the track that is near, and pay the same price. No other track can be
+    // displaced, so the far one would have to beat that winner.
+    let near = [Some(0.9), Some(0.2), Some(0.5)];
+    assert_eq!(logged, [[None, None, Some(0.0)], near, near, [Some(1.5), Some(14.0), Some(0.0)]]);
+    drop(log);
     served.stop().await;
 }
