@@ -25,7 +25,7 @@ async fn opt_in(node: &Node, tracks: &str) -> String {
         budget_micros: MICROS_MAX,
         price_micros: 1,
         counts_plays: true,
-        opt_in: Some(proto::OptIn { artist: tracks.into() }),
+        opt_in: Some(proto::OptIn { artist: tracks.into(), ..Default::default() }),
         ..campaign::spec(tracks)
     };
     node.campaigns().create(tracks, carrier, deadline()).await.expect("creates");
@@ -198,12 +198,12 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
         request.candidates.retain(|candidate| number % 3 != 1 || !["e", "f"].contains(&&*candidate.track_id));
         node.router().score(&request, deadline()).await;
     }
-    let mut decisions = Vec::new();
+    let mut decisions: Vec<v1::DecisionRecord> = Vec::new();
     while decisions.len() < REQUESTS {
         decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
     }
     // The offers, their expected number and its variance, for paid bids without and with a slate and for opt-ins.
-    let mut sums = [[0.0; 3]; 3];
+    let mut sums = [[0.0_f64; 3]; 3];
     for bid in decisions.iter().flat_map(|decision| &decision.bids) {
         let kind = if opt_ins.contains(&bid.campaign) { 2 } else { usize::from(bid.cutoff.is_some()) };
         let Some(p) = bid.probability else { continue };

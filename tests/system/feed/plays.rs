@@ -109,6 +109,7 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
     plays.bill(5);
     anonymous.terminate();
     let tables = "read_parquet('anonymous/*/v1/*/*.parquet', union_by_name = true)";
-    let counted = format!("count(listener) AS listeners, count(decision_id) > 0 AND sum(plays) > 0 AS rows FROM {tables}");
+    let counted =
+        format!("count(listener) AS listeners, count(decision_id) > 0 AND sum(plays) > 0 AS rows FROM {tables}");
     assert_eq!(query(&format!("SELECT {counted}")), [json!({"listeners": 0, "rows": true})]);
 }

@@ -64,7 +64,7 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
         let reported = client.report(streamed(&placement.token).events).await.expect("reports").remove(0);
         assert_eq!((reported.status, &reported.placement_id), (OutcomeStatus::Billed, &placement.placement_id));
     }
-    let (mut claims, mut slots) = (Vec::new(), Vec::new());
+    let (mut claims, mut slots) = (Vec::<v1::ClaimRecord>::new(), Vec::<String>::new());
     while !slots.contains(&slot.placement_id) {
         let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
         claims.extend(message.claims.into_iter().filter(|claim| !claim.placement_id.is_empty()));
