@@ -131,10 +131,11 @@ impl<'a> Schedule<'a> {
         grant.issue_until_ms.min(self.0.view().settings.end_ms) + 1
     }
 
-    /// Makes a new holder step at every tick at first.
+    /// Makes a new holder step at every tick at first. An opt-in has no threshold to learn, so it steps seldom at once.
     pub(super) fn restart(self) {
         self.end_quiet();
-        self.state().learned.store(0, Ordering::Relaxed);
+        let is_learned = self.0.view().settings.is_opt_in && self.0.shard.hosts_actors();
+        self.state().learned.store(if is_learned { u32::MAX.into() } else { 0 }, Ordering::Relaxed);
         self.state().interval_ms.store(0, Ordering::Relaxed);
     }
 

@@ -146,7 +146,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
-        ends: text::time(spec.end_ms, &spec.time_zone),
+        ends: if campaign.opt_in_artist.is_some() { "none".into() } else { text::time(spec.end_ms, &spec.time_zone) },
         missing: &data.missing,
         edit_link: is_editable.then(|| link("/campaign/edit", &[("name", &spec.name)])),
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),

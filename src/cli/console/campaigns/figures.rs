@@ -31,7 +31,10 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
     if spec.billable() == BillableKind::Impression {
         figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
     }
-    if spec.goal_plays == 0 {
+    if campaign.opt_in_artist.is_some() {
+        figures.remove(1);
+        figures[0].2 = "as an opt-in".into();
+    } else if spec.goal_plays == 0 {
         figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
     }
     if ledger.credited_micros > 0 {

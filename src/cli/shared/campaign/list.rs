@@ -150,7 +150,7 @@ pub(crate) fn counts_plays(campaign: &Campaign) -> bool {
 /// How a campaign compares with its plan. It is `None` unless the campaign is running and the node knows its plan.
 pub(crate) fn pace(campaign: &Campaign) -> Option<Pace> {
     let ((delivered, planned), price) = (progress(campaign), campaign.spec.as_ref()?.price_micros);
-    let has_plan = campaign.planned_micros.is_some() || planned > 0;
+    let has_plan = (campaign.planned_micros.is_some() || planned > 0) && campaign.opt_in_artist.is_none();
     (has_plan && campaign.phase() == CampaignPhase::Running).then(|| Pace::of(delivered, planned, price))
 }
 
