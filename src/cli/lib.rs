@@ -52,7 +52,7 @@ enum Command {
     /// The estimate compares listeners who got the promotion with listeners whom the ranker held out. It covers the
     /// whole flight, and deleted campaigns are included. The exit code is 0 even if there is not enough data yet.
     Lift(lift::Args),
-    /// Block a track in all campaigns, or lift a block.
+    /// Keep the register of tracks, or block a track in all campaigns.
     Track(track::Args),
     /// Set the terms and the credit of owners, record their payments, or suspend them.
     Owner(owner::Args),

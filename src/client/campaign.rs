@@ -11,7 +11,7 @@ use andante_api::v1::{
     self, Campaign, CampaignSpec, access_service_client::AccessServiceClient as Access,
     campaign_service_client::CampaignServiceClient as Campaigns,
     cluster_service_client::ClusterServiceClient as Cluster, owner_service_client::OwnerServiceClient as Owners,
-    server_service_client::ServerServiceClient as Server, track_service_client::TrackServiceClient as Tracks,
+    server_service_client::ServerServiceClient as Server,
 };
 
 /// Writes that a request id makes idempotent.
@@ -90,19 +90,6 @@ impl Client {
         list_blocked_tracks(Read, ListBlockedTracksRequest) -> ListBlockedTracksResponse;
         /// Adds an amount to what an owner owes, or credits it. The cluster must use feature level 5 or later.
         book_adjustment(Write, BookAdjustmentRequest) -> BookAdjustmentResponse;
-    }
-
-    calls! { Tracks:
-        /// Adds tracks to the register or changes them. The cluster must use feature level 5 or later.
-        put_tracks(Write, PutTracksRequest) -> PutTracksResponse;
-        /// Removes tracks from the register. The cluster must use feature level 5 or later.
-        remove_tracks(Write, RemoveTracksRequest) -> RemoveTracksResponse;
-        /// The register's tracks with these ids or ISRCs.
-        get_tracks(Read, GetTracksRequest) -> GetTracksResponse;
-        /// One page of the register, sorted by id. Only a page without a token for the next one is the last.
-        list_tracks(Read, ListTracksRequest) -> ListTracksResponse;
-        /// What the register says about the tracks of a campaign that is about to be created or updated.
-        check_tracks(Read, CheckTracksRequest) -> CheckTracksResponse;
     }
 
     /// A report of spend, plan and outcomes, with all its rows. The cluster must use feature level 4 or later.

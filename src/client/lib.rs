@@ -89,6 +89,7 @@ mod retry;
 mod reversal;
 mod score;
 mod slate;
+mod track;
 mod unsupported;
 
 use std::{fmt, sync::Arc};

@@ -15,6 +15,9 @@ pub mod campaigns {}
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 
+#[doc = include_str!("tracks.md")]
+pub mod tracks {}
+
 #[doc = include_str!("console.md")]
 pub mod console {}
 

@@ -19,6 +19,11 @@ pub struct JsonError {
 }
 
 impl JsonError {
+    /// What is wrong, without its place.
+    pub fn cause(self) -> String {
+        self.why
+    }
+
     /// The same error, of a field or entry of what was read.
     fn within(self, place: impl fmt::Display) -> Self {
         let separator = if self.path.is_empty() || self.path.starts_with('[') { "" } else { "." };

@@ -67,14 +67,20 @@ pub struct Choice {
 /// # Errors
 /// See [`FileError`].
 pub fn read(path: &Path, bytes_max: u64, choice: &Choice) -> Result<Sheet, FileError> {
-    let limits = Limits {
-        text_bytes: bytes_max,
-        unpacked_bytes: UNPACKED_BYTES_MAX,
-        memory_mib: 4_096,
-        cpu_s: 900,
-        wall_s: 3_600,
-    };
+    of_input(path, text::open(path, bytes_max)?, limits_of_command(bytes_max), choice, &|| false)
+}
+
+/// Like [`read`], for a long list. A workbook may fill all the million rows of its sheet.
+///
+/// # Errors
+/// See [`FileError`].
+pub fn read_long(path: &Path, bytes_max: u64, choice: &Choice) -> Result<Sheet, FileError> {
+    let limits = Limits { unpacked_bytes: 8 * UNPACKED_BYTES_MAX, ..limits_of_command(bytes_max) };
     of_input(path, text::open(path, bytes_max)?, limits, choice, &|| false)
+}
+
+fn limits_of_command(text_bytes: u64) -> Limits {
+    Limits { text_bytes, unpacked_bytes: UNPACKED_BYTES_MAX, memory_mib: 4_096, cpu_s: 900, wall_s: 3_600 }
 }
 
 /// Like [`read`], for an upload of a few megabytes to a node. `title` only names it in errors. A workbook has lower
@@ -105,9 +111,10 @@ fn of_input(
     let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
     if head == ZIP {
         let (mut bytes, unreadable) = (Vec::new(), |cause| FileError::Unreadable { path: path.to_owned(), cause });
-        input.take(PACKED_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-        if bytes.len() as u64 > PACKED_BYTES_MAX {
-            let why = format!("the workbook is larger than {PACKED_BYTES_MAX} bytes. Save the sheet as \"CSV UTF-8\"");
+        let packed_max = PACKED_BYTES_MAX.max(limits.unpacked_bytes / (UNPACKED_BYTES_MAX / PACKED_BYTES_MAX));
+        input.take(packed_max + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+        if bytes.len() as u64 > packed_max {
+            let why = format!("the workbook is larger than {packed_max} bytes. Save the sheet as \"CSV UTF-8\"");
             return Err(no_text(why));
         }
         return child::read(&bytes, choice, limits, is_cancelled).map_err(|error| match error {

@@ -1,7 +1,7 @@
 //! Tables with a header, as spreadsheets and programs save them: separated by commas, semicolons or tabs.
 
 use std::{
-    collections::HashSet,
+    collections::{HashSet, VecDeque},
     io::{self, BufRead},
 };
 
@@ -48,7 +48,7 @@ pub enum TableError {
     },
 }
 
-/// The rows of a table; the first error ends them. Holds one row in memory.
+/// The rows of a table. By default, the first error ends them. Holds one row in memory.
 pub struct Table {
     input: Box<dyn BufRead + Send>,
     separator: char,
@@ -56,6 +56,11 @@ pub struct Table {
     /// Lines read so far.
     line: u64,
     has_failed: bool,
+    skips_bad_rows: bool,
+    /// The lines after the first one of the current row.
+    continued: Vec<String>,
+    /// Lines that a bad row has given back.
+    unread: VecDeque<String>,
 }
 
 /// A row; not all of its fields are empty.
@@ -73,7 +78,16 @@ impl Table {
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
-        let mut table = Table { input, separator: ',', header: Vec::new(), line: 0, has_failed: false };
+        let mut table = Table {
+            input,
+            separator: ',',
+            header: Vec::new(),
+            line: 0,
+            has_failed: false,
+            skips_bad_rows: false,
+            continued: Vec::new(),
+            unread: VecDeque::new(),
+        };
         let mut first = loop {
             let Some(line) = table.next_line()? else {
                 return Err(table.error("the table is empty. Its first row must name the columns".into()));
@@ -113,6 +127,11 @@ impl Table {
         Ok(table)
     }
 
+    /// Lets the rows go on after a bad one. A bad row costs only its first line, so an open quote swallows no other row.
+    pub fn skipping_bad_rows(self) -> Self {
+        Self { skips_bad_rows: true, ..self }
+    }
+
     /// The names of the columns: trimmed, in lower case, spaces and dashes as `_`. Columns without a name are empty.
     pub fn header(&self) -> &[String] {
         &self.header
@@ -133,7 +152,8 @@ impl Table {
     }
 
     fn next_line(&mut self) -> Result<Option<String>, TableError> {
-        let line = next_line(&mut self.input).map_err(|source| TableError::Io { line: self.line + 1, source })?;
+        let line = self.unread.pop_front().map_or_else(|| next_line(&mut self.input), |line| Ok(Some(line)));
+        let line = line.map_err(|source| TableError::Io { line: self.line + 1, source })?;
         self.line += u64::from(line.is_some());
         Ok(line)
     }
@@ -146,7 +166,9 @@ impl Table {
         let mut is_whole = cells.add(first_line).map_err(error)?;
         let mut bytes = first_line.len();
         while !is_whole {
-            let next = self.next_line()?.filter(|next| bytes + next.len() <= LINE_BYTES_MAX);
+            let next = self.next_line()?;
+            self.continued.extend(next.clone());
+            let next = next.filter(|next| bytes + next.len() <= LINE_BYTES_MAX);
             let Some(next) = next else { return Err(error("a quote is opened and never closed")) };
             is_whole = cells.add(&next).map_err(error)?;
             bytes += next.len();
@@ -157,8 +179,15 @@ impl Table {
     fn next_row(&mut self) -> Result<Option<Row>, TableError> {
         loop {
             let Some(line) = self.next_line()? else { return Ok(None) };
+            self.continued.clear();
             let mut row = self.row(&line)?;
             let (columns, fields) = (self.header.len(), row.fields.len());
+            // A stray quote can be closed by another one, and the field then holds the rows in between.
+            let holds_rows =
+                |field: &String| field.contains('\n') && field.matches(self.separator).count() + 1 >= columns;
+            if self.skips_bad_rows && !self.continued.is_empty() && row.fields.iter().any(holds_rows) {
+                return Err(TableError::Row { line: row.line, detail: "a quote is not closed in its row".into() });
+            }
             if row.fields.iter().all(String::is_empty) {
                 continue;
             }
@@ -187,7 +216,13 @@ impl Iterator for Table {
             return None;
         }
         let row = self.next_row().transpose();
-        self.has_failed = matches!(row, Some(Err(_)));
+        match row {
+            Some(Err(TableError::Row { .. })) if self.skips_bad_rows => {
+                self.line -= self.continued.len() as u64;
+                self.continued.drain(..).rev().for_each(|line| self.unread.push_front(line));
+            }
+            _ => self.has_failed = matches!(row, Some(Err(_))),
+        }
         row
     }
 }

@@ -256,6 +256,18 @@ mod tests {
     }
 
     #[test]
+    fn an_isrc_is_read_in_every_usual_spelling() {
+        for text in ["SEABC2700001", "se-abc-27-00001", " SE ABC 27 00001", "ISRC SE–ABC–27–00001", "isrc:seabc2700001"]
+        {
+            assert_eq!(isrc(text).as_deref(), Some("SEABC2700001"), "{text}");
+        }
+        assert_eq!(isrc("IS-RC1-27-00001").as_deref(), Some("ISRC12700001"));
+        for text in ["", "SEABC270000", "SEABC27000012", "123456789012", "SEABCD700001", "SEÅB2700001"] {
+            assert_eq!(isrc(text), None, "{text}");
+        }
+    }
+
+    #[test]
     fn decimals_have_a_point_or_a_comma() {
         for (text, number) in [
             ("0.5", 0.5),

@@ -47,3 +47,4 @@ mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;
+mod tracks;

@@ -10,7 +10,15 @@ from typing import NamedTuple
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
-from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, outcome_pb2, outcome_pb2_grpc, owner_pb2_grpc, score_pb2_grpc
+from andante.v1 import (
+    campaign_pb2_grpc,
+    feed_pb2_grpc,
+    outcome_pb2,
+    outcome_pb2_grpc,
+    owner_pb2_grpc,
+    score_pb2_grpc,
+    track_pb2_grpc,
+)
 
 # Only a bug takes longer.
 DEADLINE_S = 30
@@ -40,6 +48,7 @@ class Prepared(
     campaign_pb2_grpc.CampaignServiceServicer,
     feed_pb2_grpc.FeedServiceServicer,
     owner_pb2_grpc.OwnerServiceServicer,
+    track_pb2_grpc.TrackServiceServicer,
 ):
     """Gives one answer after the other, and then repeats the last one.
 
@@ -74,6 +83,7 @@ class Prepared(
     Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
     GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
+    PutTracks = RemoveTracks = GetTracks = ListTracks = answer
     WatchPacing = ReadFeed = stream
     ImportCampaigns = collect
 
@@ -125,6 +135,7 @@ class Blocking(unittest.TestCase):
         campaign_pb2_grpc.add_CampaignServiceServicer_to_server(prepared, server)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(prepared, server)
         owner_pb2_grpc.add_OwnerServiceServicer_to_server(prepared, server)
+        track_pb2_grpc.add_TrackServiceServicer_to_server(prepared, server)
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(server.stop, None)

@@ -36,7 +36,7 @@ fn unittest(python: &Path, modules: &[&str]) -> Command {
 #[test]
 fn the_python_clients_work_against_mock_nodes() {
     let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
-    let modules = ["accounting", "batches", "campaigns", "owners", "promotion", "retries", "slates"];
+    let modules = ["accounting", "batches", "campaigns", "owners", "promotion", "retries", "slates", "tracks"];
     let ran = succeed(&mut unittest(&python, &modules));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }

@@ -17,6 +17,7 @@ mod plays;
 mod properties;
 mod purity;
 mod recorded;
+mod register;
 mod rights;
 mod stage;
 mod stories;

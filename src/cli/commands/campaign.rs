@@ -28,7 +28,9 @@ use crate::shared::{
     json,
     look::{counted, first_of, in_line, money},
     output::Output,
-    time, typed,
+    time,
+    titles::Titles,
+    typed,
     wording::Wording,
 };
 use andante_api::{
@@ -39,6 +41,7 @@ use andante_server::words;
 
 /// Track ids that are shown of a campaign's up to 500.
 const TRACKS_SHOWN: usize = 5;
+const BARRED_SHOWN: usize = 20;
 
 const NO_NAME: &str = "the campaign's name is missing. Give it on the command line or in the file";
 
@@ -261,7 +264,8 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
         format!("the campaign was created without {name}, because this node runs an older version of Andante")
     }));
     warn(output, &created.warnings);
-    output.result(&created, |created| created.campaign.as_ref().map_or_else(String::new, describe))
+    let text = described(&client, created.campaign.as_ref(), output).await;
+    output.result(&created, |_| text)
 }
 
 async fn get(Get { name, deleted, common }: Get, output: Output) -> anyhow::Result<()> {
@@ -271,7 +275,14 @@ async fn get(Get { name, deleted, common }: Get, output: Output) -> anyhow::Resu
         let why = "this cluster runs an older version of Andante, which does not keep deleted campaigns";
         return Err(Failure::new(REFUSED, why).into());
     }
-    show(output, Some(campaign))
+    let text = described(&client, Some(&campaign), output).await;
+    output.result(&v1::GetCampaignResponse { campaign: Some(campaign) }, |_| text)
+}
+
+/// A campaign as text, with the titles of its tracks. It is empty if the output is JSON.
+async fn described(client: &andante_client::Client, campaign: Option<&Campaign>, output: Output) -> String {
+    let Some(campaign) = campaign.filter(|_| !output.is_json()) else { return String::new() };
+    describe(&Titles::of_campaign(client, campaign).await.in_campaign(campaign))
 }
 
 /// Says what was skipped or interpreted in the file of these settings.
@@ -338,6 +349,9 @@ fn describe(campaign: &Campaign) -> String {
     let hold_outs =
         format!("{}, {} streamed without the promotion", counted(held_out, "placement"), ledger.held_out_streams);
     let explanation = explanation(&campaign.explanation, pace(campaign));
+    let barred = campaign.barred_tracks.iter().map(|track| format!("{}: {}", track.track_id, track.reason));
+    let (barred, others) = (barred.take(BARRED_SHOWN), campaign.barred_tracks.len().saturating_sub(BARRED_SHOWN));
+    let barred = barred.chain((others > 0).then(|| format!("and {others} more, which --json lists")));
     // Each figure says whether it is shown.
     let figures = [
         ("state", true, standing(campaign.phase(), campaign.state())),
@@ -357,6 +371,7 @@ fn describe(campaign: &Campaign) -> String {
         ("explanation", !explanation.is_empty(), explanation),
     ];
     let figures = figures.into_iter().filter(|(_, is_shown, _)| *is_shown).map(|(key, _, text)| (key.to_owned(), text));
+    let figures = figures.chain(barred.map(|text| ("barred".to_owned(), text)));
     let settings = SETTINGS.iter().filter_map(|setting| setting_row(setting, &spec));
     format!("{}\n\n{}", aligned(settings.collect()), aligned(figures.collect()))
 }

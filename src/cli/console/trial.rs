@@ -112,7 +112,11 @@ async fn try_request(visit: Visit, form: Fields) -> Answer {
     let errors = match request_of(&form) {
         Ok(request) => match visit.client.score(request.clone()).await.map_err(Failure::from) {
             Ok(response) => {
-                let scored = scored(&request, &response, &visit.info.currency, visit.may(Role::Reader));
+                let mut scored = scored(&request, &response, &visit.info.currency, visit.may(Role::Reader));
+                let ids = request.candidates.iter().map(|candidate| candidate.track_id.clone()).collect();
+                let titles = Box::pin(crate::shared::titles::Titles::read(&visit.client, ids)).await;
+                let shown = scored.tracks.iter_mut().map(|track| &mut track.id).chain(&mut scored.others);
+                shown.for_each(|id| *id = titles.show(id));
                 let page = page(&form, Errors::default(), Some(scored));
                 return Ok(visit.show(Section::Trial, "Try a request", &page, &response));
             }

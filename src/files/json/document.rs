@@ -141,6 +141,20 @@ impl<'a> Node<'a> {
         self.parse()
     }
 
+    /// The value as a table's cell would have it. `null` is empty, and commas separate the texts of a list.
+    ///
+    /// # Errors
+    /// It is an object, or a list with anything but texts.
+    pub fn cell(self) -> Result<String, JsonError> {
+        match self.raw.as_bytes().first() {
+            Some(b'"') => self.text(),
+            Some(b'[') => Ok(self.items()?.into_iter().map(Node::text).collect::<Result<Vec<_>, _>>()?.join(", ")),
+            Some(b'{') => Err(self.error(format!("expected a text, got {}", self.shown()))),
+            _ if self.is_null() => Ok(String::new()),
+            _ => Ok(self.raw.to_owned()),
+        }
+    }
+
     /// Whether it is `true`.
     pub fn is_true(self) -> bool {
         self.raw == "true"

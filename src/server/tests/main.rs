@@ -15,6 +15,7 @@ mod node;
 mod offers;
 mod owners;
 mod partition;
+mod register;
 mod reports;
 mod shares;
 mod slates;

@@ -8,6 +8,7 @@ use crate::shared::{
     connect::Common,
     look::{self, in_line, money, percent},
     output::Output,
+    titles::Titles,
     typed,
 };
 
@@ -27,7 +28,12 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let explained = client.explain_campaign(ExplainCampaignRequest { name: args.name.clone() }).await?;
     let pace = pace(&client.get_campaign(&args.name).await?);
-    output.result(&explained, |explained| describe(explained, pace))
+    let mut shown = explained.clone();
+    let ids = shown.tracks.iter().take(TRACKS_SHOWN).filter(|_| !output.is_json()).map(|track| track.track_id.clone());
+    let ids = ids.collect();
+    let titles = Titles::read(&client, ids).await;
+    shown.tracks.iter_mut().for_each(|track| track.track_id = titles.show(&track.track_id));
+    output.result(&explained, |_| describe(&shown, pace))
 }
 
 fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {

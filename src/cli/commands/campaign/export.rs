@@ -1,9 +1,8 @@
 //! `andante campaign export`.
 
 use std::{
-    fs::File,
-    io::{self, BufWriter, Seek as _, Write},
-    path::{Path, PathBuf},
+    io::{self, BufWriter, Write},
+    path::PathBuf,
 };
 
 use anyhow::Context as _;
@@ -12,18 +11,22 @@ use crate::shared::{
     campaign::{
         list::{Filter, Pages},
         sheet::{
-            self,
-            cell::{Dialect, MARK},
+            self, TITLES,
+            cell::{self, MARK},
         },
     },
     connect::Common,
-    look::{bar, counted},
+    export::{self, Format},
+    look::{bar, counted, first_of},
     output::Output,
+    titles::{self, Titles},
 };
 use andante_api::v1::Campaign;
 
 /// Campaigns read per page.
 const PAGE_SIZE: usize = 500;
+/// The tracks of a campaign whose titles a table shows. Even the longest ones then fit into a spreadsheet's cell.
+const TITLES_MAX: usize = 30;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -39,27 +42,6 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
-    /// CSV with commas between cells and amounts like 5.00.
-    Csv,
-    /// CSV with semicolons between cells and amounts like 5,00, which spreadsheets expect in many countries.
-    CsvSemicolon,
-    /// A JSON array with one campaign per line, including its ledger.
-    Json,
-}
-
-impl Format {
-    /// `None`: it is no table.
-    fn dialect(self) -> Option<Dialect> {
-        match self {
-            Self::Csv => Some(Dialect::COMMAS),
-            Self::CsvSemicolon => Some(Dialect::SEMICOLONS),
-            Self::Json => None,
-        }
-    }
-}
-
 /// Runs it. A file is only written once everything has been read: what is there survives a failure.
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let format = args.format.unwrap_or(if args.common.json { Format::Json } else { Format::Csv });
@@ -68,13 +50,18 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let mut exported = BufWriter::new(tempfile::tempfile().context("a temporary file can't be created")?);
     let bar = bar(args.common.json, None, "{spinner} {pos} campaigns {per_sec}");
     let mut count = 0_u64;
-    write_start(&mut exported, format)?;
+    let has_titles = format != Format::Json && titles::has_register(&client).await;
+    write_start(&mut exported, format, has_titles)?;
     while let Some(page) = pages.next(PAGE_SIZE).await? {
         bar.inc(page.len() as u64);
+        let titled =
+            page.iter().filter(|_| has_titles).flat_map(|campaign| track_ids(campaign).iter().take(TITLES_MAX));
+        let ids = titled.cloned().collect();
+        let titles = Titles::read(&client, ids).await;
         for campaign in page {
             // The plan advances all the time, and two exports of an unchanged campaign should be equal.
             let campaign = Campaign { planned_micros: None, planned_plays: 0, ..campaign };
-            write_one(&mut exported, format, &campaign, count == 0)?;
+            write_one(&mut exported, format, &campaign, count == 0, has_titles.then_some(&titles))?;
             count += 1;
         }
     }
@@ -82,36 +69,41 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     if format == Format::Json {
         exported.write_all(b"\n]\n")?;
     }
-    let mut exported = exported.into_inner().map_err(io::IntoInnerError::into_error)?;
-    exported.rewind()?;
-    match args.output.as_deref().filter(|path| *path != Path::new("-")) {
-        Some(path) => {
-            let unwritten = || format!("{} can't be written", path.display());
-            let mut file = File::create(path).with_context(unwritten)?;
-            io::copy(&mut exported, &mut file).with_context(unwritten)?;
-            output.note(format_args!("exported {} to {}", counted(count, "campaign"), path.display()));
-            Ok(())
-        }
-        None => Output::copy(&mut exported),
-    }
+    export::deliver(exported, args.output.as_deref(), &counted(count, "campaign"), output)
 }
 
-fn write_start(to: &mut impl Write, format: Format) -> io::Result<()> {
+fn write_start(to: &mut impl Write, format: Format, has_titles: bool) -> io::Result<()> {
     match format.dialect() {
-        Some(dialect) => writeln!(to, "{}{}", MARK, sheet::header(dialect)),
+        Some(dialect) if has_titles => writeln!(to, "{MARK}{}{}{TITLES}", sheet::header(dialect), dialect.separator),
+        Some(dialect) => writeln!(to, "{MARK}{}", sheet::header(dialect)),
         None => write!(to, "["),
     }
 }
 
-fn write_one(to: &mut impl Write, format: Format, campaign: &Campaign, is_first: bool) -> anyhow::Result<()> {
-    match format.dialect() {
-        Some(dialect) => writeln!(to, "{}", sheet::row(campaign, dialect))?,
-        None => {
+fn write_one(
+    to: &mut impl Write,
+    format: Format,
+    campaign: &Campaign,
+    is_first: bool,
+    titles: Option<&Titles>,
+) -> anyhow::Result<()> {
+    match (format.dialect(), titles) {
+        (Some(dialect), Some(titles)) => {
+            let tracks: Vec<String> = track_ids(campaign).iter().map(|id| titles.show(id)).collect();
+            let titles = cell::line(vec![cell::write(&first_of(&tracks, TITLES_MAX))], dialect);
+            writeln!(to, "{}{}{titles}", sheet::row(campaign, dialect), dialect.separator)?;
+        }
+        (Some(dialect), None) => writeln!(to, "{}", sheet::row(campaign, dialect))?,
+        (None, _) => {
             write!(to, "{}", if is_first { "\n" } else { ",\n" })?;
             serde_json::to_writer(to, campaign)?;
         }
     }
     Ok(())
+}
+
+fn track_ids(campaign: &Campaign) -> &[String] {
+    campaign.spec.as_ref().map_or(&[], |spec| &spec.track_ids)
 }
 
 #[cfg(test)]
@@ -121,9 +113,9 @@ mod tests {
 
     fn written(format: Format, campaigns: &[Campaign]) -> String {
         let mut written = Vec::new();
-        write_start(&mut written, format).expect("writes");
+        write_start(&mut written, format, false).expect("writes");
         for (i, campaign) in campaigns.iter().enumerate() {
-            write_one(&mut written, format, campaign, i == 0).expect("writes");
+            write_one(&mut written, format, campaign, i == 0, None).expect("writes");
         }
         if format == Format::Json {
             written.extend(b"\n]\n");

@@ -10,7 +10,7 @@ use self::lists::{Edits, ListArgs};
 use super::{
     NO_NAME,
     bulk::{self, Done, Targets},
-    describe, say_notes, warn,
+    described, say_notes, warn,
 };
 use crate::{
     commands::spec_args::{Settings, SpecArgs},
@@ -112,8 +112,9 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         };
         warn(output, &notes);
         warn(output, &updated.warnings);
+        let text = described(&client, updated.campaign.as_ref(), output).await;
         output.result(&updated, |updated| {
-            let mut lines: Vec<String> = updated.campaign.iter().map(describe).collect();
+            let mut lines = vec![text];
             lines
                 .extend(changes::lines(&updated.changes, &wording).iter().map(|line| format!("changed        {line}")));
             lines.join("\n")
@@ -171,7 +172,8 @@ impl Change {
         if !self.edits.is_empty() {
             let campaign = client.get_campaign(name).await?;
             let current = campaign.spec.unwrap_or_default();
-            notes = self.edits.apply(&current, &mut spec, &mut paths).map_err(|why| Failure::new(REFUSED, why))?;
+            let edits = self.edits.with_ids_for_isrcs(client, &current.track_ids).await;
+            notes = edits.apply(&current, &mut spec, &mut paths).map_err(|why| Failure::new(REFUSED, why))?;
             if etag.is_empty() {
                 etag = campaign.etag;
             }

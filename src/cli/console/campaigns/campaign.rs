@@ -1,9 +1,9 @@
 //! The page of one campaign.
 
 use andante_api::v1::{
-    Campaign, CampaignChange, CampaignPhase, CampaignState, CheckResult, DeliveryCheck, ExplainCampaignRequest,
-    ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignChangesRequest,
-    ListCampaignChangesResponse, ReportDimension, ReportRow, Role,
+    BarredTrack, Campaign, CampaignChange, CampaignPhase, CampaignState, CheckResult, DeliveryCheck,
+    ExplainCampaignRequest, ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest,
+    ListCampaignChangesRequest, ListCampaignChangesResponse, ReportDimension, ReportRow, Role,
 };
 use andante_server::calendar;
 use askama::Template;
@@ -37,6 +37,7 @@ use crate::{
         lift,
         look::of_plan,
         report::Report,
+        titles::Titles,
     },
 };
 
@@ -84,6 +85,7 @@ struct Page<'a> {
     lift: Option<lift::Account>,
     changes: Option<Log>,
     settings: Vec<(&'static str, String)>,
+    barred: Vec<BarredTrack>,
 }
 
 /// The checklist and the projection.
@@ -140,6 +142,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let mut commands = Vec::from_iter(switch.map(|(title, verb)| (title, command(verb))));
     commands.extend(is_editable.then(|| ("List the options for an edit", command("update") + " --help")));
     commands.extend([("Show the checklist", command("explain")), ("Show the change log", command("changes"))]);
+    let titles = Box::pin(Titles::of_campaign(&visit.client, campaign)).await;
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
@@ -151,11 +154,12 @@ pub(super) async fn show(visit: Visit) -> Answer {
         commands,
         figures: figures(campaign, &spec, unit),
         panels: totals.into_iter().chain(flight.hours(hours)).collect(),
-        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit)),
+        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit, &titles)),
         results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
         lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
         changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
-        settings: crate::console::settings::listed(&spec, &visit.info.currency),
+        settings: crate::console::settings::listed(&titles.in_spec(&spec), &visit.info.currency),
+        barred: titles.in_campaign(campaign).barred_tracks,
     };
     Ok(visit.show_live(Section::Campaigns, &page.row.title, &page, &data))
 }
@@ -183,7 +187,7 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
 }
 
 impl Delivery {
-    fn new(explained: &ExplainCampaignResponse, campaign: &Campaign, unit: Unit) -> Self {
+    fn new(explained: &ExplainCampaignResponse, campaign: &Campaign, unit: Unit, titles: &Titles) -> Self {
         let (phase, explanation) = (campaign.phase(), explanation(&explained.explanation, pace(campaign)));
         let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } =
             *explained;
@@ -217,7 +221,7 @@ impl Delivery {
             meter: Meter::projection(settled_micros, planned_micros, projected_micros, budget_micros),
             verb: unit.verb(),
             limit: if explained.counts_plays { "goal" } else { "budget" },
-            held_back: held_back.map(|track| track.track_id.clone()).collect(),
+            held_back: held_back.map(|track| titles.show(&track.track_id)).collect(),
         }
     }
 }

@@ -34,6 +34,7 @@ use crate::{
     shared::{
         connect::new_request_id,
         failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
+        titles::Titles,
     },
 };
 
@@ -134,14 +135,15 @@ async fn editable(visit: &Visit, name: &str) -> Result<Campaign, Problem> {
 }
 
 /// Takes the step that the pressed button names. Without one, the step is the review.
-async fn proceed(visit: &Visit, form: &Fields, draft: Draft, current: Option<&Campaign>) -> Answer {
+async fn proceed(visit: &Visit, form: &Fields, mut draft: Draft, current: Option<&Campaign>) -> Answer {
     if form.get("step") == "edit" {
         return refuse(visit, &draft, Errors::default());
     }
     let (is_confirmed, now_ms) = (form.get("step") == "apply", visit.info.now_ms);
     let origin_ms = form.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
     let terms = terms_of(visit, draft.typed.get("owner")).await;
-    let plan = match draft.plan(current, Context { currency: &visit.info.currency, now_ms, origin_ms, terms }) {
+    let context = Context { currency: &visit.info.currency, now_ms, origin_ms, terms };
+    let plan = match Box::pin(plan_with_tracks(visit, &mut draft, current, context)).await {
         Ok(plan) => plan,
         Err(errors) => return refuse(visit, &draft, errors),
     };
@@ -174,11 +176,38 @@ async fn proceed(visit: &Visit, form: &Fields, draft: Draft, current: Option<&Ca
         }
         Err(failure) => return refuse(visit, &draft, errors_of(failure)?),
     }
-    let mut page = review_page(visit, &draft, &plan, current, errors);
+    let old_tracks = current.and_then(|campaign| campaign.spec.as_ref()).map_or(&[][..], |spec| &spec.track_ids);
+    let titles = Box::pin(Titles::read(&visit.client, [old_tracks, &plan.review.spec.track_ids].concat())).await;
+    let mut page = review_page(visit, &draft, &plan, current, errors, &titles);
     page.hidden.extend([("reviewed-at".to_owned(), origin_ms.to_string()), ("request-id".to_owned(), request_id)]);
     let (spec, changes) = (&plan.review.spec, &plan.review.changes);
     let data = json!({"spec": spec, "changes": changes, "warnings": page.warnings, "command": page.command});
     Ok(visit.show(Section::Campaigns, &format!("Review: {}", page.place.title), &page, &data))
+}
+
+/// Plans the draft with ids in place of its ISRCs, and adds the track register's warnings. If the register does not
+/// answer, the API still checks the tracks.
+async fn plan_with_tracks(
+    visit: &Visit,
+    draft: &mut Draft,
+    current: Option<&Campaign>,
+    context: Context<'_>,
+) -> Result<Plan, Errors> {
+    let mut plan = draft.plan(current, context)?;
+    let tracks = plan.touched.iter().copied().find(|setting| matches!(setting.kind, Kind::Tracks(_)));
+    let Some(setting) = tracks else { return Ok(plan) };
+    let CampaignSpec { owner, track_ids, .. } = plan.review.spec.clone();
+    let old = current.and_then(|campaign| campaign.spec.as_ref()).filter(|old| old.owner == owner);
+    let kept_track_ids = old.map(|old| old.track_ids.clone()).unwrap_or_default();
+    let request = v1::CheckTracksRequest { owner, track_ids, kept_track_ids };
+    let Ok(checked) = visit.client.check_tracks(request).await else { return Ok(plan) };
+    if checked.track_ids != plan.review.spec.track_ids {
+        let resolved = CampaignSpec { track_ids: checked.track_ids, ..CampaignSpec::default() };
+        draft.typed = draft.typed.with(setting.option, &settings::typed(setting, &resolved));
+        plan = draft.plan(current, context)?;
+    }
+    plan.review.warnings.extend(checked.warnings);
+    Ok(plan)
 }
 
 /// The terms that bind the visitor for an owner. If they cannot be read, the form supplies no defaults, and the API still
@@ -303,7 +332,14 @@ fn form_page(visit: &Visit, draft: &Draft, errors: Errors) -> FormPage {
     FormPage { place, hidden: draft.hidden(), errors, controls }
 }
 
-fn review_page(visit: &Visit, draft: &Draft, plan: &Plan, current: Option<&Campaign>, errors: Errors) -> ReviewPage {
+fn review_page(
+    visit: &Visit,
+    draft: &Draft,
+    plan: &Plan,
+    current: Option<&Campaign>,
+    errors: Errors,
+    titles: &Titles,
+) -> ReviewPage {
     let (place, currency, after) = (place(draft), &visit.info.currency, &plan.review.spec);
     let before = current.and_then(|campaign| campaign.spec.as_ref());
     let change = |setting: &Setting| plan.review.changes.iter().find(|change| change.field == setting.field);
@@ -314,8 +350,8 @@ fn review_page(visit: &Visit, draft: &Draft, plan: &Plan, current: Option<&Campa
     };
     let row = |setting: &Setting| Row {
         label: setting.label,
-        before: before.map(|before| settings::shown(setting, before, currency)).unwrap_or_default(),
-        after: settings::shown(setting, after, currency),
+        before: before.map(|before| settings::shown(setting, &titles.in_spec(before), currency)).unwrap_or_default(),
+        after: settings::shown(setting, &titles.in_spec(after), currency),
         detail: change(setting).filter(|_| matches!(setting.kind, Kind::Tracks(_))).map(difference).unwrap_or_default(),
     };
     let mut warnings: Vec<String> = plan.review.warnings.iter().map(|why| text::sentence(why)).collect();

@@ -35,6 +35,11 @@ fn line(FieldChange { field, before, after }: &FieldChange, arrow: &str) -> Stri
             let parts: Vec<String> = parts.map(|(what, entries)| format!("{what} {entries}")).collect();
             format!("{}: {}", title(field), parts.join("; "))
         }
+        None if field == "barred_tracks" => {
+            let parts =
+                [("barred", after), ("no longer barred", before)].into_iter().filter(|(_, ids)| !ids.is_empty());
+            parts.map(|(what, ids)| format!("{what}: {ids}")).collect::<Vec<_>>().join("; ")
+        }
         setting => {
             let shown = |text: &String| setting.map_or_else(|| text.clone(), |setting| words::value(setting, text));
             format!("{} {} {arrow} {}", title(field), shown(before), shown(after))
@@ -60,5 +65,6 @@ mod tests {
         assert_eq!(of("track_ids", "a, b", "c"), "tracks: removed a, b; added c");
         assert_eq!(of("state", "ACTIVE", "PAUSED"), "state ACTIVE -> PAUSED");
         assert_eq!(of("markets", "", "SE"), "markets: added SE");
+        assert_eq!(of("barred_tracks", "a", "b (not eligible)"), "barred: b (not eligible); no longer barred: a");
     }
 }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::{
     amount::may_be_same,
-    column::mapping,
+    column::{TITLES, mapping},
     read::{campaigns, id_of, is_header_of_names, names, read_setting, read_time},
     write::{header, row, setting_text},
 };

@@ -25,6 +25,7 @@ from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
 from andante.owner import Owner, Terms
 from andante.ranking import Ranking, Slate, apply_offers
+from andante.track_calls import TrackFields
 from andante.units import from_micros
 
 __all__ = [
@@ -50,6 +51,7 @@ __all__ = [
     "Slate",
     "StaleEtagError",
     "Terms",
+    "TrackFields",
     "TransientError",
     "UnavailableError",
     "UnknownFateError",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, TypedDict
@@ -87,6 +87,7 @@ class Campaign:
         etag: Pass it to a change, which then fails if somebody else has changed the campaign in the meantime.
         warnings: After a creation or update, the settings that are valid but probably a mistake.
         pause_locked: Whether the operator has paused it, so that an owner under terms can neither resume nor delete it.
+        barred_tracks: The tracks that its owner's terms forbid, each with the reason.
     """
 
     name: str
@@ -125,6 +126,7 @@ class Campaign:
     daily_cap_plays: int = 0
     late_window: timedelta = timedelta(0)
     pause_locked: bool = False
+    barred_tracks: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -273,6 +275,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         daily_cap_plays=spec.daily_cap_plays,
         late_window=spec.late_window_ms * MILLISECOND,
         pause_locked=campaign.pause_locked,
+        barred_tracks={track.track_id: track.reason for track in campaign.barred_tracks},
     )
 
 

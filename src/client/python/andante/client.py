@@ -15,6 +15,7 @@ from andante.nodes import Method, Nodes
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
+from andante.track_calls import TrackCalls
 from andante.v1.score_pb2 import ClaimRequest
 from andante.waiting import finish, iterate
 
@@ -26,7 +27,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -116,6 +117,11 @@ class Client:
     suspend_owner = _blocking(OwnerCalls.suspend_owner)
     reinstate_owner = _blocking(OwnerCalls.reinstate_owner)
     book_adjustment = _blocking(OwnerCalls.book_adjustment)
+
+    put_tracks = _blocking(TrackCalls.put_tracks)
+    remove_tracks = _blocking(TrackCalls.remove_tracks)
+    get_tracks = _blocking(TrackCalls.get_tracks)
+    list_tracks = _iterating(TrackCalls.list_tracks)
 
     create_feed_reader = _blocking(FeedCalls.create_feed_reader)
     delete_feed_reader = _blocking(FeedCalls.delete_feed_reader)

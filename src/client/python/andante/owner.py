@@ -30,6 +30,7 @@ class Terms(TypedDict, total=False):
     min_frequency_window: timedelta
     allows_goals: bool
     max_campaigns: int
+    own_tracks_only: bool
 
 
 @dataclass(frozen=True)

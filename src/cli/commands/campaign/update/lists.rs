@@ -6,9 +6,10 @@ use clap::ValueEnum;
 
 use crate::{
     commands::spec_args::{Settings, SpecArgs},
-    shared::{failure::Failure, typed},
+    shared::{failure::Failure, titles, typed},
 };
 use andante_api::v1::CampaignSpec;
+use andante_client::Client;
 
 /// Changes of lists; the entries that are not named stay.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -137,6 +138,17 @@ impl ListArgs {
 impl Edits {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// The same edits, which remove those of the `current` tracks that an ISRC stands for.
+    pub(super) async fn with_ids_for_isrcs(&self, client: &Client, current: &[String]) -> Self {
+        let mut remove = Vec::new();
+        for name in &self.tracks.remove {
+            let mut ids = if current.contains(name) { Vec::new() } else { titles::ids_of_isrc(client, name).await };
+            ids.retain(|id| current.contains(id));
+            remove.extend(if ids.is_empty() { vec![name.clone()] } else { ids });
+        }
+        Self { tracks: Edit { add: self.tracks.add.clone(), remove }, ..self.clone() }
     }
 
     /// Changes lists, and names them in `fields`. They begin as `spec` has them if it gives them, else as they are now.

@@ -93,7 +93,7 @@ fn with_inner_formulas(text: &str, rewrite: impl Fn(&str) -> String) -> Cow<'_, 
 ///
 /// # Errors
 /// The spreadsheet has lost it; the message says what to do there.
-pub(super) fn read(cell: &str) -> Result<Cow<'_, str>, String> {
+pub(crate) fn read(cell: &str) -> Result<Cow<'_, str>, String> {
     Ok(with_inner_formulas(unguarded(cell)?, |formula| formula.strip_prefix('\'').unwrap_or(formula).to_owned()))
 }
 

@@ -11,6 +11,8 @@ pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];
 pub(super) const TOLD_AFTER: usize = 18;
 /// The last column of an export. It says which version of the campaign the row shows.
 pub(super) const VERSION: &str = "version";
+/// With a track register, an export has this further column. Older programs take it for remarks.
+pub(crate) const TITLES: &str = "titles_and_artists";
 /// A column whose name contains one of these words holds remarks for people.
 const NOTE_WORDS: [&str; 14] = [
     "note",
@@ -98,8 +100,8 @@ impl Column {
             "billed" | "ledger.billed" => Self::Billed,
             VERSION => Self::Version,
             "etag" | "incarnation" | "createdms" | "updatedms" | "deletedms" | "explanation" | "phase"
-            | "plannedmicros" | "plannedplays" => Self::Told,
-            name if name.starts_with("ledger.") => Self::Told,
+            | "plannedmicros" | "plannedplays" | "titlesandartists" => Self::Told,
+            name if name.starts_with("ledger.") || name.starts_with("barredtracks") => Self::Told,
             name => Self::of_setting(name)?,
         })
     }

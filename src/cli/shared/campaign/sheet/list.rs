@@ -52,6 +52,11 @@ pub(super) fn tracks(cell: &str) -> Result<(Vec<String>, bool), String> {
         let words: Vec<&str> = entry.split_whitespace().collect();
         // Ids have a digit or a colon. Other words are more likely a title.
         let is_id = |word: &&str| word.len() > 1 && word.contains(|c: char| c.is_ascii_digit() || c == ':');
+        let is_one = words.len() > 1 && (!words.iter().all(is_id) || words[0].eq_ignore_ascii_case("isrc:"));
+        if let Some(isrc) = value::isrc(entry).filter(|_| is_one) {
+            tracks.push(isrc);
+            continue;
+        }
         if words.len() > 1 && !words.iter().all(is_id) {
             return Err(format!(
                 "{entry:?} has spaces, so it may be a title or several tracks. Separate track ids with semicolons. If it \

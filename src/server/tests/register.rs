@@ -1,0 +1,93 @@
+//! The track register and its bars in a cluster.
+
+use std::sync::Arc;
+
+use andante_api::v1::{self, OwnerTerms, TrackUpdate};
+use andante_client::{Client, ClientConfig};
+use andante_server::{register::TrackFilter, settings::Settings};
+use andante_testkit::{
+    campaign::spec,
+    trio::{Trio, request},
+};
+
+fn track(id: &str, owner: &str) -> TrackUpdate {
+    TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..TrackUpdate::default() }
+}
+
+async fn put(client: &Client, tracks: Vec<TrackUpdate>) {
+    let put = client.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
+    assert_eq!(put.failures, []);
+}
+
+/// Waits until every replica has these reasons for the bars of the campaign.
+async fn until_barred(trio: &Trio, name: &str, reasons: &[&str]) {
+    let has_them = |trio: &Trio| {
+        let mut views = trio.running().into_iter().filter_map(|i| trio.node(i).campaigns().campaign_here(name));
+        views.all(|view| view.campaign.bars.iter().map(|bar| bar.why()).eq(reasons.iter().copied()))
+    };
+    trio.until(&format!("{name} has the bars {reasons:?}"), has_them).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a_leader() {
+    let mut trio = Trio::start(3).await;
+    // This node has no replica, so it reads the register from other nodes and learns of bars through its catalog.
+    let outside = trio.add_serve_only().await;
+    let api = trio.serve(outside).await;
+    let client = Client::production(ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let (node, owner) = (Arc::clone(trio.node(outside)), spec("a").owner);
+    let restrict = async |own_tracks_only| {
+        let terms = Some(OwnerTerms { own_tracks_only, ..OwnerTerms::default() });
+        client.set_terms(v1::SetTermsRequest { owner: owner.clone(), terms, dry_run: false }).await.expect("sets")
+    };
+    let filler = |number| TrackUpdate {
+        isrc: Some(format!("SEABC27{:05}", number / 2)),
+        ..track(&format!("f{number:04}"), &owner)
+    };
+    put(&client, (0..3_000).rev().map(filler).chain([track("track-a", &owner), track("track-b", "rival")]).collect())
+        .await;
+    let all = node.campaigns().tracks_of(&owner, None, 5_000, trio.deadline()).await.expect("lists");
+    assert!(all.len() == 3_001 && all.is_sorted_by(|one, other| one.id < other.id));
+    let filter = TrackFilter { search: "F2999".into(), ..TrackFilter::default() };
+    let page = node.campaigns().list_tracks(&filter, "", 10, trio.deadline()).await.expect("lists");
+    assert_eq!((page.tracks.len(), page.registered), (1, 3_002));
+    let lookup = node.campaigns().look_up_tracks(&["se-abc-27-00007"], trio.deadline()).await.expect("looks up");
+    assert_eq!(lookup.resolve("se-abc-27-00007", &owner, None, true), ["f0014", "f0015"]);
+
+    node.campaigns().create("a", spec("a"), trio.deadline()).await.expect("creates");
+    trio.place(outside, "a").await;
+    restrict(Some(true)).await;
+    // This write skips admission, as if the rights had moved just after it.
+    node.campaigns().create("b", spec("b"), trio.deadline()).await.expect("creates");
+    until_barred(&trio, "b", &["the owner does not hold its rights"]).await;
+
+    put(&client, vec![TrackUpdate { ineligible_reason: Some("explicit".into()), ..track("track-a", &owner) }]).await;
+    until_barred(&trio, "a", &["not eligible: explicit"]).await;
+    let explained = v1::ScoreRequest { explain: true, ..request("a", 1) };
+    while !node.router().score(&explained, trio.deadline()).await.decisions.is_empty() {
+        tokio::task::yield_now().await;
+    }
+
+    // The leader dies before it can have noticed this change.
+    trio.until("a has a leader", |trio| trio.leader("a").is_some()).await;
+    let leader = trio.leader("a").unwrap_or(0);
+    client.remove_tracks(v1::RemoveTracksRequest { track_ids: vec!["track-a".into()] }).await.expect("removes");
+    trio.crash(leader).await;
+    until_barred(&trio, "a", &["not in the track register"]).await;
+    put(&client, vec![track("track-a", &owner)]).await;
+    until_barred(&trio, "a", &[]).await;
+    trio.place(outside, "a").await;
+    restrict(None).await;
+    until_barred(&trio, "b", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_level_4_has_no_register_and_stores_no_track() {
+    let trio = Trio::of_level(4, 1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let client = Client::production(ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let put = client.put_tracks(v1::PutTracksRequest { tracks: vec![track("t", "north")], dry_run: false }).await;
+    assert!(put.expect_err("is refused").to_string().contains("need feature level 5"));
+    let found = client.get_tracks(v1::GetTracksRequest { names: vec!["t".into()] }).await.expect("answers");
+    assert!(!found.has_register && found.unknown == ["t"]);
+}
