@@ -298,7 +298,7 @@ fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option
     let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
     Some(FieldViolation::new(
         "spec.track_ids",
-        format!("must be its owner's eligible tracks, so the terms bar {barred}"),
+        format!("must be the owner's own eligible tracks, so the terms bar {barred}"),
     ))
 }
 

@@ -29,6 +29,8 @@ fn table(log: &ListCampaignChangesResponse) -> String {
     for change in &log.changes {
         let who = if change.author.is_empty() {
             "(no token)".to_owned()
+        } else if change.token_id.is_empty() {
+            change.author.clone()
         } else {
             format!("{} ({})", change.author, change.token_id)
         };
