@@ -1491,10 +1491,13 @@ pub struct GetReportRequest {
     /// What to group by: OWNER, CAMPAIGN or both, and at most one other dimension. An empty list gives only the total.
     #[prost(enumeration = "ReportDimension", repeated, tag = "1")]
     pub group_by: ::prost::alloc::vec::Vec<i32>,
-    /// The days to include: `today`, `yesterday`, `this-month`, `last-month`, a day such as `2027-03-14`, a month such as
-    /// `2027-03`, a year, or a range such as `2027-03-01..2027-03-15` with both ends included. Each campaign counts the
-    /// days in its own time zone. Empty means all time. A period cannot be combined with HOUR, TRACK, SURFACE, MARKET or
-    /// ARM.
+    /// The days to include: `today`, `yesterday`, `this-week`, `last-week`, `this-month`, `last-month`, a day such as
+    /// `2027-03-14`, an ISO week such as `2027-W11`, a month such as `2027-03`, a year, or a range such as
+    /// `2027-03-01..2027-03-15` with both ends included. Each campaign counts the days in its own time zone. Empty means
+    /// all time.
+    ///
+    /// A period cannot be combined with HOUR, SURFACE, MARKET or ARM. With TRACK, ARTIST or `audience`, it needs feature
+    /// level 5 and must consist of whole months, or of whole weeks among the last six.
     #[prost(string, tag = "2")]
     pub period: ::prost::alloc::string::String,
     /// The IANA time zone that decides which date a word such as `yesterday` means. Empty means UTC.
@@ -1506,6 +1509,13 @@ pub struct GetReportRequest {
     /// If set, only the campaigns that have or had this name are included.
     #[prost(string, tag = "5")]
     pub campaign: ::prost::alloc::string::String,
+    /// If set, only campaigns with this label are included, and no adjustments. Write it as `key` or `key=value`. A
+    /// campaign's latest labels count, also after its deletion. It needs feature level 5.
+    #[prost(string, tag = "6")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to estimate the audience. It cannot be combined with HOUR, and it needs feature level 5.
+    #[prost(bool, tag = "7")]
+    pub audience: bool,
 }
 /// A part of a report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1520,7 +1530,7 @@ pub struct GetReportResponse {
 }
 /// What applies to a whole report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportSummary {
     /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
     #[prost(string, tag = "1")]
@@ -1556,15 +1566,45 @@ pub struct ReportSummary {
     /// name.
     #[prost(int64, optional, tag = "10")]
     pub due_minor_units: ::core::option::Option<i64>,
+    /// The label that the report is limited to. An older node ignores the request's label, and leaves this empty.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// The audience of all rows together, if the request asked for it. A listener who is in several rows counts once.
+    #[prost(message, optional, tag = "12")]
+    pub audience: ::core::option::Option<Audience>,
+    /// Whether some rows lack their title and artist, because a part of the track register did not answer.
+    #[prost(bool, tag = "13")]
+    pub lacks_titles: bool,
+}
+/// The listeners of promoted plays, without hold-outs. All figures are estimates. They are almost always exact up to 512
+/// listeners, and within 5 % above that. Reversed plays are not subtracted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Audience {
+    /// The distinct listeners who streamed a track.
+    #[prost(uint64, tag = "1")]
+    pub estimated_listeners: u64,
+    /// Those among them whom an outcome has marked as new.
+    #[prost(uint64, tag = "2")]
+    pub estimated_new_listeners: u64,
+    /// The distinct listeners who saved a track.
+    #[prost(uint64, tag = "3")]
+    pub estimated_savers: u64,
+    /// The share of listeners who saved, from 0 to 1. It is taken of those who streamed or saved.
+    #[prost(double, tag = "4")]
+    pub estimated_save_share: f64,
+    /// Whether listeners are missing, because some plays are from before feature level 5 or their month is no longer kept.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// One group of a report. The fields that the report is not grouped by are empty.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRow {
     /// The owner. For totals over the whole flight, this is the campaign's latest owner.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
-    /// The name of the campaign. Campaigns that had the same name at different times share their rows.
+    /// The name of the campaign, or `(opt-in)`. Campaigns that had the same name at different times share their rows.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's display name.
@@ -1583,7 +1623,8 @@ pub struct ReportRow {
         )
     )]
     pub kind: i32,
-    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the surface, the market or the arm.
+    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the artist, the surface, the market or
+    /// the arm.
     #[prost(string, tag = "6")]
     pub key: ::prost::alloc::string::String,
     /// The money and the outcomes.
@@ -1593,6 +1634,20 @@ pub struct ReportRow {
         serde(flatten, serialize_with = "crate::json::message")
     )]
     pub figures: ::core::option::Option<ReportFigures>,
+    /// In a report by campaign, whether the row stands for all campaigns that carry an owner's opt-in. Such a row always
+    /// has its owner.
+    #[prost(bool, tag = "8")]
+    pub opt_in: bool,
+    /// In a report by track, the track's title from the register.
+    #[prost(string, tag = "9")]
+    pub title: ::prost::alloc::string::String,
+    /// In a report by track, the track's artist from the register or from its opt-in.
+    #[prost(string, tag = "10")]
+    pub artist: ::prost::alloc::string::String,
+    /// The row's audience, if the request asked for it. Only rows by owner, campaign and artist have one. An artist has
+    /// none if one of its campaigns also reached the listeners of another artist.
+    #[prost(message, optional, tag = "11")]
+    pub audience: ::core::option::Option<Audience>,
 }
 /// Money and outcomes. Each outcome counts for the time at which its placement was made.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1601,7 +1656,7 @@ pub struct ReportFigures {
     /// The money that was billed, in micros. It includes the adjustments that add money.
     #[prost(uint64, tag = "1")]
     pub spent_micros: u64,
-    /// The money that should have been billed so far, in micros. It is 0 by track, surface, market and arm.
+    /// The money that should have been billed so far, in micros. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "2")]
     pub planned_micros: u64,
     /// The number of streams or impressions that were billed.
@@ -1692,7 +1747,7 @@ pub enum ReportDimension {
     Day = 3,
     /// The hour of the placement, for the last 48 hours.
     Hour = 4,
-    /// The promoted track, over the whole flight.
+    /// The promoted track, over the whole flight or in whole months or weeks.
     Track = 5,
     /// The surface of the request, over the whole flight.
     Surface = 6,
@@ -1700,6 +1755,10 @@ pub enum ReportDimension {
     Market = 7,
     /// The arm of the ranker's experiment, over the whole flight.
     Arm = 8,
+    /// The artist of the promoted track, over the whole flight or in whole months or weeks.
+    ///
+    /// The artist comes from the track register, or else from the opt-in. It needs feature level 5.
+    Artist = 9,
 }
 impl ReportDimension {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1717,6 +1776,7 @@ impl ReportDimension {
             Self::Surface => "REPORT_DIMENSION_SURFACE",
             Self::Market => "REPORT_DIMENSION_MARKET",
             Self::Arm => "REPORT_DIMENSION_ARM",
+            Self::Artist => "REPORT_DIMENSION_ARTIST",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1731,6 +1791,7 @@ impl ReportDimension {
             "REPORT_DIMENSION_SURFACE" => Some(Self::Surface),
             "REPORT_DIMENSION_MARKET" => Some(Self::Market),
             "REPORT_DIMENSION_ARM" => Some(Self::Arm),
+            "REPORT_DIMENSION_ARTIST" => Some(Self::Artist),
             _ => None,
         }
     }
@@ -1750,13 +1811,18 @@ pub enum ReportRowKind {
     Opening = 1,
     /// The group that the row's fields name.
     Named = 2,
-    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms.
+    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms. In a report of a period,
+    /// the limit of tracks applies to each month or week.
     Other = 3,
-    /// Placements whose track, surface or market is not known, such as those from before feature level 4.
+    /// Placements whose track, artist, surface or market is not known, such as those from before feature level 4.
     Unknown = 4,
     /// Adjustments, in a report by campaign. The row has no campaign. Unless the report is also by day, each adjustment
-    /// has its own row, with its id as `key` and its reason as `display_name`.
+    /// has its own row, with its id as `key` and its reason as `display_name`. A report of a period by track or by
+    /// artist has one such row for all adjustments.
     Adjustment = 5,
+    /// Plays of the period whose tracks were not recorded for it. They are from before feature level 5, or their month is
+    /// no longer kept.
+    Unrecorded = 6,
 }
 impl ReportRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1771,6 +1837,7 @@ impl ReportRowKind {
             Self::Other => "REPORT_ROW_KIND_OTHER",
             Self::Unknown => "REPORT_ROW_KIND_UNKNOWN",
             Self::Adjustment => "REPORT_ROW_KIND_ADJUSTMENT",
+            Self::Unrecorded => "REPORT_ROW_KIND_UNRECORDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1782,6 +1849,7 @@ impl ReportRowKind {
             "REPORT_ROW_KIND_OTHER" => Some(Self::Other),
             "REPORT_ROW_KIND_UNKNOWN" => Some(Self::Unknown),
             "REPORT_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
+            "REPORT_ROW_KIND_UNRECORDED" => Some(Self::Unrecorded),
             _ => None,
         }
     }
@@ -2445,7 +2513,7 @@ pub struct ExplainCampaignResponse {
         )
     )]
     pub blocked_by: i32,
-    /// Every condition, in the order of DeliveryCondition.
+    /// Every condition, in the order of DeliveryCondition. An opt-in leaves out those about a budget or a plan.
     #[prost(message, repeated, tag = "2")]
     pub checks: ::prost::alloc::vec::Vec<DeliveryCheck>,
     /// Why the campaign is not delivering as planned, as in Campaign. Empty if it is on plan.
@@ -2470,6 +2538,10 @@ pub struct ExplainCampaignResponse {
     /// Whether the campaign has a goal in plays. The four amounts above are then numbers of plays.
     #[prost(bool, tag = "9")]
     pub counts_plays: bool,
+    /// Set if the campaign carries an opt-in. It is the factor from 1 to 3 on the campaign's boost, which rises while the
+    /// artist is below the floor. The budget, the plan and the projection are then 0.
+    #[prost(double, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f64>,
 }
 /// The result of checking one condition for delivery.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2556,7 +2628,7 @@ pub struct WatchPacingResponse {
     /// or the end, the plan starts again from the amount that was billed at that time.
     #[prost(uint64, tag = "4")]
     pub planned_micros: u64,
-    /// The campaign's budget, in micros.
+    /// The campaign's budget, in micros. An opt-in has no budget, plan or threshold, so all three are 0.
     #[prost(uint64, tag = "5")]
     pub budget_micros: u64,
     /// The pacing threshold. At 1, the campaign promotes candidates whose value for the price is above average. At higher
@@ -2976,7 +3048,7 @@ pub enum DeliveryCondition {
     Markets = 8,
     /// They come from the campaign's surfaces.
     Surfaces = 9,
-    /// They ask for offers or slots, and not only for previews.
+    /// They ask for offers or slots, and not only for previews. For an opt-in, they also give a slate length or a cutoff.
     BillableRequests = 10,
     /// Enough candidates pass the relevance floors.
     RelevanceFloor = 11,
@@ -3006,7 +3078,8 @@ pub enum DeliveryCondition {
     Allowance = 23,
     /// The candidates that remain are enough for the plan.
     EnoughTraffic = 24,
-    /// The limit on listener cost leaves the boost high enough. It is checked after TRACK_QUALITY.
+    /// The limit on listener cost leaves the boost high enough. For an opt-in, a limit is set and paid campaigns leave a
+    /// part of it. It is checked after TRACK_QUALITY.
     ListenerCost = 25,
     /// Enough candidates are outside their slates, and the boost cap can move them in. It is checked after LISTENER_COST.
     WithinReach = 26,
@@ -5522,6 +5595,12 @@ pub struct SurfaceCost {
     /// Whether the limit has lowered the boosts of campaigns lately.
     #[prost(bool, tag = "5")]
     pub is_limiting: bool,
+    /// The part of `cost` that opt-ins cause.
+    #[prost(double, tag = "6")]
+    pub opt_in_cost: f64,
+    /// The common boost of opt-ins, averaged over the nodes. It is 0 if no opt-in has bid lately.
+    #[prost(double, tag = "7")]
+    pub opt_in_ceiling: f64,
 }
 /// One schedule of backups, as its scheduler last reported it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8244,6 +8323,8 @@ pub struct Offer {
     /// With `slate_length`, it is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the
     /// track's quality. Without that field, it grows with the distance between the candidate's relevance and the campaign's
     /// pacing threshold. In both cases a random factor from 0.95 to 1.05 decides between equal candidates.
+    ///
+    /// An opt-in's score is the common boost of all opt-ins, multiplied by the track's quality and its artist's floor factor.
     #[prost(double, tag = "3")]
     pub score: f64,
     /// The name of the campaign. If several campaigns want the track, those compete whose scores move it into the slate.
@@ -8266,9 +8347,13 @@ pub struct Offer {
     pub quote: ::prost::alloc::vec::Vec<u8>,
     /// The track belongs to a running campaign and is in the slate without promotion, so no promoted track may displace it.
     /// Such an offer has no quote and no price, and nobody claims it. Its score is just enough to keep the track in the
-    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has a paid offer contains any.
+    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has an offer to claim contains any.
     #[prost(bool, tag = "8")]
     pub protects: bool,
+    /// The offer comes from an opt-in. Claim it like a paid offer, but never let it push a paid one out of the slate. Together
+    /// with `protects`, it means that the track is protected only against the offers of opt-ins.
+    #[prost(bool, tag = "9")]
+    pub opt_in: bool,
 }
 /// What one campaign decided about one candidate.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8304,7 +8389,7 @@ pub struct CampaignDecision {
     pub price_micros: u64,
     /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
     /// of this request and with the track's quality. With `slate_length`, it is the relevance from which the campaign's
-    /// boost moves the track into the slate. It leaves out the random factor.
+    /// boost moves the track into the slate. It leaves out the random factor. It is above 1,000,000 if no relevance would do.
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
@@ -8327,8 +8412,8 @@ pub struct ClaimRequest {
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
     /// The number of tracks in the slate that these quotes are for, or 0 if you do not say. The call then makes at most the
-    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first. Each call is
-    /// limited by itself, so claim a slate's offers in one call.
+    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first, and those of
+    /// opt-ins go last. Each call is limited by itself, so claim a slate's offers in one call.
     #[prost(uint32, tag = "5")]
     pub slate_size: u32,
     /// Says that the caller holds out a share of its listeners, and that this listener could have been one of them. The
@@ -8336,7 +8421,7 @@ pub struct ClaimRequest {
     #[prost(bool, tag = "6")]
     pub measures_lift: bool,
     /// The same as in ScoreRequest. The call makes at most the cluster's `listener_cap` less this number of placements or
-    /// hold-outs. Earlier quotes go first.
+    /// hold-outs. The quotes go in the same order as for `slate_size`.
     #[prost(uint32, tag = "7")]
     pub promoted_recently: u32,
     /// The share of listeners that the caller holds out, below 1, such as 0.1 for 10 %. Send it for both groups. GetLift
@@ -8517,6 +8602,10 @@ pub enum DecisionReason {
     Skipped = 23,
     /// Even the campaign's `boost_cap` would not move the candidate into the slate.
     BoostCap = 24,
+    /// The campaign carries an opt-in, and the request has neither `slate_length` nor `cutoff`.
+    NoSlateLength = 25,
+    /// The campaign carries an opt-in, and the surface has no limit on listener cost.
+    NoCostLimit = 26,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8550,6 +8639,8 @@ impl DecisionReason {
             Self::ListenerCap => "DECISION_REASON_LISTENER_CAP",
             Self::Skipped => "DECISION_REASON_SKIPPED",
             Self::BoostCap => "DECISION_REASON_BOOST_CAP",
+            Self::NoSlateLength => "DECISION_REASON_NO_SLATE_LENGTH",
+            Self::NoCostLimit => "DECISION_REASON_NO_COST_LIMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8580,6 +8671,8 @@ impl DecisionReason {
             "DECISION_REASON_LISTENER_CAP" => Some(Self::ListenerCap),
             "DECISION_REASON_SKIPPED" => Some(Self::Skipped),
             "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
+            "DECISION_REASON_NO_SLATE_LENGTH" => Some(Self::NoSlateLength),
+            "DECISION_REASON_NO_COST_LIMIT" => Some(Self::NoCostLimit),
             _ => None,
         }
     }
@@ -8615,9 +8708,9 @@ pub enum ClaimStatus {
     /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
     /// lost, the money of one token stays reserved until that token expires.
     Unavailable = 9,
-    /// Earlier quotes of this claim have filled the promoted share of the slate.
+    /// Other quotes of this claim have filled the promoted share of the slate.
     PromotedShare = 10,
-    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the earlier quotes of this claim.
+    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the other quotes of this claim.
     ListenerCap = 11,
 }
 impl ClaimStatus {
@@ -10720,6 +10813,12 @@ pub struct OutcomeEvent {
     #[prost(bool, tag = "4")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub last: bool,
+    /// Marks a listener who is new to the track's artist, by your own definition. Set it on a report that has the play's
+    /// length. It counts for the audience in reports if the play is a stream. Until the cluster uses feature level 5, it
+    /// has no effect.
+    #[prost(bool, tag = "5")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub new_listener: bool,
 }
 /// The response of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,8 @@
 //! Tests of whole nodes and clusters inside one process, on stores in memory.
 
+mod allocation;
 mod api;
+mod audience;
 mod broken_links;
 mod cluster_router;
 mod connections;

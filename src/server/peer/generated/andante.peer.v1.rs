@@ -53,6 +53,22 @@ pub struct ScoreRequest {
     pub ceiling: f64,
     #[prost(double, tag = "17")]
     pub usual_price_micros: f64,
+    /// With `cutoff`, what opt-ins bid. It is unset if the surface has no limit on listener cost. Feature level 5.
+    #[prost(message, optional, tag = "18")]
+    pub opt_in: ::core::option::Option<OptInTerms>,
+}
+/// What all opt-ins have in common in one request.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OptInTerms {
+    /// Their common boost.
+    #[prost(double, tag = "1")]
+    pub ceiling: f64,
+    /// The placements that the floor promises for each opportunity.
+    #[prost(double, tag = "2")]
+    pub floor_share: f64,
+    /// Whether paid campaigns use nearly the whole limit on listener cost.
+    #[prost(bool, tag = "3")]
+    pub crowded_out: bool,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -318,6 +334,15 @@ pub struct ReadReport {
     /// Whether to read the lift instead of rows.
     #[prost(bool, tag = "10")]
     pub lift: bool,
+    /// If this is set, only the campaigns with this label count. It is `key` or `key=value`. Feature level 5.
+    #[prost(string, tag = "11")]
+    pub label: ::prost::alloc::string::String,
+    /// Whether to read the audience too. Feature level 5.
+    #[prost(bool, tag = "12")]
+    pub audience: bool,
+    /// The owners to which the caller's token is bound. They decide what it sees of the register. Feature level 5.
+    #[prost(string, repeated, tag = "13")]
+    pub bound_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -342,6 +367,34 @@ pub struct ReportPart {
     /// The sums for lift, if the request asked for them.
     #[prost(double, repeated, tag = "3")]
     pub lift: ::prost::alloc::vec::Vec<f64>,
+    /// The listeners of the rows that other parts may have too. Feature level 5.
+    #[prost(message, repeated, tag = "4")]
+    pub audiences: ::prost::alloc::vec::Vec<RowAudience>,
+    /// The listeners of the whole part. Feature level 5.
+    #[prost(message, optional, tag = "5")]
+    pub audience: ::core::option::Option<RowAudience>,
+    /// If this is set, the part is empty because the register could not be read. It says why. Feature level 5.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// The listeners of one row of a report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowAudience {
+    /// The row's owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The row's campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The row's artist. It is empty if that is unknown, or if the report is not by artist.
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    /// The listeners. It is unset if they cannot be told apart from those of another row.
+    #[prost(message, optional, tag = "4")]
+    pub sketches: ::core::option::Option<::andante_campaign::proto::Audience>,
+    /// Whether some of the row's plays were not counted.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 /// Selects a part of one shard's feed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -617,6 +670,9 @@ pub struct ListedCampaign {
     /// Whether its budget is a number of plays. Feature level 4.
     #[prost(bool, tag = "20")]
     pub counts_plays: bool,
+    /// Whether it carries an opt-in. Feature level 5.
+    #[prost(bool, tag = "25")]
+    pub opt_in: bool,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -674,6 +730,9 @@ pub struct Weights {
     /// The limit on a cell's wins. If it is unset, there is none. Feature level 4.
     #[prost(message, optional, tag = "9")]
     pub throttle: ::core::option::Option<Throttle>,
+    /// The factor on an opt-in's boost. If it is unset, it is 1. Feature level 5.
+    #[prost(float, optional, tag = "10")]
+    pub floor_factor: ::core::option::Option<f32>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -753,7 +812,8 @@ pub struct CellReport {
     #[prost(bool, tag = "10")]
     pub runs_out: bool,
     /// Set if a recent request had one of the campaign's tracks and missed its targeting. It holds the request's market, or
-    /// is empty if the request missed the surfaces. Feature level 4.
+    /// is empty if the request missed the surfaces. Feature level 4. For an opt-in it can also be one byte, which is 1 for a
+    /// request without a slate and 2 for a surface without a limit on listener cost.
     #[prost(bytes = "vec", optional, tag = "11")]
     pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
@@ -826,6 +886,12 @@ pub struct Seen {
     /// Placements lost to the limit on listener cost. Feature level 5.
     #[prost(uint64, tag = "21")]
     pub lost_listener_cost: u64,
+    /// An opt-in's opportunities that were lost while paid campaigns used nearly the whole limit. Feature level 5.
+    #[prost(uint64, tag = "22")]
+    pub lost_paid_first: u64,
+    /// The placements that the floor promises an opt-in for these opportunities. Feature level 5.
+    #[prost(float, tag = "23")]
+    pub floor_due: f32,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
