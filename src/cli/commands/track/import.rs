@@ -128,7 +128,7 @@ fn read(args: &Import, output: Output, imported: &mut Imported) -> anyhow::Resul
         if later.update == first.update {
             imported.unchanged += 1;
         } else if later.id == first.id {
-            let reason = format!("line {} has the same id {:?} with other values, and counts", first.line, first.id);
+            let reason = format!("track_id: {:?} is already on line {} with other values", first.id, first.line);
             imported.failures.push(BadRow { line: later.line, reason });
         }
         later.id == first.id
