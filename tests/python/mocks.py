@@ -13,6 +13,7 @@ from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
 from andante.v1 import (
     campaign_pb2_grpc,
     feed_pb2_grpc,
+    opt_in_pb2_grpc,
     outcome_pb2,
     outcome_pb2_grpc,
     owner_pb2_grpc,
@@ -49,6 +50,7 @@ class Prepared(
     feed_pb2_grpc.FeedServiceServicer,
     owner_pb2_grpc.OwnerServiceServicer,
     track_pb2_grpc.TrackServiceServicer,
+    opt_in_pb2_grpc.OptInServiceServicer,
 ):
     """Gives one answer after the other, and then repeats the last one.
 
@@ -84,8 +86,9 @@ class Prepared(
     Reverse = AcknowledgeFeed = BookAdjustment = answer
     GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
     PutTracks = RemoveTracks = GetTracks = ListTracks = answer
+    ListSelectedTracks = ExportOptIns = answer
     WatchPacing = ReadFeed = stream
-    ImportCampaigns = collect
+    ImportCampaigns = ChangeSelection = collect
 
 
 def give(answer, request, context):
@@ -136,6 +139,7 @@ class Blocking(unittest.TestCase):
         feed_pb2_grpc.add_FeedServiceServicer_to_server(prepared, server)
         owner_pb2_grpc.add_OwnerServiceServicer_to_server(prepared, server)
         track_pb2_grpc.add_TrackServiceServicer_to_server(prepared, server)
+        opt_in_pb2_grpc.add_OptInServiceServicer_to_server(prepared, server)
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(server.stop, None)

@@ -15,6 +15,7 @@ use andante_api::v1::OwnerTerms;
 use andante_campaign::{
     book::CampaignState,
     proto::{Bar, CampaignBars, SetBars, State, command::Kind},
+    token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory};
 use futures::future::join_all;
@@ -171,7 +172,7 @@ impl Enforcer {
         for key in mem::take(&mut self.pending) {
             checkpoint().await;
             let Some(campaign) = self.to_compare(key) else { continue };
-            tracks += campaign.spec.tracks.len();
+            tracks += campaign.spec.present_and_coming_tracks().count();
             batch.push(campaign);
             if tracks >= BATCH_TRACKS {
                 self.compare(&mem::take(&mut batch)).await;
@@ -204,7 +205,7 @@ impl Enforcer {
         };
         let shards = Vec::from_iter(self.roles.keys().copied());
         let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
-        let mut is_complete = true;
+        let (mut is_complete, mut changed) = (true, BTreeSet::new());
         for (shard, part) in shards.into_iter().zip(parts) {
             let Some(part) = part else {
                 self.silent.insert(shard);
@@ -214,6 +215,7 @@ impl Enforcer {
             is_complete &= part.knows_changes;
             for track in part.changed {
                 checkpoint().await;
+                changed.insert(track);
                 let catalog = topology.catalog.pin();
                 let promoting = catalog.entries(track).map_or(&[][..], AsRef::as_ref).iter();
                 self.pending
@@ -223,7 +225,22 @@ impl Enforcer {
                 }
             }
         }
+        self.note_coming_tracks(&changed).await;
         is_complete
+    }
+
+    /// Notes the carriers that have one of these tracks in their next month, which the catalog does not list yet.
+    async fn note_coming_tracks(&mut self, changed: &BTreeSet<u64>) {
+        let shards = self.led.iter().filter_map(|shard| self.campaigns.topology.shards.get(*shard));
+        let shards = shards.filter(|_| !changed.is_empty());
+        let waiting: Vec<u64> = shards.flat_map(|shard| Vec::from_iter(shard.book().waiting_carriers())).collect();
+        for key in waiting {
+            checkpoint().await;
+            let Some(carrier) = self.to_compare(key) else { continue };
+            if carrier.spec.present_and_coming_tracks().any(|track| changed.contains(&track_key(track))) {
+                self.pending.insert(key);
+            }
+        }
     }
 
     /// Notes the campaigns of these shards that have bars, and those of the owners that were not restricted `before`.
@@ -238,7 +255,7 @@ impl Enforcer {
         }
         let Restricted { by_default, exceptions } = &self.restricted;
         let owners = exceptions.iter().filter(|_| !by_default).cloned().collect();
-        let filter = ListFilter { owners, any_spelling: !by_default, ..ListFilter::default() };
+        let filter = ListFilter { owners, any_spelling: !by_default, with_opt_ins: true, ..ListFilter::default() };
         let mut scan = Scan::new(shards, &filter, "");
         while let Some(campaign) = scan.next(0).await {
             if self.restricted.has(&campaign.spec.owner) && !before.has(&campaign.spec.owner) {
@@ -255,14 +272,15 @@ impl Enforcer {
         let campaign = stored.state();
         // Shard time comes from a trusted clock, and it passes the end of a flight when the last allowance closes.
         let is_open = matches!(campaign.state, State::Active | State::Paused)
-            && campaign.spec.end_ms > shard.book().shard_time_ms();
+            && (campaign.spec.end_ms > shard.book().shard_time_ms() || campaign.spec.next_month().is_some());
         (is_open && (self.restricted.has(&campaign.spec.owner) || !campaign.bars.is_empty())).then_some(campaign)
     }
 
     /// Corrects the bars of some campaigns. A campaign stays pending if a shard that it needs does not answer.
     async fn compare(&mut self, batch: &[Arc<CampaignState>]) {
         let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec.owner));
-        let ids: Vec<&str> = restricted.flat_map(|campaign| &campaign.spec.tracks).map(String::as_str).collect();
+        let ids: Vec<&str> =
+            restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
         let lookup = self.look_up(&ids).await;
         let mut commands: BTreeMap<ShardId, Vec<CampaignBars>> = BTreeMap::new();
         for campaign in batch {
@@ -278,7 +296,8 @@ impl Enforcer {
                 let bar = register::forbids(Some(&terms), &spec.owner, track, lookup.track(track))?;
                 Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
             };
-            let bars: Vec<Bar> = spec.tracks.iter().filter_map(bar).collect();
+            let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();
+            bars.sort_by(|one, other| one.track.cmp(&other.track));
             if *bars != *campaign.bars {
                 let asked = CampaignBars { campaign: key, incarnation, revision, bars };
                 commands.entry(self.campaigns.topology.host.shard_of(key)).or_default().push(asked);

@@ -28,6 +28,7 @@ use super::{
     http,
     incoming::{Connection, connections},
     jobs::JobsLayer,
+    opt_in::OptInHandler,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
     pages::{self, Pages},
@@ -41,8 +42,9 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
-        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
+        opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer,
+        owner_service_server::OwnerServiceServer, server_service_server::ServerServiceServer,
+        track_service_server::TrackServiceServer,
     },
 };
 
@@ -173,6 +175,7 @@ pub async fn serve<'a>(
         .layer(JobsLayer::new(Arc::clone(node.workload())))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(service!(OptInServiceServer::new(OptInHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(TrackServiceServer::new(TrackHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(FeedHandler(Arc::clone(&api)))

@@ -127,6 +127,8 @@ class Campaign:
     late_window: timedelta = timedelta(0)
     pause_locked: bool = False
     barred_tracks: dict[str, str] = field(default_factory=dict)
+    # It is not None if the campaign carries an opt-in. `end` then means nothing.
+    opt_in_artist: str | None = None
 
 
 @dataclass(frozen=True)
@@ -276,6 +278,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         late_window=spec.late_window_ms * MILLISECOND,
         pause_locked=campaign.pause_locked,
         barred_tracks={track.track_id: track.reason for track in campaign.barred_tracks},
+        opt_in_artist=campaign.opt_in_artist if campaign.HasField("opt_in_artist") else None,
     )
 
 

@@ -12,6 +12,7 @@ from andante.campaign_calls import DEADLINE_S, CampaignCalls
 from andante.channels import AsyncNodes, BlockingNodes
 from andante.feed_calls import FeedCalls
 from andante.nodes import Method, Nodes
+from andante.opt_in_calls import OptInCalls
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
@@ -27,7 +28,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -122,6 +123,13 @@ class Client:
     remove_tracks = _blocking(TrackCalls.remove_tracks)
     get_tracks = _blocking(TrackCalls.get_tracks)
     list_tracks = _iterating(TrackCalls.list_tracks)
+
+    change_selection = _blocking(OptInCalls.change_selection)
+    withdraw_tracks = _blocking(OptInCalls.withdraw_tracks)
+    get_selection = _blocking(OptInCalls.get_selection)
+    list_selected_artists = _iterating(OptInCalls.list_selected_artists)
+    list_selected_tracks = _iterating(OptInCalls.list_selected_tracks)
+    export_opt_ins = _blocking(OptInCalls.export_opt_ins)
 
     create_feed_reader = _blocking(FeedCalls.create_feed_reader)
     delete_feed_reader = _blocking(FeedCalls.delete_feed_reader)

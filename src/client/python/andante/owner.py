@@ -31,6 +31,7 @@ class Terms(TypedDict, total=False):
     allows_goals: bool
     max_campaigns: int
     own_tracks_only: bool
+    max_opt_in_tracks: int
 
 
 @dataclass(frozen=True)
