@@ -220,7 +220,7 @@ impl Stage {
             campaigns: backup.campaigns().collect(),
             final_ledgers: backup.removed().collect(),
             tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
-            splits_owners: false,
+            ..RestoreCampaigns::default()
         };
         let finish = RestoreFinish { campaigns: campaigns.campaigns.len() as u64, digest: vec![0; 16] };
         let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
