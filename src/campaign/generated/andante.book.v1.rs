@@ -100,11 +100,87 @@ pub struct Spec {
     pub opt_in: ::core::option::Option<OptIn>,
 }
 /// What a campaign knows about the opt-in of which it carries a part. Feature level 5.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OptIn {
     /// The artist of its tracks, or empty if that is not known.
     #[prost(string, tag = "1")]
     pub artist: ::prost::alloc::string::String,
+    /// What it carries from the next month on, if that differs. Its flight then ends when that month begins.
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<NextMonth>,
+    /// Identifies the request that last changed its tracks, or is 0. That request can be repeated after a failure.
+    #[prost(fixed64, tag = "3")]
+    pub request_hash: u64,
+    /// The hash of what it carried before that request.
+    #[prost(fixed64, tag = "4")]
+    pub before_hash: u64,
+}
+/// The tracks of a carrier from a month's start on. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NextMonth {
+    /// The start of the month.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// The tracks, at most 500, sorted and unique.
+    #[prost(string, repeated, tag = "2")]
+    pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Where they are promoted.
+    #[prost(message, optional, tag = "3")]
+    pub targets: ::core::option::Option<OptInTargets>,
+    /// The name of the access token that chose them. `apply` sets it.
+    #[prost(string, tag = "4")]
+    pub author: ::prost::alloc::string::String,
+    /// The new tracks that other access tokens chose, with their names. `apply` sets it.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub other_authors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Where an opt-in is promoted. An empty list means all. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInTargets {
+    /// The markets, sorted and unique.
+    #[prost(string, repeated, tag = "1")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces, sorted and unique.
+    #[prost(string, repeated, tag = "2")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Which tracks a carrier had at which time. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OptInLog {
+    /// The changes, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<OptInEntry>,
+}
+/// One change of what a carrier promotes. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInEntry {
+    /// When it took effect.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The name of the access token that made it.
+    #[prost(string, tag = "2")]
+    pub author: ::prost::alloc::string::String,
+    /// The tracks that were opted in.
+    #[prost(string, repeated, tag = "3")]
+    pub added: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks that were withdrawn.
+    #[prost(string, repeated, tag = "4")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks that the register has barred.
+    #[prost(string, repeated, tag = "5")]
+    pub barred: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tracks that are no longer barred.
+    #[prost(string, repeated, tag = "6")]
+    pub unbarred: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The new markets and surfaces, if they have changed.
+    #[prost(message, optional, tag = "7")]
+    pub targets: ::core::option::Option<OptInTargets>,
+    /// The carrier's new state, if it has changed.
+    #[prost(enumeration = "State", tag = "8")]
+    pub state: i32,
 }
 /// A calendar day in a campaign's time zone. Feature level 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -199,7 +275,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 20, 21"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -256,6 +332,12 @@ pub mod command {
         /// Shuts out the writes of earlier reservations. Feature level 5.
         #[prost(message, tag = "16")]
         Fence(super::Fence),
+        /// Begins a change of an owner's opt-in. Feature level 5.
+        #[prost(message, tag = "30")]
+        FenceOptIn(super::OptInFence),
+        /// Creates or changes campaigns that carry an opt-in. Feature level 5.
+        #[prost(message, tag = "31")]
+        SetCarriers(super::SetCarriers),
         /// Adds, changes and removes tracks of the register. Feature level 5.
         #[prost(message, tag = "20")]
         Register(super::RegisterChange),
@@ -374,6 +456,35 @@ pub struct Fence {
     /// The new fence. A lower one than the shard has changes nothing.
     #[prost(uint64, tag = "1")]
     pub stamp: u64,
+}
+/// Shuts out the earlier changes of one owner's opt-in. It is refused with FENCED unless the stamp is above the owner's
+/// fence. Feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInFence {
+    /// The hash of the owner.
+    #[prost(fixed64, tag = "1")]
+    pub owner: u64,
+    /// The new fence.
+    #[prost(uint64, tag = "2")]
+    pub stamp: u64,
+}
+/// Creates or changes carriers of one owner. Each is applied or refused by itself, and `Reply.not_created` lists the
+/// refused ones. Feature level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetCarriers {
+    /// The owner, and the stamp of this change. The command is refused if the owner's fence is higher.
+    #[prost(message, optional, tag = "1")]
+    pub fence: ::core::option::Option<OptInFence>,
+    /// The carriers. One without an expected incarnation is created. `apply` sets their flights, and reads only the
+    /// settings and the expected version.
+    #[prost(message, repeated, tag = "2")]
+    pub carriers: ::prost::alloc::vec::Vec<Update>,
+    /// Who makes the change.
+    #[prost(message, optional, tag = "3")]
+    pub author: ::core::option::Option<Author>,
+    /// The proposer's time.
+    #[prost(uint64, tag = "4")]
+    pub now_ms: u64,
 }
 /// Recalls all allowances that a campaign has, and refuses new grants for three seconds or until its next update. The
 /// holders then return their unissued tokens by Shrink. The command frees no money by itself. Feature level 4.
@@ -835,6 +946,8 @@ pub struct FeedBatch {
 ///    pages, each play is forgotten at most a sixteenth of the window after it has left the window.
 /// - When an allowance with a late window is forgotten, the states of its tokens move to the archive. They are dropped
 ///    at issue_until_ms + hold_ms + late_window_ms + skew_margin_ms.
+/// - A carrier with a next month is renewed when that month begins, and is never removed before. A carrier without tracks
+///    is deleted three hours after the end of its flight, or an hour after its last late window if that is later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseExpired {
     /// The leader's time.
@@ -997,7 +1110,7 @@ pub struct Reply {
     /// The adjustment as it was booked. Feature level 5.
     #[prost(message, optional, tag = "13")]
     pub adjustment: ::core::option::Option<Adjustment>,
-    /// The shard's fence after a Fence. Feature level 5.
+    /// The shard's fence after a Fence, or the owner's after an OptInFence. Feature level 5.
     #[prost(uint64, tag = "14")]
     pub fence: u64,
     /// One result for each change of a RegisterChange, in order. Feature level 5.
@@ -1367,6 +1480,10 @@ pub struct ChangeLog {
     /// The changes.
     #[prost(message, repeated, tag = "1")]
     pub changes: ::prost::alloc::vec::Vec<Change>,
+    /// The encoded OptInLog of a carrier. It is part of this record so that backup programs of level 4 carry it. Feature
+    /// level 5.
+    #[prost(bytes = "vec", tag = "2")]
+    pub opt_ins: ::prost::alloc::vec::Vec<u8>,
 }
 /// One change of a campaign's settings or state. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1659,6 +1776,10 @@ pub struct ShardMeta {
     /// The highest stamp of a Fence. Feature level 5.
     #[prost(uint64, tag = "7")]
     pub fence: u64,
+    /// The highest fences of opt-ins, sorted by stamp. If the list is full, the lowest one also applies to all other
+    /// owners. Feature level 5.
+    #[prost(message, repeated, tag = "12")]
+    pub opt_in_fences: ::prost::alloc::vec::Vec<OptInFence>,
     /// Whether the histories of removed campaigns keep their labels. The first Settle with `by_period` or Delete with
     /// `keeps_terms` sets it. Feature level 5.
     #[prost(bool, tag = "8")]
