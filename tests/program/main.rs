@@ -25,6 +25,8 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod credentials;
 #[cfg(target_os = "linux")]
+mod export;
+#[cfg(target_os = "linux")]
 mod failover;
 #[cfg(target_os = "linux")]
 mod feed;
@@ -48,3 +50,4 @@ mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;
+mod tracks;

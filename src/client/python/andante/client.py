@@ -16,6 +16,7 @@ from andante.opt_in_calls import OptInCalls
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
+from andante.track_calls import TrackCalls
 from andante.v1.score_pb2 import ClaimRequest
 from andante.waiting import finish, iterate
 
@@ -27,7 +28,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, OptInCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -117,6 +118,11 @@ class Client:
     suspend_owner = _blocking(OwnerCalls.suspend_owner)
     reinstate_owner = _blocking(OwnerCalls.reinstate_owner)
     book_adjustment = _blocking(OwnerCalls.book_adjustment)
+
+    put_tracks = _blocking(TrackCalls.put_tracks)
+    remove_tracks = _blocking(TrackCalls.remove_tracks)
+    get_tracks = _blocking(TrackCalls.get_tracks)
+    list_tracks = _iterating(TrackCalls.list_tracks)
 
     change_selection = _blocking(OptInCalls.change_selection)
     withdraw_tracks = _blocking(OptInCalls.withdraw_tracks)
