@@ -50,3 +50,4 @@ mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;
+mod tracks;
