@@ -16,6 +16,7 @@
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   Each [`opt_in`] bids for what paid campaigns leave of that cost.
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
+//!   The decision log has the [`propensity`] of each bid.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
@@ -34,6 +35,7 @@ pub mod merge;
 pub mod opt_in;
 pub mod pacing;
 mod packed;
+pub mod propensity;
 pub mod quality;
 pub mod quote;
 pub mod relevance;

@@ -52,3 +52,4 @@ mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;
+mod tracks;

@@ -9478,25 +9478,12 @@ pub struct FeedRow {
     /// change log, the removed and added `track_ids` are complete, with one id on each line.
     #[prost(message, repeated, tag = "29")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-    /// For a GAP, the position after the lost rows. A gap of 2^40 positions or more comes from a forced recovery. Any rows
-    /// that you have read from its positions before are no longer part of the ledgers.
+    /// For a GAP, the position after the lost rows.
     #[prost(uint64, tag = "30")]
     pub until_position: u64,
     /// The id of the token's placement.
     #[prost(string, tag = "31")]
     pub placement_id: ::prost::alloc::string::String,
-    /// The campaign's labels, in an OPENING or after a CHANGE. This field and the next two need feature level 5.
-    #[prost(btree_map = "string, string", tag = "32")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// The campaign's display name, in the same rows.
-    #[prost(string, tag = "33")]
-    pub display_name: ::prost::alloc::string::String,
-    /// The campaign's time zone, such as `UTC`. It is set in exactly the rows that have the labels and the display name.
-    #[prost(string, tag = "34")]
-    pub time_zone: ::prost::alloc::string::String,
 }
 /// The request of AcknowledgeFeed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9659,6 +9646,17 @@ pub struct BidRecord {
     /// If the bid got a slot, the id of its placement.
     #[prost(string, tag = "13")]
     pub placement_id: ::prost::alloc::string::String,
+    /// The value that relevance × (1 + score) had to exceed, after the boosts of the other candidates. It is unset without
+    /// `slate_length` or `cutoff`, for a track that is heard anyway, and if no track could be displaced.
+    #[prost(double, optional, tag = "14")]
+    pub cutoff: ::core::option::Option<f64>,
+    /// The score that the candidate needed to exceed that cutoff, at least 0.001. It is unset if no score would be enough.
+    #[prost(double, optional, tag = "15")]
+    pub boost_needed: ::core::option::Option<f64>,
+    /// The probability that the campaign would promote the candidate, given the other bids of this request. It is unset for
+    /// a preview, and if another node has scored a part of the request.
+    #[prost(double, optional, tag = "16")]
+    pub probability: ::core::option::Option<f64>,
 }
 /// The result of claiming one offer.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9741,8 +9739,7 @@ pub enum FeedRowKind {
     /// Not set.
     Unspecified = 0,
     /// A campaign's billings and credits from before the reader was created, or from a restored backup. From feature
-    /// level 5 on, each owner that the campaign has billed gets its own row. A campaign that has not billed then gets a
-    /// row too, if it has labels, a display name or a time zone.
+    /// level 5 on, each owner that the campaign has billed gets its own row.
     Opening = 1,
     /// A play was billed.
     Billing = 2,

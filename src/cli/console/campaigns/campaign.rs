@@ -1,9 +1,9 @@
 //! The page of one campaign.
 
 use andante_api::v1::{
-    Campaign, CampaignChange, CampaignPhase, CampaignState, CheckResult, DeliveryCheck, ExplainCampaignRequest,
-    ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignChangesRequest,
-    ListCampaignChangesResponse, ReportDimension, ReportRow, Role,
+    BarredTrack, Campaign, CampaignChange, CampaignPhase, CampaignState, CheckResult, DeliveryCheck,
+    ExplainCampaignRequest, ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest,
+    ListCampaignChangesRequest, ListCampaignChangesResponse, ReportDimension, ReportRow, Role,
 };
 use andante_server::calendar;
 use askama::Template;
@@ -37,6 +37,7 @@ use crate::{
         lift,
         look::of_plan,
         report::Report,
+        titles::Titles,
     },
 };
 
@@ -85,6 +86,7 @@ struct Page<'a> {
     lift: Option<lift::Account>,
     changes: Option<Log>,
     settings: Vec<(&'static str, String)>,
+    barred: Vec<BarredTrack>,
 }
 
 /// The checklist and the projection.
@@ -143,10 +145,11 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let mut commands = Vec::from_iter(switch.map(|(title, verb)| (title, command(verb))));
     commands.extend(is_editable.then(|| ("List the options for an edit", command("update") + " --help")));
     commands.extend([("Show the checklist", command("explain")), ("Show the change log", command("changes"))]);
+    let titles = Box::pin(Titles::of_campaign(&visit.client, campaign)).await;
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
-        ends: text::time(spec.end_ms, &spec.time_zone),
+        ends: if campaign.opt_in_artist.is_some() { "none".into() } else { text::time(spec.end_ms, &spec.time_zone) },
         missing: &data.missing,
         edit_link: is_editable.then(|| link("/campaign/edit", &[("name", &spec.name)])),
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),
@@ -154,11 +157,12 @@ pub(super) async fn show(visit: Visit) -> Answer {
         commands,
         figures: [figures(campaign, &spec, unit), audience(data.audience.as_ref())].concat(),
         panels: totals.into_iter().chain(flight.hours(hours)).collect(),
-        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit)),
+        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit, &titles)),
         results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
         lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
         changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
-        settings: crate::console::settings::listed(&spec, &visit.info.currency),
+        settings: crate::console::settings::listed(&titles.in_spec(&spec), &visit.info.currency),
+        barred: titles.in_campaign(campaign).barred_tracks,
     };
     Ok(visit.show_live(Section::Campaigns, &page.row.title, &page, &data))
 }
@@ -188,7 +192,7 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
 }
 
 impl Delivery {
-    fn new(explained: &ExplainCampaignResponse, campaign: &Campaign, unit: Unit) -> Self {
+    fn new(explained: &ExplainCampaignResponse, campaign: &Campaign, unit: Unit, titles: &Titles) -> Self {
         let (phase, explanation) = (campaign.phase(), explanation(&explained.explanation, pace(campaign)));
         let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } =
             *explained;
@@ -223,7 +227,7 @@ impl Delivery {
             verb: unit.verb(),
             limit: if explained.counts_plays { "goal" } else { "budget" },
             floor: explained.floor_factor.map(|factor| text::sentence(&floor(factor))),
-            held_back: held_back.map(|track| track.track_id.clone()).collect(),
+            held_back: held_back.map(|track| titles.show(&track.track_id)).collect(),
         }
     }
 }

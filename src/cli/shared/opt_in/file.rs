@@ -79,7 +79,7 @@ impl Listed {
                 (format!("track\n{text}"), 1)
             }
         };
-        let mut table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
+        let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
         let (columns, header) =
             (Columns::of(&table).ok_or("the header has no column of tracks")?, table.header().to_vec());
         let is_unused =
@@ -89,7 +89,7 @@ impl Listed {
             let (used, unused) = (&header[columns.tracks[0]], first_of(&unused, COLUMNS_NAMED));
             listed.notes.push(format!("the tracks are in the column {used}. These columns were not read: {unused}"));
         }
-        while let Some(row) = table.next_or_wrong().map_err(|error| error.to_string())? {
+        for row in table.skipping_bad_rows() {
             match row {
                 Ok(row) if is_same(&row.fields[columns.tracks[0]], &header[columns.tracks[0]]) => {}
                 Ok(row) if is_total(&row) => {
@@ -231,6 +231,9 @@ mod tests {
 
     #[test]
     fn a_bad_row_keeps_its_place_and_loses_no_other() {
+        let rows = read("track\n\"a\nb\n").expect("reads");
+        assert!(rows.len() == 2 && rows.concat().contains("a quote is opened and never closed"), "{rows:?}");
+        assert!(rows.contains(&"3 b/".to_owned()), "{rows:?}");
         let rows = read("track,artist\na,B, C\n1.23E+11,d\n,e\n\"f;g\",h\ni,j\n").expect("reads");
         let expected = [
             "2 expected 2 fields as in the header",
@@ -249,7 +252,6 @@ mod tests {
             ("[\"a\"]", "JSON"),
             ("track\n", "no tracks"),
             ("", "no tracks"),
-            ("track\n\"a\nb\n", "line 2: a quote is opened and never closed"),
         ] {
             assert!(read(text).is_err_and(|error| error.contains(why)), "{text}: {:?}", read(text));
         }
