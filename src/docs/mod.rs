@@ -18,6 +18,9 @@ pub mod opt_ins {}
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 
+#[doc = include_str!("tracks.md")]
+pub mod tracks {}
+
 #[doc = include_str!("console.md")]
 pub mod console {}
 
@@ -26,6 +29,9 @@ pub mod spreadsheets {}
 
 #[doc = include_str!("reports.md")]
 pub mod reports {}
+
+#[doc = include_str!("play-logs.md")]
+pub mod play_logs {}
 
 #[doc = include_str!("data.md")]
 pub mod data {}

@@ -1,7 +1,7 @@
 //! Tables with a header, as spreadsheets and programs save them: separated by commas, semicolons or tabs.
 
 use std::{
-    collections::HashSet,
+    collections::{HashSet, VecDeque},
     io::{self, BufRead},
 };
 
@@ -13,7 +13,7 @@ use super::{
 
 mod cells;
 
-use cells::Cells;
+pub use cells::Cells;
 
 /// The most columns of a table. A spreadsheet has no more.
 const COLUMNS_MAX: usize = 16_384;
@@ -48,7 +48,7 @@ pub enum TableError {
     },
 }
 
-/// The rows of a table; the first error ends them. Holds one row in memory.
+/// The rows of a table. By default, the first error ends them. Holds one row in memory.
 pub struct Table {
     input: Box<dyn BufRead + Send>,
     separator: char,
@@ -56,6 +56,11 @@ pub struct Table {
     /// Lines read so far.
     line: u64,
     has_failed: bool,
+    skips_bad_rows: bool,
+    /// The lines after the first one of the current row.
+    continued: Vec<String>,
+    /// Lines that a bad row has given back.
+    unread: VecDeque<String>,
 }
 
 /// A row; not all of its fields are empty.
@@ -73,7 +78,16 @@ impl Table {
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
-        let mut table = Table { input, separator: ',', header: Vec::new(), line: 0, has_failed: false };
+        let mut table = Table {
+            input,
+            separator: ',',
+            header: Vec::new(),
+            line: 0,
+            has_failed: false,
+            skips_bad_rows: false,
+            continued: Vec::new(),
+            unread: VecDeque::new(),
+        };
         let mut first = loop {
             let Some(line) = table.next_line()? else {
                 return Err(table.error("the table is empty. Its first row must name the columns".into()));
@@ -113,6 +127,11 @@ impl Table {
         Ok(table)
     }
 
+    /// Lets the rows go on after a bad one. A bad row costs only its first line, so an open quote swallows no other row.
+    pub fn skipping_bad_rows(self) -> Self {
+        Self { skips_bad_rows: true, ..self }
+    }
+
     /// The names of the columns: trimmed, in lower case, spaces and dashes as `_`. Columns without a name are empty.
     pub fn header(&self) -> &[String] {
         &self.header
@@ -128,26 +147,13 @@ impl Table {
         self.separator
     }
 
-    /// The next row. Unlike the iterator, this goes on after a row with a wrong number of fields, which is the inner error.
-    ///
-    /// # Errors
-    /// The table can't be read further.
-    pub fn next_or_wrong(&mut self) -> Result<Option<Result<Row, TableError>>, TableError> {
-        loop {
-            let Some(line) = self.next_line()? else { return Ok(None) };
-            let row = self.row(&line)?;
-            if !row.fields.iter().all(String::is_empty) {
-                return Ok(Some(self.fit(row)));
-            }
-        }
-    }
-
     fn error(&self, detail: String) -> TableError {
         TableError::Row { line: self.line.max(1), detail }
     }
 
     fn next_line(&mut self) -> Result<Option<String>, TableError> {
-        let line = next_line(&mut self.input).map_err(|source| TableError::Io { line: self.line + 1, source })?;
+        let line = self.unread.pop_front().map_or_else(|| next_line(&mut self.input), |line| Ok(Some(line)));
+        let line = line.map_err(|source| TableError::Io { line: self.line + 1, source })?;
         self.line += u64::from(line.is_some());
         Ok(line)
     }
@@ -160,7 +166,9 @@ impl Table {
         let mut is_whole = cells.add(first_line).map_err(error)?;
         let mut bytes = first_line.len();
         while !is_whole {
-            let next = self.next_line()?.filter(|next| bytes + next.len() <= LINE_BYTES_MAX);
+            let next = self.next_line()?;
+            self.continued.extend(next.clone());
+            let next = next.filter(|next| bytes + next.len() <= LINE_BYTES_MAX);
             let Some(next) = next else { return Err(error("a quote is opened and never closed")) };
             is_whole = cells.add(&next).map_err(error)?;
             bytes += next.len();
@@ -168,22 +176,31 @@ impl Table {
         Ok(Row { line, fields: cells.fields() })
     }
 
-    /// Checks that a row has as many fields as the header.
-    fn fit(&self, mut row: Row) -> Result<Row, TableError> {
-        let (columns, fields) = (self.header.len(), row.fields.len());
-        // Some programs end each row with a separator.
-        if row.fields.iter().skip(columns).all(String::is_empty) {
-            row.fields.truncate(columns);
+    fn next_row(&mut self) -> Result<Option<Row>, TableError> {
+        loop {
+            let Some(line) = self.next_line()? else { return Ok(None) };
+            self.continued.clear();
+            let mut row = self.row(&line)?;
+            let (columns, fields) = (self.header.len(), row.fields.len());
+            // A stray quote can be closed by another one, and the field then holds the rows in between.
+            let holds_rows =
+                |field: &String| field.contains('\n') && field.matches(self.separator).count() + 1 >= columns;
+            if self.skips_bad_rows && !self.continued.is_empty() && row.fields.iter().any(holds_rows) {
+                return Err(TableError::Row { line: row.line, detail: "a quote is not closed in its row".into() });
+            }
+            if row.fields.iter().all(String::is_empty) {
+                continue;
+            }
+            // Some programs end each row with a separator.
+            if row.fields.iter().skip(columns).all(String::is_empty) {
+                row.fields.truncate(columns);
+            }
+            if row.fields.len() != columns {
+                let detail = wrong_width(self.separator, columns, fields);
+                return Err(TableError::Row { line: row.line, detail });
+            }
+            return Ok(Some(row));
         }
-        if row.fields.len() != columns {
-            let hint = match self.separator {
-                ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
-                _ => "",
-            };
-            let detail = format!("expected {columns} fields as in the header, got {fields}{hint}");
-            return Err(TableError::Row { line: row.line, detail });
-        }
-        Ok(row)
     }
 }
 
@@ -194,10 +211,25 @@ impl Iterator for Table {
         if self.has_failed {
             return None;
         }
-        let row = self.next_or_wrong().transpose().map(Result::flatten);
-        self.has_failed = matches!(row, Some(Err(_)));
+        let row = self.next_row().transpose();
+        match row {
+            Some(Err(TableError::Row { .. })) if self.skips_bad_rows => {
+                self.line -= self.continued.len() as u64;
+                self.continued.drain(..).rev().for_each(|line| self.unread.push_front(line));
+            }
+            _ => self.has_failed = matches!(row, Some(Err(_))),
+        }
         row
     }
+}
+
+/// The message for a row that has another number of fields than the header has columns.
+pub fn wrong_width(separator: char, columns: usize, fields: usize) -> String {
+    let hint = match separator {
+        ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
+        _ => "",
+    };
+    format!("expected {columns} fields as in the header, got {fields}{hint}")
 }
 
 /// What separates the columns: the most frequent of the separators outside quotes.

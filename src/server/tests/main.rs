@@ -17,6 +17,7 @@ mod node;
 mod offers;
 mod owners;
 mod partition;
+mod register;
 mod reports;
 mod shares;
 mod slates;
