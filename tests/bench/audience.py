@@ -2,8 +2,8 @@
 
 The listens come from `user_artists.dat` of the HetRec 2011 Last.fm data set, which has a line for each listener and
 artist. Each of the most popular artists gets a campaign, and the campaigns are dealt out to the owners. A listener
-streams every artist of its lines that is placed. It counts as new below 100 listens, and saves above 2,000. The data set
-has only 1,892 listeners, so `--copies` repeats each of them under other ids.
+streams every artist of its lines that is placed. It counts as new below 100 listens, and saves above 2,000. The data
+set has only 1,892 listeners, so `--copies` repeats each of them under other ids.
 
 Install the client with `pip install ./src/client/python`, then run `python tests/bench/audience.py PROGRAM FILE`.
 """
@@ -20,10 +20,11 @@ from collections import Counter, defaultdict
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+from delivery import SCORE_DEADLINE_S, START_PATIENCE_S, cluster
+
 from andante import AsyncClient, TransientError, last_report, saved
 from andante.v1.outcome_pb2 import OutcomeEvent
 from andante.v1.score_pb2 import Candidate, ScoreRequest
-from delivery import SCORE_DEADLINE_S, START_PATIENCE_S, cluster
 
 OWNERS = 20
 NEW_BELOW, SAVES_ABOVE = 100, 2_000

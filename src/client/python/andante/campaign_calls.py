@@ -214,8 +214,8 @@ class CampaignCalls:
         """Returns spend, plan and outcomes with all rows, for a period such as `yesterday` or `2027-03`.
 
         `by` has `owner`, `campaign` or both, and at most one of `day`, `hour`, `track`, `artist`, `surface`, `market`
-        and `arm`. Write `label` as `key` or `key=value`. With `audience`, the summary has the estimated listeners, and so
-        has each row for which they are known. Check a row's `HasField("audience")`.
+        and `arm`. Write `label` as `key` or `key=value`. With `audience`, the summary has the estimated listeners, and
+        so has each row for which they are known. Check a row's `HasField("audience")`.
         """
         names = [by] if isinstance(by, str) else by
         group_by = [report_pb2.ReportDimension.Value(f"REPORT_DIMENSION_{name.upper()}") for name in names]
