@@ -10,7 +10,15 @@ from typing import NamedTuple
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
-from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, opt_in_pb2_grpc, outcome_pb2, outcome_pb2_grpc, owner_pb2_grpc, score_pb2_grpc
+from andante.v1 import (
+    campaign_pb2_grpc,
+    feed_pb2_grpc,
+    opt_in_pb2_grpc,
+    outcome_pb2,
+    outcome_pb2_grpc,
+    owner_pb2_grpc,
+    score_pb2_grpc,
+)
 
 # Only a bug takes longer.
 DEADLINE_S = 30

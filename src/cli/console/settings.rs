@@ -82,7 +82,11 @@ pub(super) fn listed(spec: &CampaignSpec, currency: &str) -> Vec<(&'static str, 
         let unit = if setting.is_set(spec) { setting.unit } else { "" };
         (setting.label, format!("{} {unit}", shown(setting, spec, currency)).trim_end().to_owned())
     };
-    SETTINGS.iter().filter(|setting| setting.applies_to(spec) && !is_in_heading(setting)).map(row).collect()
+    // Only an opt-in has no end, and it has no money either.
+    let applies = |setting: &Setting| {
+        setting.applies_to(spec) && (spec.end_ms > 0 || !matches!(setting.group, Group::Flight | Group::Money))
+    };
+    SETTINGS.iter().filter(|setting| applies(setting) && !is_in_heading(setting)).map(row).collect()
 }
 
 fn local(ms: u64, time_zone: &str) -> String {

@@ -130,13 +130,14 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let (projected, hours) = (projected.map(|explain| explain.projected_micros), rows(1).unwrap_or_default());
     let totals = rows(0).and_then(|days| flight.totals(days, hours, projected));
     let results = |at: usize, rows: &[ReportRow]| Results::new(REPORTS[at].1, REPORTS[at].0, rows, unit, RESULTS_SHOWN);
+    let is_opt_in = campaign.opt_in_artist.is_some();
     let switch = match campaign.state() {
-        _ if !visit.may(Role::Campaign) => None,
+        _ if !visit.may(Role::Campaign) || is_opt_in && !visit.info.owners.is_empty() => None,
         CampaignState::Active => Some(("Pause", "pause")),
         CampaignState::Paused => Some(("Resume", "resume")),
         _ => None,
     };
-    let is_editable = switch.is_some();
+    let is_editable = switch.is_some() && !is_opt_in;
     let is_locked = Box::pin(lock::is_locked_for_caller(&visit.client, campaign)).await?;
     let switch = switch.filter(|_| !is_locked);
     let command = |verb| text::command(["campaign", verb, &spec.name]);
@@ -146,9 +147,12 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
-        ends: text::time(spec.end_ms, &spec.time_zone),
+        ends: if is_opt_in { "none".to_owned() } else { text::time(spec.end_ms, &spec.time_zone) },
         missing: &data.missing,
-        edit_link: is_editable.then(|| link("/campaign/edit", &[("name", &spec.name)])),
+        edit_link: match is_opt_in {
+            true => visit.may(Role::Campaign).then(|| link("/opt-ins", &[("owner", &spec.owner)])),
+            false => is_editable.then(|| link("/campaign/edit", &[("name", &spec.name)])),
+        },
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),
         switch,
         commands,

@@ -31,7 +31,9 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
     if spec.billable() == BillableKind::Impression {
         figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
     }
-    if spec.goal_plays == 0 {
+    if campaign.opt_in_artist.is_some() {
+        figures.splice(..2, [(unit.verb(), unit.show(delivered), String::new())]);
+    } else if spec.goal_plays == 0 {
         figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
     }
     if ledger.credited_micros > 0 {

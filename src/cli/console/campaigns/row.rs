@@ -10,7 +10,7 @@ use crate::{
         text,
     },
     shared::{
-        campaign::list::{pace, progress},
+        campaign::list::{counts_plays, pace, progress},
         look::of_plan,
     },
 };
@@ -63,7 +63,7 @@ impl Row {
 }
 
 pub(super) fn unit<'a>(campaign: &Campaign, currency: &'a str) -> Unit<'a> {
-    if campaign.spec.as_ref().is_some_and(|spec| spec.goal_plays > 0) { Unit::Plays } else { Unit::Money(currency) }
+    if counts_plays(campaign) { Unit::Plays } else { Unit::Money(currency) }
 }
 
 /// What the pages call a phase, and the tone of its badge.
