@@ -90,6 +90,7 @@ mod retry;
 mod reversal;
 mod score;
 mod slate;
+mod track;
 mod unsupported;
 
 use std::{fmt, sync::Arc};

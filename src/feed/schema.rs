@@ -48,6 +48,9 @@ pub(crate) static FEED: Table<FeedRow> = Table {
         ("changes", Json(|row| Some(serde_json::to_string(&of(row, &[Kind::Change])?.changes).ok()?.into()))),
         ("until_position", Integer(|row| number(of(row, &[Kind::Gap])?.until_position))),
         ("placement_id", Text(|row| text(&row.placement_id))),
+        ("labels", Text(|row| Some(serde_json::to_string(&described(row)?.labels).ok()?.into()))),
+        ("display_name", Text(|row| text(&row.display_name))),
+        ("time_zone", Text(|row| text(&row.time_zone))),
     ],
 };
 
@@ -78,6 +81,9 @@ pub(crate) static DECISIONS: Table<DecisionRow> = Table {
         ("allowance", Integer(|row| unless_zero(row.bid()?.allowance.into()))),
         ("sequence", Integer(|row| number(row.bid().filter(|bid| bid.allowance != 0)?.sequence))),
         ("placement_id", Text(|row| text(&row.bid()?.placement_id))),
+        ("cutoff", Double(|row| row.bid()?.cutoff)),
+        ("boost_needed", Double(|row| row.bid()?.boost_needed)),
+        ("probability", Double(|row| row.bid()?.probability)),
     ],
 };
 
@@ -140,6 +146,10 @@ fn of<'a>(row: &'a FeedRow, kinds: &[Kind]) -> Option<&'a FeedRow> {
 
 fn of_campaign(row: &FeedRow) -> Option<&FeedRow> {
     (!matches!(row.kind(), Kind::Gap | Kind::Adjustment)).then_some(row)
+}
+
+fn described(row: &FeedRow) -> Option<&FeedRow> {
+    (!row.time_zone.is_empty()).then_some(row)
 }
 
 fn of_money(row: &FeedRow) -> Option<&FeedRow> {

@@ -25,11 +25,15 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod credentials;
 #[cfg(target_os = "linux")]
+mod export;
+#[cfg(target_os = "linux")]
 mod failover;
 #[cfg(target_os = "linux")]
 mod feed;
 mod files;
 mod formats;
+#[cfg(target_os = "linux")]
+mod ingest;
 mod labels;
 #[cfg(target_os = "linux")]
 mod maintenance;
@@ -48,3 +52,4 @@ mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;
+mod tracks;

@@ -1,7 +1,10 @@
 //! `andante feed`: reads and exports the feed and the decision log, and manages the feed's readers.
 
 mod decisions;
+mod events;
 mod export;
+mod files;
+mod id;
 mod listener;
 mod read;
 mod readers;
@@ -31,6 +34,18 @@ enum Command {
     /// that are waiting and then exits. A second signal stops it at once.
     #[command(after_help = export::HELP)]
     Run(export::Args),
+    /// Replace the small files of an export's finished days with a few large ones.
+    ///
+    /// The command needs no cluster. It is safe to kill it, and to run it beside exporters and other compactions. It
+    /// needs the right to delete files in the target.
+    #[command(after_help = files::COMPACT_HELP)]
+    Compact(files::Compact),
+    /// Show the rows that an export has lost, or accept the loss.
+    ///
+    /// While a gap is not accepted, the exporter keeps writing rows, but marks no further time as complete. The command
+    /// needs no cluster.
+    #[command(after_help = files::GAPS_HELP)]
+    Gaps(files::Gaps),
     /// Print a reader's new rows as JSON lines.
     ///
     /// The command creates the reader if it does not exist. It acknowledges rows once it has written them to standard
@@ -44,6 +59,11 @@ enum Command {
     /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),
+    /// Print the placement ids of tokens, as the feed and the decision log have them.
+    ///
+    /// The command needs no cluster, and does not check whether a token is valid.
+    #[command(after_help = id::HELP)]
+    Id(id::Args),
     /// Look up the hashes under which listeners appear in the feed and the decision log.
     ///
     /// Use it to answer a request for access or erasure. It needs the role `privacy`. Every id has a hash, so a mistyped
@@ -67,8 +87,11 @@ impl Args {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
             Command::Run(args) => args.common.json,
+            Command::Compact(args) => args.json,
+            Command::Gaps(args) => args.json,
             Command::Read(args) => args.common.json,
             Command::Decisions(args) => args.common.json,
+            Command::Id(args) => args.json,
             Command::Listener(args) => args.common.json,
             Command::Status(common) => common.json,
             Command::Delete(args) => args.common.json,
@@ -80,8 +103,11 @@ impl Args {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.command {
         Command::Run(args) => export::run(args).await,
+        Command::Compact(args) => files::compact(args).await,
+        Command::Gaps(args) => return files::gaps(args).await.map(ExitCode::from),
         Command::Read(args) => read::run(args).await,
         Command::Decisions(args) => decisions::run(args).await,
+        Command::Id(args) => id::run(args),
         Command::Listener(args) => listener::run(args).await,
         Command::Status(common) => readers::status(&common).await,
         Command::Delete(args) => readers::delete(args).await,
@@ -92,7 +118,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Cancels `stop` at SIGTERM or Ctrl-C. Returns after the grace period that follows, or at a second signal. Poll it
 /// before the work that it guards, because that installs the signal handlers.
-async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
+pub(super) async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
     signal().await;
     stop.cancel();
     tokio::select! {

@@ -78,7 +78,6 @@ pub(crate) const TERMS: &[Term] = &[
         value::whole,
         "The most campaigns, with ended ones. 0 means no limit."
     ),
-    term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
     term!(
         own_tracks_only,
         "own-tracks-only",
@@ -86,6 +85,7 @@ pub(crate) const TERMS: &[Term] = &[
         switch,
         "Whether the owner may promote only its own eligible tracks: true or false."
     ),
+    term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
 ];
 
 fn plain(value: impl std::fmt::Display) -> String {
@@ -178,6 +178,7 @@ mod tests {
             "true",
             "5000",
             "true",
+            "20000",
         ];
         let (mut terms, mut again) = (OwnerTerms::default(), OwnerTerms::default());
         for (term, text) in TERMS.iter().zip(typed) {

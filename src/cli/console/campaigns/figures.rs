@@ -32,7 +32,8 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
         figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
     }
     if campaign.opt_in_artist.is_some() {
-        figures.splice(..2, [(unit.verb(), unit.show(delivered), String::new())]);
+        figures.remove(1);
+        figures[0].2 = "as an opt-in".into();
     } else if spec.goal_plays == 0 {
         figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
     }
