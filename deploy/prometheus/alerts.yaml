@@ -1,5 +1,5 @@
 # Alert rules for Andante. They expect one cluster in a Prometheus job named `andante`. deploy/alerts.md says how to
-# install them, and has a section for each alert that explains what to do. deploy/metrics.md describes the metrics,
+# install them, and has a section for each alert that explains what to do. It also describes the metrics,
 # except for `up`, which Prometheus creates for every target.
 groups:
   - name: andante-cluster

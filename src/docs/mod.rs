@@ -18,9 +18,6 @@ pub mod opt_ins {}
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 
-#[doc = include_str!("tracks.md")]
-pub mod tracks {}
-
 #[doc = include_str!("console.md")]
 pub mod console {}
 

@@ -23,7 +23,7 @@ fn tables_are_printed_from_the_code() {
     let tables = [
         ("deploy/README.md", "exit codes", exit_code::markdown()),
         ("deploy/configuration.md", "configuration", config::markdown()),
-        ("deploy/metrics.md", "metrics", Metrics::new().markdown()),
+        ("deploy/alerts.md", "metrics", Metrics::new().markdown()),
     ];
     let write = std::env::var_os("ANDANTE_GENERATE").is_some();
     let mut stale = Vec::new();

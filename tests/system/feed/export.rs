@@ -114,7 +114,7 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
 
     // Count the placements by whether they were held out and streamed, and by their cost.
     let mut placements = BTreeMap::new();
-    let sql = format!("{};\n{}", guide_query("The claims."), guide_query("A training table."));
+    let sql = format!("{};\n{}", guide_query("The decision log."), guide_query("A training table."));
     for row in query(&sql).iter().filter(|row| row["placed"] == true) {
         let key = (row["hold_out"] == true, row["streamed"] == true, row["cost_micros"].as_u64().expect("an amount"));
         *placements.entry(key).or_insert(0) += 1;
