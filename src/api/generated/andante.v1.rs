@@ -2027,6 +2027,11 @@ pub struct Campaign {
     /// nor delete it.
     #[prost(bool, tag = "13")]
     pub pause_locked: bool,
+    /// Set if the campaign carries a part of its owner's opt-in. It then has no budget, no goal and no end, and only
+    /// OptInService changes its settings. The value is the artist of its tracks, or empty if they have none in common.
+    #[prost(string, optional, tag = "16")]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub opt_in_artist: ::core::option::Option<::prost::alloc::string::String>,
     /// The tracks that the campaign does not promote because of its owner's term `own_tracks_only`, sorted by id.
     #[prost(message, repeated, tag = "20")]
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
@@ -2188,6 +2193,9 @@ pub struct ListCampaignsRequest {
     /// call fails if a shard does not answer.
     #[prost(bool, tag = "10")]
     pub allow_missing_shards: bool,
+    /// If true, the campaigns that carry opt-ins are listed too.
+    #[prost(bool, tag = "11")]
+    pub with_opt_ins: bool,
 }
 /// The response of ListCampaigns.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9478,12 +9486,25 @@ pub struct FeedRow {
     /// change log, the removed and added `track_ids` are complete, with one id on each line.
     #[prost(message, repeated, tag = "29")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-    /// For a GAP, the position after the lost rows.
+    /// For a GAP, the position after the lost rows. A gap of 2^40 positions or more comes from a forced recovery. Any rows
+    /// that you have read from its positions before are no longer part of the ledgers.
     #[prost(uint64, tag = "30")]
     pub until_position: u64,
     /// The id of the token's placement.
     #[prost(string, tag = "31")]
     pub placement_id: ::prost::alloc::string::String,
+    /// The campaign's labels, in an OPENING or after a CHANGE. This field and the next two need feature level 5.
+    #[prost(btree_map = "string, string", tag = "32")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The campaign's display name, in the same rows.
+    #[prost(string, tag = "33")]
+    pub display_name: ::prost::alloc::string::String,
+    /// The campaign's time zone, such as `UTC`. It is set in exactly the rows that have the labels and the display name.
+    #[prost(string, tag = "34")]
+    pub time_zone: ::prost::alloc::string::String,
 }
 /// The request of AcknowledgeFeed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9739,7 +9760,8 @@ pub enum FeedRowKind {
     /// Not set.
     Unspecified = 0,
     /// A campaign's billings and credits from before the reader was created, or from a restored backup. From feature
-    /// level 5 on, each owner that the campaign has billed gets its own row.
+    /// level 5 on, each owner that the campaign has billed gets its own row. A campaign that has not billed then gets a
+    /// row too, if it has labels, a display name or a time zone.
     Opening = 1,
     /// A play was billed.
     Billing = 2,
@@ -10781,6 +10803,1227 @@ pub mod feed_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Where a selection is promoted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInTargets {
+    /// The markets, as ISO 3166-1 alpha-2 codes. An empty list means all markets.
+    #[prost(string, repeated, tag = "1")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces, such as `radio`. An empty list means all surfaces.
+    #[prost(string, repeated, tag = "2")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A list of markets or of surfaces.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInList {
+    /// The entries. An empty list means all.
+    #[prost(string, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A track that a change names.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInTrack {
+    /// Required. The track's id, or its ISRC if the track register has it.
+    #[prost(string, tag = "1")]
+    pub track: ::prost::alloc::string::String,
+    /// The artist, in at most 500 bytes. It counts only if the register has no artist for the track. If it is empty, a
+    /// track that is already selected keeps its artist.
+    #[prost(string, tag = "2")]
+    pub artist: ::prost::alloc::string::String,
+}
+/// A change of a selection, apart from its list of tracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SelectionChange {
+    /// The owner. It can be empty if the access token is bound to only one.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Required. What to do with the named tracks.
+    #[prost(enumeration = "SelectionAction", tag = "2")]
+    pub action: i32,
+    /// If true, the change takes effect when the next month begins. Otherwise it applies at once, and to the next month too.
+    #[prost(bool, tag = "3")]
+    pub from_next_month: bool,
+    /// The new markets of the whole selection. If this is unset, they stay as they are, and the first selection gets all
+    /// markets. A REMOVE cannot have it.
+    #[prost(message, optional, tag = "4")]
+    pub markets: ::core::option::Option<OptInList>,
+    /// The same for the surfaces.
+    #[prost(message, optional, tag = "10")]
+    pub surfaces: ::core::option::Option<OptInList>,
+    /// Also names all tracks of these artists, at most 1,000. For a REMOVE, those are the selected tracks. Otherwise they
+    /// are the owner's eligible tracks in the register.
+    #[prost(string, repeated, tag = "5")]
+    pub artists: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Like `artists`, for all artists.
+    #[prost(bool, tag = "6")]
+    pub all_tracks: bool,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "7")]
+    pub dry_run: bool,
+    /// If set, the change is refused unless the selection has this etag. Take it from `before` in a dry run.
+    #[prost(string, tag = "8")]
+    pub etag: ::prost::alloc::string::String,
+    /// If set, the change is refused unless the call has this many tracks. A stream that is cut short can look complete,
+    /// so a REPLACE needs it.
+    #[prost(uint64, optional, tag = "9")]
+    pub track_count: ::core::option::Option<u64>,
+}
+/// One message of ChangeSelection. A message can have up to 1 MiB, which is always enough for 1,000 tracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeSelectionRequest {
+    /// Required in the first message, and not allowed in later ones.
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<SelectionChange>,
+    /// The next tracks. A selection has at most 100,000 tracks, and a call at most 200,000 entries.
+    #[prost(message, repeated, tag = "2")]
+    pub tracks: ::prost::alloc::vec::Vec<OptInTrack>,
+}
+/// The response of ChangeSelection.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeSelectionResponse {
+    /// What has changed, or would change.
+    #[prost(message, optional, tag = "1")]
+    pub difference: ::core::option::Option<SelectionDifference>,
+}
+/// The request of WithdrawTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WithdrawTracksRequest {
+    /// The owner. It can be empty if the access token is bound to only one.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Required. The ids or ISRCs of up to 10,000 tracks.
+    #[prost(string, repeated, tag = "2")]
+    pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of WithdrawTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WithdrawTracksResponse {
+    /// What has changed.
+    #[prost(message, optional, tag = "1")]
+    pub difference: ::core::option::Option<SelectionDifference>,
+}
+/// A summary of an owner's selection.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Selection {
+    /// The owner's name in its normal form.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// An opaque version. It changes with the tracks, the markets or the surfaces, and when a month ends.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// What is opted in now.
+    #[prost(message, optional, tag = "3")]
+    pub this_month: ::core::option::Option<MonthSelection>,
+    /// What is opted in from the next month on.
+    #[prost(message, optional, tag = "4")]
+    pub next_month: ::core::option::Option<MonthSelection>,
+    /// When the next month begins, in UTC milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub next_month_ms: u64,
+    /// The most tracks that the caller may opt in for this owner.
+    #[prost(uint64, tag = "6")]
+    pub max_tracks: u64,
+    /// How many of this month's tracks are not promoted. `SelectedTrack.stopped` says why.
+    #[prost(uint64, tag = "7")]
+    pub stopped_tracks: u64,
+    /// Why the whole selection is not promoted, as text for people. It is empty if nothing stops it.
+    #[prost(string, tag = "8")]
+    pub stopped: ::prost::alloc::string::String,
+}
+/// A selection in one month.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MonthSelection {
+    /// The number of tracks.
+    #[prost(uint64, tag = "1")]
+    pub tracks: u64,
+    /// The number of known artists.
+    #[prost(uint64, tag = "2")]
+    pub artists: u64,
+    /// Where the tracks are promoted.
+    #[prost(message, optional, tag = "3")]
+    pub targets: ::core::option::Option<OptInTargets>,
+}
+/// The effect of a change on a selection.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SelectionDifference {
+    /// The selection without the change.
+    #[prost(message, optional, tag = "1")]
+    pub before: ::core::option::Option<Selection>,
+    /// The selection with the change.
+    #[prost(message, optional, tag = "2")]
+    pub after: ::core::option::Option<Selection>,
+    /// What changes at once.
+    #[prost(message, optional, tag = "3")]
+    pub this_month: ::core::option::Option<MonthDifference>,
+    /// What changes from the next month on.
+    #[prost(message, optional, tag = "4")]
+    pub next_month: ::core::option::Option<MonthDifference>,
+    /// The first 5,000 tracks that change. Those that are removed come first.
+    #[prost(message, repeated, tag = "5")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackDifference>,
+    /// The number of all tracks that change.
+    #[prost(uint64, tag = "6")]
+    pub changed_count: u64,
+    /// The first 2,000 entries that were refused.
+    #[prost(message, repeated, tag = "7")]
+    pub refused: ::prost::alloc::vec::Vec<RefusedTrack>,
+    /// The number of all entries that were refused.
+    #[prost(uint64, tag = "8")]
+    pub refused_count: u64,
+    /// What the caller should know, as text for people.
+    #[prost(string, repeated, tag = "9")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the selection stays as it is.
+    #[prost(bool, tag = "10")]
+    pub is_unchanged: bool,
+}
+/// The numbers of tracks that change in one month.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MonthDifference {
+    /// The tracks that are added.
+    #[prost(uint64, tag = "1")]
+    pub added: u64,
+    /// The tracks that are removed.
+    #[prost(uint64, tag = "2")]
+    pub removed: u64,
+    /// The tracks that stay, but get another artist.
+    #[prost(uint64, tag = "3")]
+    pub regrouped: u64,
+}
+/// A track that changes.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackDifference {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Its artist, if that is known.
+    #[prost(string, tag = "2")]
+    pub artist: ::prost::alloc::string::String,
+    /// What happens to it at once.
+    #[prost(enumeration = "TrackChange", tag = "3")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<TrackChange, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<TrackChange, _>"
+        )
+    )]
+    pub this_month: i32,
+    /// What happens to it from the next month on.
+    #[prost(enumeration = "TrackChange", tag = "4")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<TrackChange, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<TrackChange, _>"
+        )
+    )]
+    pub next_month: i32,
+}
+/// An entry of a request that was left out.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedTrack {
+    /// Its position among all tracks of the call, starting at 0.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The start of its id or ISRC.
+    #[prost(string, tag = "2")]
+    pub track: ::prost::alloc::string::String,
+    /// What is wrong with it, as text for people.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The request of GetSelection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSelectionRequest {
+    /// The owner. It can be empty if the access token is bound to only one.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+}
+/// The response of GetSelection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSelectionResponse {
+    /// The selection.
+    #[prost(message, optional, tag = "1")]
+    pub selection: ::core::option::Option<Selection>,
+}
+/// The request of ListSelectedArtists.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSelectedArtistsRequest {
+    /// The owner. It can be empty if the access token is bound to only one.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The most artists to return, up to 5,000. 0 means 1,000.
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous page, or empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// The response of ListSelectedArtists.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSelectedArtistsResponse {
+    /// The artists of this page.
+    #[prost(message, repeated, tag = "1")]
+    pub artists: ::prost::alloc::vec::Vec<SelectedArtist>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// An artist in a selection.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SelectedArtist {
+    /// The name. It is empty for the tracks whose artist is not known.
+    #[prost(string, tag = "1")]
+    pub artist: ::prost::alloc::string::String,
+    /// The number of tracks that are opted in now.
+    #[prost(uint64, tag = "2")]
+    pub this_month: u64,
+    /// The number of tracks that are opted in from the next month on.
+    #[prost(uint64, tag = "3")]
+    pub next_month: u64,
+    /// The campaigns that carry the tracks. Reports and ExplainCampaign accept their names.
+    #[prost(string, repeated, tag = "4")]
+    pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of ListSelectedTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSelectedTracksRequest {
+    /// The owner. It can be empty if the access token is bound to only one.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The most tracks to return, up to 5,000. 0 means 1,000. A page of long texts may have fewer.
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous page, or empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+    /// If set, only the tracks of this artist are listed. Case does not matter.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+}
+/// The response of ListSelectedTracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSelectedTracksResponse {
+    /// The tracks of this page.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<SelectedTrack>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// A track in a selection.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SelectedTrack {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Its ISRC, if the register has one.
+    #[prost(string, tag = "2")]
+    pub isrc: ::prost::alloc::string::String,
+    /// Its title, if the register has one.
+    #[prost(string, tag = "3")]
+    pub title: ::prost::alloc::string::String,
+    /// Its artist, if that is known.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// Whether it is opted in now.
+    #[prost(bool, tag = "5")]
+    pub this_month: bool,
+    /// Whether it is opted in from the next month on.
+    #[prost(bool, tag = "6")]
+    pub next_month: bool,
+    /// The campaign that carries it.
+    #[prost(string, tag = "7")]
+    pub campaign: ::prost::alloc::string::String,
+    /// Why it is not promoted now, as text for people. It is empty if nothing stops this track.
+    #[prost(string, tag = "8")]
+    pub stopped: ::prost::alloc::string::String,
+}
+/// The request of ExportOptIns.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportOptInsRequest {
+    /// Required. The days in UTC, written like the period of a report. Examples are `last-month` and `2027-03`.
+    #[prost(string, tag = "1")]
+    pub period: ::prost::alloc::string::String,
+    /// If set, only this owner's opt-ins are exported. Otherwise those of all owners that the access token may see are.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The `next_page_token` of the previous page, or empty for the first page. The other fields must stay the same.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// The response of ExportOptIns.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportOptInsResponse {
+    /// The records of this page, in no particular order. A page may be empty although more pages follow.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<OptInRecord>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The start of the period, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub from_ms: u64,
+    /// The end of the period, or the time of the first page if that is earlier.
+    #[prost(uint64, tag = "4")]
+    pub until_ms: u64,
+    /// Whether the period is over, so that a later export has the same tracks and times.
+    #[prost(bool, tag = "5")]
+    pub is_final: bool,
+    /// Whether changes may be missing, because the period is too old or a restore or a recovery has lost a part of it. If
+    /// any page says so, it applies to the whole export.
+    #[prost(bool, tag = "6")]
+    pub may_be_incomplete: bool,
+}
+/// A time during which one track was opted in. Suspensions and blocks do not interrupt it.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptInRecord {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Its ISRC, as the register has it now.
+    #[prost(string, tag = "2")]
+    pub isrc: ::prost::alloc::string::String,
+    /// Its title, as the register has it now.
+    #[prost(string, tag = "3")]
+    pub title: ::prost::alloc::string::String,
+    /// Its artist, as the register has it now, or else as it was opted in.
+    #[prost(string, tag = "4")]
+    pub artist: ::prost::alloc::string::String,
+    /// The owner who opted it in.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// The name of the access token that opted it in, or that chose these markets and surfaces. It is empty if
+    /// authentication was off.
+    #[prost(string, tag = "6")]
+    pub author: ::prost::alloc::string::String,
+    /// The markets. An empty list means all.
+    #[prost(string, repeated, tag = "7")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces. An empty list means all.
+    #[prost(string, repeated, tag = "8")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The start within the period, in UTC milliseconds.
+    #[prost(uint64, tag = "9")]
+    pub from_ms: u64,
+    /// The end within the period, in UTC milliseconds. It is exclusive.
+    #[prost(uint64, tag = "10")]
+    pub until_ms: u64,
+}
+/// What a change does with the tracks that it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SelectionAction {
+    /// Never valid.
+    Unspecified = 0,
+    /// They become the whole selection. If a refused entry may have meant a selected track, no track is removed.
+    Replace = 1,
+    /// They are added to the selection.
+    Add = 2,
+    /// They are removed from the selection.
+    Remove = 3,
+}
+impl SelectionAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SELECTION_ACTION_UNSPECIFIED",
+            Self::Replace => "SELECTION_ACTION_REPLACE",
+            Self::Add => "SELECTION_ACTION_ADD",
+            Self::Remove => "SELECTION_ACTION_REMOVE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SELECTION_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "SELECTION_ACTION_REPLACE" => Some(Self::Replace),
+            "SELECTION_ACTION_ADD" => Some(Self::Add),
+            "SELECTION_ACTION_REMOVE" => Some(Self::Remove),
+            _ => None,
+        }
+    }
+}
+/// What happens to a track in one month.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TrackChange {
+    /// Nothing.
+    #[cfg_attr(feature = "serde", serde(rename = "none"))]
+    Unspecified = 0,
+    /// It is added.
+    Added = 1,
+    /// It is removed.
+    Removed = 2,
+    /// It stays, but gets another artist.
+    Regrouped = 3,
+}
+impl TrackChange {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TRACK_CHANGE_UNSPECIFIED",
+            Self::Added => "TRACK_CHANGE_ADDED",
+            Self::Removed => "TRACK_CHANGE_REMOVED",
+            Self::Regrouped => "TRACK_CHANGE_REGROUPED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRACK_CHANGE_UNSPECIFIED" => Some(Self::Unspecified),
+            "TRACK_CHANGE_ADDED" => Some(Self::Added),
+            "TRACK_CHANGE_REMOVED" => Some(Self::Removed),
+            "TRACK_CHANGE_REGROUPED" => Some(Self::Regrouped),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod opt_in_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it
+    /// renews each month until it is changed. Months begin at midnight UTC. All calls need feature level 5.
+    #[derive(Debug, Clone)]
+    pub struct OptInServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> OptInServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OptInServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OptInServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Changes an owner's selection, or only tells what would change. A track that is refused does not affect the others.
+        /// Adding tracks needs a limit on the cluster's listener cost.
+        ///
+        /// Safe to repeat, also with the same etag. A call that fails may have made a part of its change, and repeating it
+        /// makes the rest. The response then has only that rest as its difference.
+        pub async fn change_selection(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ChangeSelectionRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSelectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/ChangeSelection",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OptInService", "ChangeSelection"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Withdraws tracks at once, also from the next month. No terms, suspension or limit can refuse that.
+        ///
+        /// Safe to repeat.
+        pub async fn withdraw_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WithdrawTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WithdrawTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/WithdrawTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OptInService", "WithdrawTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Summarizes an owner's selection for this month and the next. Every name has an answer.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_selection(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSelectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSelectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/GetSelection",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OptInService", "GetSelection"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the artists of an owner's selection, sorted by name.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_selected_artists(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSelectedArtistsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSelectedArtistsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/ListSelectedArtists",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.OptInService", "ListSelectedArtists"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the tracks of an owner's selection, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_selected_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSelectedTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSelectedTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/ListSelectedTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.OptInService", "ListSelectedTracks"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Says which track was opted in during a period, by whom, where and when. The records are kept for 490 days.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn export_opt_ins(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportOptInsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportOptInsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OptInService/ExportOptIns",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OptInService", "ExportOptIns"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod opt_in_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OptInServiceServer.
+    #[async_trait]
+    pub trait OptInService: std::marker::Send + std::marker::Sync + 'static {
+        /// Changes an owner's selection, or only tells what would change. A track that is refused does not affect the others.
+        /// Adding tracks needs a limit on the cluster's listener cost.
+        ///
+        /// Safe to repeat, also with the same etag. A call that fails may have made a part of its change, and repeating it
+        /// makes the rest. The response then has only that rest as its difference.
+        async fn change_selection(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ChangeSelectionRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSelectionResponse>,
+            tonic::Status,
+        >;
+        /// Withdraws tracks at once, also from the next month. No terms, suspension or limit can refuse that.
+        ///
+        /// Safe to repeat.
+        async fn withdraw_tracks(
+            &self,
+            request: tonic::Request<super::WithdrawTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WithdrawTracksResponse>,
+            tonic::Status,
+        >;
+        /// Summarizes an owner's selection for this month and the next. Every name has an answer.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_selection(
+            &self,
+            request: tonic::Request<super::GetSelectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSelectionResponse>,
+            tonic::Status,
+        >;
+        /// Lists the artists of an owner's selection, sorted by name.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_selected_artists(
+            &self,
+            request: tonic::Request<super::ListSelectedArtistsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSelectedArtistsResponse>,
+            tonic::Status,
+        >;
+        /// Lists the tracks of an owner's selection, sorted by id.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_selected_tracks(
+            &self,
+            request: tonic::Request<super::ListSelectedTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSelectedTracksResponse>,
+            tonic::Status,
+        >;
+        /// Says which track was opted in during a period, by whom, where and when. The records are kept for 490 days.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn export_opt_ins(
+            &self,
+            request: tonic::Request<super::ExportOptInsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportOptInsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it
+    /// renews each month until it is changed. Months begin at midnight UTC. All calls need feature level 5.
+    #[derive(Debug)]
+    pub struct OptInServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OptInServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OptInServiceServer<T>
+    where
+        T: OptInService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.OptInService/ChangeSelection" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeSelectionSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::ClientStreamingService<
+                        super::ChangeSelectionRequest,
+                    > for ChangeSelectionSvc<T> {
+                        type Response = super::ChangeSelectionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ChangeSelectionRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::change_selection(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeSelectionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OptInService/WithdrawTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct WithdrawTracksSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::UnaryService<super::WithdrawTracksRequest>
+                    for WithdrawTracksSvc<T> {
+                        type Response = super::WithdrawTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WithdrawTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::withdraw_tracks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WithdrawTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OptInService/GetSelection" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSelectionSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::UnaryService<super::GetSelectionRequest>
+                    for GetSelectionSvc<T> {
+                        type Response = super::GetSelectionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSelectionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::get_selection(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSelectionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OptInService/ListSelectedArtists" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSelectedArtistsSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::UnaryService<super::ListSelectedArtistsRequest>
+                    for ListSelectedArtistsSvc<T> {
+                        type Response = super::ListSelectedArtistsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListSelectedArtistsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::list_selected_artists(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSelectedArtistsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OptInService/ListSelectedTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSelectedTracksSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::UnaryService<super::ListSelectedTracksRequest>
+                    for ListSelectedTracksSvc<T> {
+                        type Response = super::ListSelectedTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListSelectedTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::list_selected_tracks(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSelectedTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OptInService/ExportOptIns" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportOptInsSvc<T: OptInService>(pub Arc<T>);
+                    impl<
+                        T: OptInService,
+                    > tonic::server::UnaryService<super::ExportOptInsRequest>
+                    for ExportOptInsSvc<T> {
+                        type Response = super::ExportOptInsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportOptInsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OptInService>::export_opt_ins(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportOptInsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OptInServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.OptInService";
+    impl<T> tonic::server::NamedService for OptInServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// The request of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {
@@ -11554,6 +12797,9 @@ pub struct OwnerTerms {
     /// caller, and also bars tracks in existing campaigns. The standard is false.
     #[prost(bool, optional, tag = "14")]
     pub own_tracks_only: ::core::option::Option<bool>,
+    /// The most tracks that the owner may opt in, up to 100,000. Opt-ins cost nothing, so the standard is 0.
+    #[prost(uint64, optional, tag = "15")]
+    pub max_opt_in_tracks: ::core::option::Option<u64>,
 }
 /// An owner's terms and credit.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -11866,6 +13112,7 @@ pub mod owner_service_client {
         }
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
         /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
+        /// Opt-ins get the new terms.
         ///
         /// Safe to repeat.
         pub async fn set_terms(
@@ -12011,6 +13258,7 @@ pub mod owner_service_server {
         >;
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
         /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
+        /// Opt-ins get the new terms.
         ///
         /// Safe to repeat.
         async fn set_terms(

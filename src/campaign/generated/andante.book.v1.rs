@@ -235,6 +235,9 @@ pub struct Caller {
     /// Whether a deletion leaves no final ledger if that could displace the ledger of another owner. Feature level 5.
     #[prost(bool, tag = "8")]
     pub spares_ledgers: bool,
+    /// Whether the change's row in the feed has the campaign's description. Feature level 5.
+    #[prost(bool, tag = "9")]
+    pub describes: bool,
 }
 /// The value of one setting before and after a change. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -877,7 +880,8 @@ pub struct FeedCommand {
     /// The proposer's time.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
-    /// Whether a new reader gets one opening row for each owner of a campaign. Feature level 5.
+    /// Whether a new reader gets one opening row for each owner of a campaign, with the campaign's description. Feature
+    /// level 5.
     #[prost(bool, tag = "10")]
     pub splits_owners: bool,
     /// Exactly one.
@@ -1019,9 +1023,12 @@ pub struct RestoreCampaigns {
     /// and `journal`.
     #[prost(message, repeated, tag = "2")]
     pub final_ledgers: ::prost::alloc::vec::Vec<Campaign>,
-    /// Whether the feed gets one row for each owner of a campaign. Feature level 5.
+    /// Whether the feed gets one row for each owner of a campaign, with the campaign's description. Feature level 5.
     #[prost(bool, tag = "3")]
     pub splits_owners: bool,
+    /// The proposer's time, at which the feed's rows are recorded. Feature level 5.
+    #[prost(uint64, tag = "4")]
+    pub now_ms: u64,
     /// Tracks of the register. They replace those with the same ids. Feature level 5.
     #[prost(message, repeated, tag = "10")]
     pub tracks: ::prost::alloc::vec::Vec<Track>,
@@ -1942,6 +1949,25 @@ pub struct FeedRow {
     /// Feature level 5.
     #[prost(sint64, optional, tag = "16")]
     pub amount_micros: ::core::option::Option<i64>,
+    /// The campaign's description after a change, or at the time of its totals. Feature level 5.
+    #[prost(message, optional, tag = "20")]
+    pub description: ::core::option::Option<Description>,
+}
+/// The settings by which people and other systems recognise a campaign. They have the same meaning as in Spec.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Description {
+    /// The labels.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The name for people.
+    #[prost(string, tag = "2")]
+    pub display_name: ::prost::alloc::string::String,
+    /// The time zone.
+    #[prost(string, tag = "3")]
+    pub time_zone: ::prost::alloc::string::String,
 }
 /// The kinds of outcomes. Each token has one bit for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
