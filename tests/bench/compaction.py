@@ -53,7 +53,7 @@ VALUES = {
     "stream_ms": "30000 + r % 200000",
     "late": "false",
     "hold_out": "false",
-    "placement_id": "md5(r::VARCHAR)",
+    "placement_id": "'p' || md5((r % 300)::VARCHAR) || md5((r % 3000)::VARCHAR)[:18] || md5(r::VARCHAR)",
 }
 
 
