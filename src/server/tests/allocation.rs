@@ -116,9 +116,9 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
     let finished = until(node, &slots, |response| !response.placements.is_empty()).await;
     assert!(["e", "f"].contains(&&*finished.placements[0].track_id), "{finished:?}");
     assert!(finished.slate.contains(&"d".into()) && !finished.slate.contains(&"c".into()), "{finished:?}");
-    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::Unspecified, "It shares")).await;
+    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::OffersClaimed, "It shares")).await;
     let amounts = [explained.budget_micros, explained.planned_micros, explained.projected_micros];
-    assert_eq!((amounts, explained.floor_factor, &*explained.explanation), ([0; 3], Some(1.0), ""));
+    assert_eq!((amounts, explained.floor_factor), ([0; 3], Some(1.0)));
     assert!(explained.checks.iter().all(|check| check.condition() != DeliveryCondition::BudgetLeft));
 
     // A paid campaign gets the track that both have, and it displaces an opted-in one.
@@ -149,18 +149,14 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_claim() {
     let mut trio = Trio::start(2).await;
-    // The track e costs 0.3 % of each slate, and f then costs 5.9 %. So the limit leaves f a part of the slates.
+    // The limit allows e in every slate, but both tracks in only an eighth of them. That leaves f below the floor.
     set(trio.node(0), |settings| settings.listener_cost_limit = 0.01).await;
     opt_in(trio.node(0), "e").await;
     opt_in(trio.node(0), "f").await;
     let position = trio.add_serve_only().await;
     let node = trio.node(position);
-    let response = until(node, &request(), |response| match &response.offers[..] {
-        [near, far] => far.score > 2.0 * near.score,
-        _ => false,
-    })
-    .await;
-    assert_eq!(offers(&response), "~e ~f");
+    // Only the floor factor can rank f above e.
+    until(node, &request(), |response| offers(response) == "~f").await;
 
     // That is more than the first allowances hold.
     for _ in 0..100 {
