@@ -4,5 +4,6 @@ mod compaction;
 mod duckdb;
 mod export;
 mod faults;
+mod plays;
 mod recovery;
 mod storage;

@@ -4,6 +4,7 @@ mod decisions;
 mod events;
 mod export;
 mod files;
+mod id;
 mod listener;
 mod read;
 mod readers;
@@ -58,6 +59,11 @@ enum Command {
     /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),
+    /// Print the placement ids of tokens, as the feed and the decision log have them.
+    ///
+    /// The command needs no cluster, and does not check whether a token is valid.
+    #[command(after_help = id::HELP)]
+    Id(id::Args),
     /// Look up the hashes under which listeners appear in the feed and the decision log.
     ///
     /// Use it to answer a request for access or erasure. It needs the role `privacy`. Every id has a hash, so a mistyped
@@ -85,6 +91,7 @@ impl Args {
             Command::Gaps(args) => args.json,
             Command::Read(args) => args.common.json,
             Command::Decisions(args) => args.common.json,
+            Command::Id(args) => args.json,
             Command::Listener(args) => args.common.json,
             Command::Status(common) => common.json,
             Command::Delete(args) => args.common.json,
@@ -100,6 +107,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Gaps(args) => return files::gaps(args).await.map(ExitCode::from),
         Command::Read(args) => read::run(args).await,
         Command::Decisions(args) => decisions::run(args).await,
+        Command::Id(args) => id::run(args),
         Command::Listener(args) => listener::run(args).await,
         Command::Status(common) => readers::status(&common).await,
         Command::Delete(args) => readers::delete(args).await,
@@ -110,7 +118,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Cancels `stop` at SIGTERM or Ctrl-C. Returns after the grace period that follows, or at a second signal. Poll it
 /// before the work that it guards, because that installs the signal handlers.
-async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
+pub(super) async fn until_forced_to_end(stop: &CancellationToken, grace: Duration) {
     signal().await;
     stop.cancel();
     tokio::select! {
