@@ -49,7 +49,8 @@ def read_listens(path: Path, campaigns: int) -> tuple[list[str], Listens]:
 
 async def play(client: AsyncClient, listener: str, counts: dict[str, int]) -> None:
     candidates = [Candidate(track_id=track, relevance=0.5) for track in counts]
-    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", candidates=candidates, slots=SLOTS)
+    slots = min(SLOTS, len(candidates))
+    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", candidates=candidates, slots=slots)
     events: list[OutcomeEvent] = []
     for placement in (await client.score(request, SCORE_DEADLINE_S)).placements:
         count = counts[placement.track_id]
