@@ -111,3 +111,9 @@ class Group(unittest.TestCase):
             until("the reversals", lambda: kafka.lag() == 0)
             stop(third)
             self.assertEqual(json.loads((folder / "third").read_text().splitlines()[-1])["results"]["reversed"], 2)
+
+            # A reject that cannot reach its topic keeps its offset from being committed.
+            kafka.produce([row(tokens[0], "x" * 2_000)])
+            consume("limited", "-Xmessage.max.bytes=1000")
+            until_it_says("limited", "does not take the rejects")
+            self.assertEqual(kafka.lag(), 1)
