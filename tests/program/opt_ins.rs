@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use andante_testkit::cluster::{Cluster, Setup};
 use serde_json::json;
 
-use crate::common::desk::Desk;
+use crate::common::{ANDANTE, desk::Desk};
 
 #[test]
 fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
@@ -46,10 +47,10 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
         csv.lines().skip(1).map(|line| line.rsplit_once(',').expect("has columns").0.to_owned()).collect::<Vec<_>>()
     };
     let rows = export(&desk);
-    let starts = ["'007,,,Sjöbris,north,,\"NO, SE\",all,", "n-2,,,'=Sum,north,", "n-3,,,,north,"];
+    let starts = ["'007,,,Sjöbris,north,,NO SE,all,", "n-2,,,'=Sum,north,", "n-3,,,,north,"];
     assert!(rows.len() == 3 && rows.iter().zip(starts).all(|(row, start)| row.starts_with(start)), "{rows:?}");
     desk.run(&format!("backup create {backup}"));
-    let restored = Desk::with_args(&["--shards", "3"]);
+    let restored = Desk(Cluster::start(Setup::new(ANDANTE, 1, 3)));
     restored.run(&format!("backup restore {backup}"));
     assert_eq!((export(&restored), restored.json(show)), (rows, desk.json(show)));
     assert_eq!(restored.json("opt-in withdraw --all --owner north")["next_month"]["removed"], 3);
