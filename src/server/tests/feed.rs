@@ -358,8 +358,8 @@ async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
         .create_campaign(v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager) })
         .await
         .expect("creates");
-    let deadline = Instant::now() + TIMEOUT;
     for number in 0..200 {
+        let deadline = Instant::now() + TIMEOUT;
         let (router, hold_out) = (trio.node(number % 3).router(), number % 2 == 1);
         let request = v1::ScoreRequest { offers: true, listener_id: format!("l-{number}"), ..request("a", 0) };
         let token = loop {
