@@ -177,7 +177,7 @@ class Kafka:
         self.brokers = ",".join(f"{broker.host}:{broker.port}" for broker in about[0].brokers.values())
         self._partitions = len(about[0].topics[self.topics[0]].partitions)
         self._reader = Consumer(
-            {"bootstrap.servers": self.brokers, "group.id": self.GROUP, "enable.auto.commit": False}
+            {"bootstrap.servers": self.brokers, "group.id": self.GROUP, "enable.auto.commit": False, "log_level": 2}
         )
         processes.callback(self._reader.close)
         self._ends = {(topic, number): 0 for topic in self.topics for number in range(self._partitions)}
