@@ -179,7 +179,9 @@ mod tests {
         for today in (7..day("2402-01-01")).step_by(27) {
             for text in ["this-month", "this-week"] {
                 let (first, last) = period(text, today).expect("a period").into_inner();
-                assert!(is_whole(first, last) && !is_whole(first + 1, last) && !is_whole(first, last - 1), "{today}");
+                // A February of 29 days may be four whole weeks and a day.
+                let is_tight = last - first == 28 || !is_whole(first + 1, last) && !is_whole(first, last - 1);
+                assert!(is_whole(first, last) && is_tight, "{today}");
             }
         }
     }

@@ -160,6 +160,15 @@ impl Audience {
         self.saved.merge(&other.saved);
     }
 
+    /// About the bytes of [`Audience::to_proto`].
+    pub fn encoded_bytes(&self) -> usize {
+        let bytes = |sketch: &Sketch| match sketch {
+            Sketch::Codes(codes) => 4 * codes.len(),
+            Sketch::Registers(_) => REGISTERS / 2,
+        };
+        bytes(&self.streamed) + bytes(&self.new) + bytes(&self.saved)
+    }
+
     /// The compact form, which takes at most about 6 KB.
     pub fn to_proto(&self) -> proto::Audience {
         proto::Audience { streamed: self.streamed.to_proto(), new: self.new.to_proto(), saved: self.saved.to_proto() }

@@ -15,8 +15,6 @@ use crate::{peer::v1::RowAudience, work::checkpoint};
 
 /// About as much memory as one row takes.
 const ROW_BYTES: usize = 256;
-/// The rows that weigh as much as the largest encoded audience.
-pub(super) const WEIGHT_MAX: usize = 25;
 
 /// The owner, the campaign and the artist of a row.
 type RowKey = (String, String, String);
@@ -57,6 +55,11 @@ impl Listeners {
         Self { is_mixed: true, ..Self::default() }
     }
 
+    /// The number of rows that take as much room in a part.
+    pub(super) fn weight(&self) -> usize {
+        1 + self.audience.encoded_bytes() / ROW_BYTES
+    }
+
     fn merge(&mut self, other: &Self) {
         self.audience.merge(&other.audience);
         self.is_partial |= other.is_partial;
@@ -88,7 +91,7 @@ impl Listeners {
 impl Audiences {
     /// The number of rows that take as much memory.
     pub(super) fn weight(&self) -> usize {
-        self.open.len() * WEIGHT_MAX + self.merged_bytes / ROW_BYTES
+        self.open.values().map(Listeners::weight).sum::<usize>() + self.merged_bytes / ROW_BYTES
     }
 
     pub(super) fn add_to_total(&mut self, listeners: &Listeners) {

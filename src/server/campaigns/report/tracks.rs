@@ -6,11 +6,7 @@ use std::collections::BTreeSet;
 use andante_api::v1::{ReportDimension, ReportRowKind};
 use andante_campaign::history::{Dimension, OwnerPart, Tally};
 
-use super::{
-    Heading, Report, Rows, Sum,
-    audiences::{Listeners, WEIGHT_MAX},
-    detail, has_listeners, key_of,
-};
+use super::{Heading, Report, Rows, Sum, audiences::Listeners, detail, has_listeners, key_of};
 use crate::{
     peer::v1::ReadReport,
     register::{self, Lookup},
@@ -33,7 +29,7 @@ pub(super) struct Tracks {
 impl Tracks {
     /// The number of rows that take as much memory.
     pub(super) fn weight(&self) -> usize {
-        self.rows.len() + if self.listeners.is_some() { WEIGHT_MAX } else { 0 }
+        self.rows.len() + self.listeners.as_ref().map_or(0, Listeners::weight)
     }
 }
 
