@@ -49,7 +49,7 @@ missed: list[str] = []
 
 
 def show(what: str, figure: str, is_met: bool = True) -> None:
-    print(f"{what:58}{figure}{'' if is_met else '  MISSED'}", flush=True)
+    print(f"{what:62}{figure}{'' if is_met else '  MISSED'}", flush=True)
     if not is_met:
         missed.append(what)
 
