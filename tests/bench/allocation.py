@@ -306,8 +306,8 @@ def main() -> int:
     args.rate = args.rate or {"alone": 200, "paid": 100, "cpu": 1_000}[args.mode]
     if args.mode != "cpu" and args.listens is None:
         parser.error(f"the mode {args.mode} needs --listens")
-    # An exit stops the nodes, but the default action of the signal would leave them running.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("the measurement was stopped"))
+    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     asyncio.run(cpu(args) if args.mode == "cpu" else serve(args))
     return int(bool(missed))
 
