@@ -113,7 +113,14 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::GetReport
             | Method::GetLift
             | Method::GetOwner
-            | Method::ListBlockedTracks,
+            | Method::ListBlockedTracks
+            | Method::GetTracks
+            | Method::ListTracks
+            | Method::CheckTracks
+            | Method::GetSelection
+            | Method::ListSelectedArtists
+            | Method::ListSelectedTracks
+            | Method::ExportOptIns,
         ) => vec![Role::Campaign, Role::Reader],
         (_, Method::Reverse) => vec![Role::Reversal],
         (_, Method::LookUpListeners) => vec![Role::Privacy],
@@ -121,7 +128,9 @@ fn expected_roles(method: Method) -> Vec<Role> {
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
-        (Some("andante.v1.CampaignService"), _) => vec![Role::Campaign],
+        (Some("andante.v1.CampaignService" | "andante.v1.OptInService" | "andante.v1.TrackService"), _) => {
+            vec![Role::Campaign]
+        }
         _ => vec![],
     }
 }

@@ -84,20 +84,19 @@ impl OptIns {
 
 /// Whether a track is selected at this moment, if that is certain.
 fn is_selected(decisions: &[Decision], at_ms: u64) -> Option<bool> {
-    decisions.iter().fold(Some(false), |before, decision| {
-        let Decision { is_selected, from_next_month, earliest_ms, latest_ms } = *decision;
+    let mut known = Some(false);
+    for &Decision { is_selected, from_next_month, earliest_ms, latest_ms } in decisions {
         // A change for the next month concerns the run's second month only if it was made in the first.
         let made_by_ms = match from_next_month {
-            true if at_ms < MONTH_END_MS => return before,
+            true if at_ms < MONTH_END_MS => continue,
             true => MONTH_END_MS,
             false => at_ms,
         };
-        match made_by_ms {
-            _ if made_by_ms < earliest_ms => before,
-            _ if made_by_ms <= latest_ms => None,
-            _ => Some(is_selected),
+        if made_by_ms >= earliest_ms {
+            known = (made_by_ms > latest_ms).then_some(is_selected);
         }
-    })
+    }
+    known
 }
 
 fn check_count(what: &str, (owner, track): &(String, String), count: usize, expected: Option<bool>) -> Found {

@@ -32,7 +32,7 @@ pub struct Span<'a> {
     pub until_ms: u64,
 }
 
-static EVERYWHERE: OptInTargets = OptInTargets { markets: Vec::new(), surfaces: Vec::new() };
+const EVERYWHERE: &OptInTargets = &OptInTargets { markets: Vec::new(), surfaces: Vec::new() };
 
 /// What a log says after some of its entries.
 struct Standing<'a> {
@@ -47,7 +47,7 @@ impl<'a> Standing<'a> {
     /// Replays entries, and passes each span that they end to `ended`.
     fn after(entries: &'a [OptInEntry], mut ended: impl FnMut(Span<'a>)) -> Self {
         let mut standing =
-            Self { tracks: BTreeMap::new(), barred: BTreeSet::new(), targets: &EVERYWHERE, state: State::Active };
+            Self { tracks: BTreeMap::new(), barred: BTreeSet::new(), targets: EVERYWHERE, state: State::Active };
         entries.iter().for_each(|entry| standing.apply(entry, &mut ended));
         standing
     }
@@ -62,7 +62,7 @@ impl<'a> Standing<'a> {
             if let Some((author, since_ms)) = self.tracks.get_mut(track)
                 && let Some(from_ms) = since_ms.take().filter(|from_ms| *from_ms < entry.at_ms)
             {
-                ended(Span { track, author: *author, targets: self.targets, from_ms, until_ms: entry.at_ms });
+                ended(Span { track, author, targets: self.targets, from_ms, until_ms: entry.at_ms });
             }
         }
         for track in &entry.removed {
@@ -140,7 +140,7 @@ impl OptInLog {
         let Some(next) = carrier.spec.next_month().filter(|next| next.from_ms <= now_ms.max(self.latest_ms())) else {
             return false;
         };
-        let mut entry = self.standing().change_to(&next.tracks, next.targets.as_ref().unwrap_or(&EVERYWHERE));
+        let mut entry = self.standing().change_to(&next.tracks, next.targets.as_ref().unwrap_or(EVERYWHERE));
         let mut by_others: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for track in entry.added.extract_if(.., |track| next.other_authors.contains_key(track)) {
             by_others.entry(next.author_of(&track)).or_default().push(track);

@@ -144,7 +144,7 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
         let shown_max = if args.dry_run { usize::MAX } else { TRACKS_SHOWN };
         if is_shown { verdict } else { format!("{}\n{verdict}", describe(difference, &listed, shown_max)) }
     })?;
-    let highest = if difference.refused_count > 0 { REFUSED } else { 0 };
+    let highest = if difference.refused_total > 0 { REFUSED } else { 0 };
     Ok(ExitCode::from(exit_code::of_many(highest, !args.dry_run && !difference.is_unchanged)))
 }
 
@@ -174,8 +174,8 @@ fn describe(difference: &SelectionDifference, listed: &Listed, shown_max: usize)
     if difference.changed_count > shown {
         lines.push(format!("and {}", counted(difference.changed_count - shown, "more track")));
     }
-    if difference.refused_count > 0 {
-        lines.push(format!("{} left out:", counted(difference.refused_count, "row")));
+    if difference.refused_total > 0 {
+        lines.push(format!("{} left out:", counted(difference.refused_total, "row")));
     }
     lines.extend(difference.refused.iter().map(|refused| {
         let line = Some(listed.line(refused)).filter(|line| *line > 0).map(|line| format!("line {line}"));
@@ -183,7 +183,7 @@ fn describe(difference: &SelectionDifference, listed: &Listed, shown_max: usize)
             line.into_iter().chain(Some(refused.track.clone()).filter(|id| !id.is_empty())).collect();
         format!("  {}", in_line(&format!("{}: {}", place.join(", "), refused.reason)))
     }));
-    if let more @ 1.. = difference.refused_count.saturating_sub(difference.refused.len() as u64) {
+    if let more @ 1.. = difference.refused_total.saturating_sub(difference.refused.len() as u64) {
         lines.push(format!("  and {more} more"));
     }
     let warnings = difference.warnings.iter().cloned().chain(opt_in::obstacles(&after));

@@ -67,7 +67,7 @@ pub(super) async fn run(
         let by = caller.author.as_ref().map_or("", |author| &author.name);
         tracing::info!(owner, changed_tracks = difference.changed_count, by, "selection changed");
     }
-    Ok(SelectionDifference { refused: resolved.refused, refused_count: resolved.refused_count, ..difference })
+    Ok(SelectionDifference { refused: resolved.refused, refused_total: resolved.refused_total, ..difference })
 }
 
 /// Gives an owner's carriers its present terms, or those of all owners for an empty name.

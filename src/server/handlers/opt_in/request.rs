@@ -31,7 +31,7 @@ const SHOWN_LETTERS: usize = 64;
 pub(super) struct Resolved {
     pub(super) change: Change,
     pub(super) refused: Vec<RefusedTrack>,
-    pub(super) refused_count: u64,
+    pub(super) refused_total: u64,
     pub(super) warnings: Vec<String>,
     /// The names of a removal, each with the ids that it may stand for.
     pub(super) removed: Vec<(String, Vec<String>)>,
@@ -109,7 +109,7 @@ impl Resolver<'_> {
             checkpoint().await;
             let Err((reason, is_known)) = self.add_entry(&mut resolved, &lookup, entry) else { continue };
             is_unclear |= !is_known;
-            resolved.refused_count += 1;
+            resolved.refused_total += 1;
             if resolved.refused.len() < REFUSED_LISTED {
                 resolved.refused.push(RefusedTrack {
                     index,
