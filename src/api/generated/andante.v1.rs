@@ -10973,7 +10973,7 @@ pub struct SelectionDifference {
     pub refused: ::prost::alloc::vec::Vec<RefusedTrack>,
     /// The number of all entries that were refused.
     #[prost(uint64, tag = "8")]
-    pub refused_count: u64,
+    pub refused_total: u64,
     /// What the caller should know, as text for people.
     #[prost(string, repeated, tag = "9")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
