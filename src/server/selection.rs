@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
 use andante_campaign::{
+    limits::SKEW_MARGIN_MAX_MS,
     proto::{Bar, NextMonth, OptIn, OptInTargets, Spec, State},
     version::Version,
 };
@@ -33,6 +34,9 @@ pub(crate) const NEXT_MONTH: usize = 1;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Selection {
     pub(crate) owner: String,
+    /// The moment. It is not before the latest change of a carrier, even if this node's clock is behind. A track that
+    /// moves to another shard would otherwise begin there before it has ended in the old one.
+    pub(crate) at_ms: u64,
     /// When the next month begins.
     pub(crate) next_month_ms: u64,
     /// The carriers in the order of their names. A plan appends its new ones.
@@ -80,8 +84,11 @@ pub(crate) fn next_month_ms(now_ms: u64) -> u64 {
 impl Selection {
     /// Builds a selection from what the shards have. A carrier whose next month has begun counts as renewed.
     pub(crate) async fn new(owner: &str, views: Vec<CarrierView>, recorded_bytes: u64, now_ms: u64) -> Self {
-        let next_month_ms = next_month_ms(now_ms);
-        let mut selection = Self { owner: owner.to_owned(), next_month_ms, recorded_bytes, ..Self::default() };
+        let changed_ms = views.iter().filter_map(|view| Some(view.campaign.as_ref()?.updated_ms)).max().unwrap_or(0);
+        // A change that is further ahead comes from a wrong clock.
+        let at_ms = changed_ms.clamp(now_ms, now_ms + SKEW_MARGIN_MAX_MS);
+        let next_month_ms = next_month_ms(at_ms);
+        let mut selection = Self { owner: owner.to_owned(), at_ms, next_month_ms, recorded_bytes, ..Self::default() };
         for CarrierView { campaign, log_bytes, known_tracks, .. } in views {
             checkpoint().await;
             let Some(mut campaign) = campaign else { continue };
@@ -90,7 +97,7 @@ impl Selection {
                 selection.leaving.insert(spec.name);
                 continue;
             }
-            if spec.next_month().is_some_and(|next| next.from_ms <= now_ms) {
+            if spec.next_month().is_some_and(|next| next.from_ms <= at_ms) {
                 spec.renew();
             }
             let this = Month { tracks: spec.tracks.drain(..).collect(), targets: spec.opt_in_targets() };

@@ -163,7 +163,7 @@ impl Campaigns {
     pub(crate) async fn set_carriers(
         &self,
         owner: &str,
-        stamp: u64,
+        (stamp, not_before_ms): (u64, u64),
         writes: Vec<Update>,
         author: Option<&Author>,
         deadline: Instant,
@@ -187,7 +187,7 @@ impl Campaigns {
                         fence,
                         carriers,
                         author: author.cloned(),
-                        now_ms: self.topology.clock.agreed_ms(),
+                        now_ms: self.topology.clock.agreed_ms().max(not_before_ms),
                     };
                     let reply = self.propose(shard, Kind::SetCarriers(set), "carriers", deadline).await?;
                     if reply.refusal() == Refusal::Fenced {

@@ -153,3 +153,15 @@ fn months_begin_at_midnight_utc() {
     assert_eq!([NOW_MS, february_ms - 1].map(next_month_ms), [february_ms; 2]);
     assert_eq!(next_month_ms(february_ms), february_ms + 28 * 86_400_000);
 }
+
+#[tokio::test]
+async fn a_selection_is_not_older_than_its_latest_change_unless_that_is_far_ahead() {
+    let month_ms = next_month_ms(1_800_000_000_000);
+    for (updated_ms, at_ms) in [(0, month_ms - 170), (month_ms + 72, month_ms + 72), (2 * month_ms, month_ms + 59_830)]
+    {
+        let campaign = Some(andante_campaign::proto::Campaign { updated_ms, ..Default::default() });
+        let views = vec![CarrierView { campaign, ..CarrierView::default() }];
+        let selection = Selection::new("northlight", views, 0, month_ms - 170).await;
+        assert_eq!((selection.at_ms, selection.next_month_ms), (at_ms, next_month_ms(at_ms)));
+    }
+}

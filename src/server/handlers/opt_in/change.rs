@@ -140,10 +140,11 @@ impl Job<'_> {
             // Tracks that the first half has released must not be refused as new ones.
             let room = Room { taken: taken.clone(), ..self.room(stamp) };
             let (before, mut plan) = self.plan(&room, !is_admitted).await?;
+            let order = (stamp, before.at_ms);
             let (found_first, writes) = (found.take().unwrap_or(before), std::mem::take(&mut plan.writes));
             is_admitted = true;
             *has_written |= !writes.is_empty();
-            let unwritten = campaigns.set_carriers(owner, stamp, writes, self.caller.author.as_ref(), deadline).await?;
+            let unwritten = campaigns.set_carriers(owner, order, writes, self.caller.author.as_ref(), deadline).await?;
             // New terms can have missed the carriers that were created meanwhile.
             read_directory(self.api, deadline).await?;
             let is_done = !unwritten.is_overtaken && !unwritten.is_stale && unwritten.taken.is_empty();
