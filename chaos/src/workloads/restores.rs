@@ -156,7 +156,7 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         let kind = proto::Kind::Stream.into();
         let stream = proto::Outcome { campaign, incarnation, number, kind, stream_ms: 60_000, ..Default::default() };
         let outcomes = (0..billed).map(|sequence| proto::Outcome { sequence, ..stream }).collect();
-        apply(Kind::Settle(proto::Settle { outcomes, archives: true, ..Default::default() }));
+        apply(Kind::Settle(proto::Settle { outcomes, archives: true, by_period: true, ..Default::default() }));
     }
     book.back_up().campaigns().next().expect("was created").encode_to_vec()
 }
