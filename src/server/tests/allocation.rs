@@ -148,7 +148,8 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_claim() {
-    let mut trio = Trio::start(2).await;
+    // The node stops promoting when its leader is silent for five seconds.
+    let mut trio = Trio::start_alone(2).await;
     // The limit allows e in every slate, but both tracks in only an eighth of them. That leaves f below the floor.
     set(trio.node(0), |settings| settings.listener_cost_limit = 0.01).await;
     opt_in(trio.node(0), "e").await;

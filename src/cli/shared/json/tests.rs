@@ -237,7 +237,9 @@ fn every_field_of_a_campaign_is_printed() {
         names
     };
     // A server may leave a message out: scripts see an empty one.
-    let campaign = serde_json::to_value(v1::Campaign::default()).expect("writes");
+    let (opt_in_artist, barred_tracks) = (Some(String::new()), vec![Default::default()]);
+    let campaign = v1::Campaign { opt_in_artist, barred_tracks, ..Default::default() };
+    let campaign = serde_json::to_value(campaign).expect("writes");
     assert_eq!(sorted(keys(&campaign["spec"])), sorted(names("CampaignSpec")));
     assert_eq!(sorted(keys(&campaign["ledger"])), sorted(names("Ledger")));
     assert_eq!(sorted(keys(&campaign)), sorted(names("Campaign")));
