@@ -105,7 +105,7 @@ async fn an_independent_replay_of_the_logs_gives_what_recovery_gives() {
         add_ones(&host, 30).await;
     }
     drop(host);
-    let replayed = replay_logs(&env(stores.clone()), dir.path(), &factory()).expect("replays");
+    let replayed = replay_logs(&env(stores.clone()), dir.path(), &factory(), &[]).expect("replays");
     let recovered = recover_stopped(&env(stores.clone()), dir.path(), &factory()).expect("recovers");
     assert_eq!(recovered, replayed, "without a start too");
     let host = try_start(stores, small()).await.expect("starts");

@@ -45,7 +45,7 @@ async fn restarts_and_crashes_give_exactly_what_was_acknowledged() {
 async fn replay_when_free(dir: &Path) -> Vec<u64> {
     let mut replayed = None;
     until("the log is free", || {
-        replayed = replay_logs(&Env::production(), dir, &factory()).ok();
+        replayed = replay_logs(&Env::production(), dir, &factory(), &[]).ok();
         replayed.is_some()
     })
     .await;

@@ -33,13 +33,21 @@ pub struct ReplayedShard {
 /// Replays the committed entries of a stopped node's logs into new state machines. Each replay begins at the shard's
 /// snapshot, if it has one, and ignores the durable records. The call blocks.
 ///
+/// After a crash, the records can contain entries that the log has not yet marked as committed. The replay therefore goes
+/// at least as far as the shards in `reached`.
+///
 /// Opening the log cuts off a torn tail, as a start would. Nothing else is changed.
 ///
 /// # Errors
 /// The same as for a start.
-pub fn replay_logs(env: &Env, data_dir: &Path, factory: &MachineFactory) -> Result<Vec<ReplayedShard>, StartError> {
+pub fn replay_logs(
+    env: &Env,
+    data_dir: &Path,
+    factory: &MachineFactory,
+    reached: &[ReplayedShard],
+) -> Result<Vec<ReplayedShard>, StartError> {
     let Some(stores) = StoppedStores::open(env, data_dir)? else { return Ok(Vec::new()) };
-    replay_shards(&stores, factory, |log, machine| restore_snapshot(&stores, log.group(), machine))
+    replay_shards(&stores, factory, reached, |log, machine| restore_snapshot(&stores, log.group(), machine))
 }
 
 /// Recovers the shards of a stopped node from their durable records and logs, as a start does. It opens no port and
@@ -52,7 +60,7 @@ pub fn recover_stopped(env: &Env, data_dir: &Path, factory: &MachineFactory) -> 
     let Some(stores) = StoppedStores::open(env, data_dir)? else { return Ok(Vec::new()) };
     let failed = |source| StartError::Io { what: "state store", source };
     let state = env.stores.open_state(&stores.data.part(STATE_DIR), &*env.blocking).map_err(failed)?;
-    let recovered = replay_shards(&stores, factory, |log, machine| {
+    let recovered = replay_shards(&stores, factory, &[], |log, machine| {
         let group = log.group();
         let applied = match recovery::restore_records(group, machine, &*state) {
             Ok(applied) => {
@@ -77,6 +85,7 @@ pub fn recover_stopped(env: &Env, data_dir: &Path, factory: &MachineFactory) -> 
 fn replay_shards(
     stores: &StoppedStores,
     factory: &MachineFactory,
+    reached: &[ReplayedShard],
     restore: impl Fn(&GroupLog, &mut dyn Machine) -> io::Result<Applied>,
 ) -> Result<Vec<ReplayedShard>, StartError> {
     let failed = |source| StartError::Io { what: "log", source };
@@ -88,7 +97,11 @@ fn replay_shards(
         }
         let mut machine = factory(shard);
         let start = restore(&log, &mut *machine).map_err(failed)?;
-        let applied = stores.replay(&log, &mut *machine, start, ReplayLimit::Committed).map_err(failed)?;
+        let mut applied = stores.replay(&log, &mut *machine, start, ReplayLimit::Committed).map_err(failed)?;
+        let end = reached.iter().find(|other| other.shard == shard).and_then(|other| other.applied);
+        if end > applied.last.map(|id| id.index) {
+            applied = stores.replay_until(log.group(), &mut *machine, applied, end).map_err(failed)?;
+        }
         shards.push(ReplayedShard { shard, applied: applied.last.map(|id| id.index), digest: machine.digest() });
     }
     stores.log.close().map_err(failed)?;

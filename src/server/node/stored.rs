@@ -56,8 +56,8 @@ pub async fn stored_digests(env: Env, data_dir: &Path) -> anyhow::Result<Vec<Sto
     });
     let (on_thread, dir) = (env.clone(), data_dir.to_owned());
     let read = env.blocking.call(move || {
-        let replayed = replay_logs(&on_thread, &dir, &factory)?;
-        Ok::<_, StartError>((replayed, recover_stopped(&on_thread, &dir, &factory)?))
+        let recovered = recover_stopped(&on_thread, &dir, &factory)?;
+        Ok::<_, StartError>((replay_logs(&on_thread, &dir, &factory, &recovered)?, recovered))
     });
     let (replayed, recovered) = read.await.context("reading the node's state panicked")??;
     anyhow::ensure!(!replayed.is_empty(), "there is no node in {}", data_dir.display());

@@ -73,7 +73,7 @@ impl StoppedStores {
         &self,
         log: &GroupLog,
         machine: &mut dyn Machine,
-        mut applied: Applied,
+        applied: Applied,
         limit: ReplayLimit,
     ) -> io::Result<Applied> {
         let (group, last) = (log.group(), log.last().map(|id| id.index));
@@ -81,6 +81,17 @@ impl StoppedStores {
             ReplayLimit::End => last,
             ReplayLimit::Committed => self.committed(group, &applied, last)?,
         };
+        self.replay_until(group, machine, applied, end)
+    }
+
+    /// Applies the entries after `applied`, up to the one with the index `end`.
+    pub(crate) fn replay_until(
+        &self,
+        group: GroupId,
+        machine: &mut dyn Machine,
+        mut applied: Applied,
+        end: Option<u64>,
+    ) -> io::Result<Applied> {
         self.for_each_entry(group, applied.last.map(|id| id.index), end, |entry| {
             match entry.payload {
                 EntryPayload::Blank => {}
