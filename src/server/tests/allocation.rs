@@ -174,3 +174,49 @@ async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_f
         assert_eq!(result.placement.map(|placement| placement.price_micros), Some(0), "{}", result.detail);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins() {
+    let served = Served::start().await;
+    let node = &*served.node;
+    set(node, |settings| (settings.listener_cost_limit, settings.promoted_share) = (0.5, 0.75)).await;
+    for name in ["ef", "fg"] {
+        let track_ids = name.chars().map(String::from).collect();
+        served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, ..spec(name) }).await;
+    }
+    let opt_ins = [opt_in(node, "hi").await, opt_in(node, "ij").await];
+    let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
+    let watch = v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 };
+    let mut log = feed.watch_decisions(watch).await.expect("starts").into_inner();
+    log.message().await.expect("records");
+    const REQUESTS: usize = 1_200;
+    for number in 0..REQUESTS {
+        let relevance =
+            |at: usize| if at < 4 { 1.0 - 0.01 * at as f64 } else { 0.6 + 0.001 * (number * at % 7) as f64 };
+        let candidate = |(at, track): (usize, char)| v1::Candidate { track_id: track.into(), relevance: relevance(at) };
+        let candidates = "abcdefghij".chars().enumerate().map(candidate).collect();
+        // Every third request has no slate length, and room for only two offers.
+        let (slate_length, slate_size) = if number % 3 == 0 { (0, 3) } else { (4, 0) };
+        let mut request = v1::ScoreRequest { candidates, slate_length, slate_size, ..request() };
+        // In another third, the paid campaigns leave room for the opt-ins.
+        request.candidates.retain(|candidate| number % 3 != 1 || !["e", "f"].contains(&&*candidate.track_id));
+        node.router().score(&request, deadline()).await;
+    }
+    let mut decisions: Vec<v1::DecisionRecord> = Vec::new();
+    while decisions.len() < REQUESTS {
+        decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
+    }
+    // The offers, their expected number and its variance, for paid bids without and with a slate and for opt-ins.
+    let mut sums = [[0.0_f64; 3]; 3];
+    for bid in decisions.iter().flat_map(|decision| &decision.bids) {
+        let kind = if opt_ins.contains(&bid.campaign) { 2 } else { usize::from(bid.cutoff.is_some()) };
+        let Some(p) = bid.probability else { continue };
+        let figures = [f64::from(bid.reason() == DecisionReason::Promoted), p, p * (1.0 - p)];
+        sums[kind].iter_mut().zip(figures).for_each(|(sum, figure)| *sum += figure);
+    }
+    for [offers, expected, variance] in sums {
+        assert!(variance > 10.0 && (offers - expected).abs() < 6.0 * variance.sqrt(), "{sums:?}");
+    }
+    drop((log, feed));
+    served.stop().await;
+}
