@@ -1,4 +1,4 @@
-//! Records in the target how far it has each shard's rows.
+//! Notes in the target up to which position the rows of each shard have been exported.
 //!
 //! A *record* is an empty file whose name is a position. It is written after a batch's file and before the batch is
 //! acknowledged. A target whose latest record lies before the acknowledged position is therefore an older copy. The
