@@ -7,6 +7,7 @@
 //! - [`guard`] checks every request, passes it to the console's own threads, and sets the security headers.
 //! - [`visit`] gives a handler its client, and puts its page into the [`layout`]. [`problem`] shows failures.
 //! - [`missing`] limits the wait for a cluster that does not answer, and names the parts that a page lacks.
+//! - [`root`] adds the path of a proxy to every address, so that pages need not know it.
 //! - [`fields`] reads queries and forms. [`text`] formats values and commands.
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
 
@@ -20,6 +21,7 @@ mod layout;
 mod login;
 mod missing;
 mod problem;
+mod root;
 mod settings;
 mod text;
 mod trial;
@@ -32,12 +34,14 @@ use andante_server::{handlers::Pages, work::Workload};
 use anyhow::Context as _;
 use axum::{
     Router,
+    extract::{Request, State},
     http::{StatusCode, header::CONTENT_TYPE},
-    middleware::from_fn_with_state,
+    middleware::{from_fn_with_state, map_request_with_state},
     routing::get,
 };
 
 use self::problem::Problem;
+pub(crate) use self::root::Root;
 use crate::shared::threads::Threads;
 
 /// The client needs an address, although every address leads to this node.
@@ -62,12 +66,13 @@ const ASSETS: [(&str, &str, &str); 4] = [
 ];
 
 /// How the client port is protected.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Protection {
     pub(crate) needs_token: bool,
     pub(crate) has_tls: bool,
     /// The names under which a node without tokens answers, beside IP addresses.
     pub(crate) host_names: Vec<String>,
+    pub(crate) root: Root,
 }
 
 /// What all requests share.
@@ -92,7 +97,7 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> 
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });
-        [login::routes(), campaigns::routes(), editing::routes(), trial::routes(), cluster::routes()]
+        let pages = [login::routes(), campaigns::routes(), editing::routes(), trial::routes(), cluster::routes()]
             .into_iter()
             .fold(assets, Routes::merge)
             .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
@@ -103,6 +108,17 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> 
                 )
             })
             .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
-            .with_state(console)
+            .with_state(Arc::clone(&console));
+        // The root is removed only from an address that has no page, because it may be named like one.
+        let under_root =
+            Router::new().fallback_service(pages.clone()).layer(map_request_with_state(console, remove_root));
+        pages.fallback_service(under_root)
     }))
+}
+
+async fn remove_root(State(console): State<Arc<Console>>, mut request: Request) -> Request {
+    if let Some(inside) = console.protection.root.remove_from(request.uri()) {
+        *request.uri_mut() = inside;
+    }
+    request
 }

@@ -90,9 +90,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Runs the showcase until a signal stops it.
 async fn keep(args: &Args, dir: &Path) -> anyhow::Result<()> {
-    let pages = |env: &Env| {
-        console::pages(Protection { needs_token: false, has_tls: false, host_names: vec!["localhost".into()] }, env)
-    };
+    let pages =
+        |env: &Env| console::pages(Protection { host_names: vec!["localhost".into()], ..Protection::default() }, env);
     let options = ShowcaseOptions { days: args.days, nodes: args.nodes.into(), seed: args.seed, pages };
     let mut stop = pin!(stop_signal());
     let mut showcase = tokio::select! {

@@ -56,7 +56,7 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    response
+    console.protection.root.add_to(response).await
 }
 
 fn check(protection: &Protection, request: &Request) -> Result<(), Problem> {
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     fn status(needs_token: bool, method: &str, headers: &[(&str, &str)]) -> u16 {
-        let protection = Protection { needs_token, has_tls: false, host_names: vec!["localhost".into()] };
+        let protection = Protection { needs_token, host_names: vec!["localhost".into()], ..Protection::default() };
         let request = headers.iter().fold(Request::builder().method(method), |request, (k, v)| request.header(*k, *v));
         check(&protection, &request.body(Body::empty()).unwrap())
             .map_or_else(|problem| problem.status.as_u16(), |()| 200)

@@ -33,7 +33,7 @@ use self::{
     signals::{tell_systemd, tell_when_ready},
 };
 use crate::{
-    console::{self, Protection},
+    console::{self, Protection, Root},
     shared::{failure::Failure, output::Output, threads::Threads},
 };
 use andante_server::{
@@ -185,7 +185,12 @@ async fn serve(
     let _traces = telemetry::export_traces(config.otlp_endpoint.as_deref(), instance);
     let (tls, auth) = (server_tls(&config, &node, &env).await?, config.auth_on());
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let protection = Protection { needs_token: auth, has_tls: tls.is_some(), host_names: config.certificate_names() };
+    let protection = Protection {
+        needs_token: auth,
+        has_tls: tls.is_some(),
+        host_names: config.certificate_names(),
+        root: Root::new(&config.console_path),
+    };
     // A browser cannot open an address such as 0.0.0.0.
     let host = if grpc.ip().is_unspecified() { format!("localhost:{}", grpc.port()) } else { grpc.to_string() };
     let running = Running {
