@@ -75,6 +75,7 @@ mod credentials;
 mod error;
 pub mod event;
 mod feed;
+mod forecast;
 mod health;
 mod history;
 mod hold_out;
