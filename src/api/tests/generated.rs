@@ -157,6 +157,10 @@ const PRINTED: &[&str] = &[
     "ReportFigures",
     "ReportRow",
     "ReportSummary",
+    "Attention",
+    "ListTotals",
+    "Projection",
+    "Shortfall",
     "TrackQuality",
     "UnblockTrackResponse",
     "UpdateCampaignResponse",
@@ -256,6 +260,7 @@ const READ: &[(&str, &str)] = &[
 
 /// Enums with the case of their names in JSON.
 const ENUMS: &[(&str, &str, &str)] = &[
+    ("AttentionKind", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
     ("AuthorityStage", "serde::Serialize", "snake_case"),
     ("BillableKind", "serde::Serialize, serde::Deserialize", "SCREAMING_SNAKE_CASE"),
     ("CampaignPhase", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
@@ -282,6 +287,7 @@ const ENUMS: &[(&str, &str, &str)] = &[
 
 /// Fields with an enum, which are numbers in Rust and names in JSON.
 const ENUM_FIELDS: &[(&str, &str)] = &[
+    ("Attention.kind", "AttentionKind"),
     ("Campaign.phase", "CampaignPhase"),
     ("Campaign.state", "CampaignState"),
     ("CampaignDecision.reason", "DecisionReason"),
@@ -302,6 +308,7 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
     ("ReplaceAuthorityResponse.stage", "AuthorityStage"),
     ("ReportRow.kind", "ReportRowKind"),
     ("ReversalResult.status", "ReversalStatus"),
+    ("Shortfall.condition", "DeliveryCondition"),
     ("TrackDifference.next_month", "TrackChange"),
     ("TrackDifference.this_month", "TrackChange"),
     ("WatchPacingResponse.phase", "CampaignPhase"),
@@ -314,6 +321,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
     ("Campaign.opt_in_artist", r#"skip_serializing_if = "Option::is_none""#),
     ("TrackChange.TRACK_CHANGE_UNSPECIFIED", r#"rename = "none""#),
+    ("Campaign.attention", r#"skip_serializing_if = "Option::is_none""#),
     ("Campaign.barred_tracks", r#"skip_serializing_if = "Vec::is_empty""#),
     // The command line prints them among its own warnings.
     ("ImportCampaignsResponse.warned", "skip"),

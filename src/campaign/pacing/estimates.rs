@@ -56,6 +56,7 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         opt_in_takes: pacer.uptake.takes,
         floor_due: pacer.uptake.due,
         floor_deficit: pacer.uptake.deficit,
+        ..PacingEstimates::default()
     }
     .encode_to_vec()
 }

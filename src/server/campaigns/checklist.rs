@@ -139,7 +139,7 @@ impl Campaigns {
             projected_micros: projected_micros.min(budget_micros).min(within_caps_micros).max(settled_micros),
             tracks,
             counts_plays: campaign.spec.counts_plays,
-            floor_factor: None,
+            ..v1::ExplainCampaignResponse::default()
         })
     }
 }

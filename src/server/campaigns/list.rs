@@ -295,6 +295,7 @@ impl List {
             search: filter.search.unwrap_or_default(),
             phase: filter.phase.unwrap_or_default().into(),
             behind_at_ms,
+            ..Default::default()
         }
     }
 }
@@ -309,7 +310,16 @@ mod tests {
     fn entry(name: &str, bytes: usize) -> Entry {
         let spec = proto::Spec { name: name.into(), tracks: vec!["t".repeat(bytes)], ..Default::default() };
         let campaign = Arc::new(proto::Campaign { spec: Some(spec), ..Default::default() });
-        Entry::new(0, CampaignView { campaign, open_allowances: 0, explanation: String::new(), planned_micros: None })
+        Entry::new(
+            0,
+            CampaignView {
+                campaign,
+                open_allowances: 0,
+                explanation: String::new(),
+                planned_micros: None,
+                attention: None,
+            },
+        )
     }
 
     fn page(campaigns: &[(&str, usize)], complete_until: Option<&str>, limit: usize) -> (String, bool) {

@@ -45,7 +45,7 @@ use crate::{
     topology::Topology,
     work::Workload,
 };
-use andante_api::v1::CampaignPhase;
+use andante_api::v1::{Attention, CampaignPhase};
 use andante_campaign::proto;
 
 /// One node's access to the campaigns of the whole cluster.
@@ -83,6 +83,8 @@ pub struct CampaignView {
     pub explanation: String,
     /// What should have been billed by now. Nodes before feature level 4 do not send it.
     pub planned_micros: Option<u64>,
+    /// Why somebody should look at it.
+    pub attention: Option<Attention>,
 }
 
 impl CampaignView {

@@ -356,7 +356,13 @@ impl Campaigns {
     fn deleted_here(&self, name: &str) -> Option<CampaignView> {
         let shard = self.topology.shards.get(self.shard_of(name))?;
         let campaign = shard.book().deleted_campaign(name).cloned()?;
-        Some(CampaignView { campaign, open_allowances: 0, explanation: "deleted".into(), planned_micros: None })
+        Some(CampaignView {
+            campaign,
+            open_allowances: 0,
+            explanation: "deleted".into(),
+            planned_micros: None,
+            attention: None,
+        })
     }
 
     pub(super) fn pacing_here(&self, name: &str) -> Option<PacingView> {
@@ -403,7 +409,7 @@ impl Campaigns {
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });
-        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros }
+        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention: None }
     }
 }
 
@@ -427,12 +433,14 @@ pub(super) fn unavailable(reason: String) -> ReadError {
 }
 
 fn view_to_wire(view: CampaignView) -> v1::CampaignView {
-    let CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
+    let CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
+    let attention = attention.map(|attention| attention.encode_to_vec());
     let campaign = Arc::unwrap_or_clone(campaign);
-    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros }
+    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros, attention }
 }
 
 pub(super) fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
-    let v1::CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
-    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros })
+    let v1::CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
+    let attention = attention.and_then(|bytes| andante_api::v1::Attention::decode(bytes.as_slice()).ok());
+    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros, attention })
 }

@@ -152,6 +152,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
                 order: order.into(),
                 total: behind_at_ms.map(|_| listed.total),
                 missing_shards: listed.missing.iter().map(|shard| shard.0).collect(),
+                ..Default::default()
             })
         })
         .await

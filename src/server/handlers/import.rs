@@ -662,6 +662,7 @@ mod tests {
         let state = proto::State::Active.into();
         let campaign = proto::Campaign { spec: Some(spec), state, settled_micros: 4, ..Default::default() };
         CampaignView {
+            attention: None,
             campaign: Arc::new(campaign),
             open_allowances: 0,
             explanation: String::new(),

@@ -97,6 +97,7 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         pause_locked: view.campaign.pause_locked,
         opt_in_artist: spec.as_ref().and_then(|spec| Some(spec.opt_in.as_ref()?.artist.clone())),
         barred_tracks: view.campaign.bars.iter().map(barred).collect(),
+        attention: view.attention.clone(),
         planned_micros: view.planned_micros.map(in_money),
         planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }
@@ -245,6 +246,7 @@ mod tests {
             ..Default::default()
         };
         let view = CampaignView {
+            attention: None,
             campaign: Arc::new(campaign),
             open_allowances: 2,
             explanation: "paused".into(),
