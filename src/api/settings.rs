@@ -79,12 +79,12 @@ pub static SETTINGS: &[Setting] = settings! {
             "Labels", "For finding and grouping campaigns, such as genre=folk, lang=sv.";
         11 billable: Billable, Fixed, level 1, option "billable", column 10 "billable",
             "Billed for", "What the owner pays for. It cannot be changed later.";
-        17 frequency_window_ms: Duration, Optional, level 1, option "frequency-window-ms",
+        17 frequency_window_ms: Duration, Optional, level 1, option "frequency-window",
             column 16 "frequency_window_ms",
             "Frequency window", "The period of the frequency cap. Empty means 1 day.";
-        12 min_stream_ms: Duration, Optional, level 1, option "min-stream-ms", column 11 "min_stream_ms",
+        12 min_stream_ms: Duration, Optional, level 1, option "min-stream", column 11 "min_stream_ms",
             "Minimum stream", "How long a play must last to count. Empty means 30 seconds.";
-        13 hold_ms: Duration, Optional, level 1, option "hold-ms", column 12 "hold_ms",
+        13 hold_ms: Duration, Optional, level 1, option "hold", column 12 "hold_ms",
             "Hold time", "How long a placement can be billed. Empty means 45 minutes.";
         25 late_window_ms: Window, Optional, level 4, option "late-window", column 25 "late_window",
             "Late window" in "after the hold time",

@@ -4,7 +4,9 @@ mod commands;
 mod console;
 #[cfg(test)]
 mod examples;
+mod groups;
 mod shared;
+mod units;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
@@ -33,7 +35,7 @@ struct Cli {
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node.
+    /// Start a node.
     ///
     /// By default the node keeps its data in ./andante-data. It serves gRPC and the console on 127.0.0.1:7400, metrics
     /// and health checks on 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Options override environment variables
@@ -46,7 +48,7 @@ enum Command {
     ///
     /// The selection renews each month until it is changed. Opt-ins share the listener cost that paid campaigns leave.
     OptIn(opt_in::Args),
-    /// Report spend, plan and outcomes, or print a statement.
+    /// Show spend, plan and outcomes for a period, or print a statement.
     ///
     /// A play counts for the day on which its track was placed, in the campaign's time zone. Money counts for the owner
     /// who was billed. Deleted campaigns are included.
@@ -75,9 +77,10 @@ enum Command {
     /// exits with code 4 if a quote was refused, and with code 5 if a quote is UNAVAILABLE and may be claimed again.
     /// Code 6 means that the answer was lost. Any tokens in it never bill.
     Claim(claim::Args),
-    /// Report what listeners did with placements.
+    /// Report what listeners did with placements, which bills their plays.
     ///
-    /// It is safe to report the same outcome again, because a token is billed at most once.
+    /// The command calls the RPC `Report`. It is safe to report the same outcome again, because a token is billed
+    /// at most once.
     Outcome(outcome::Args),
     /// Bill a play log from a file, a pipe, a directory or a bucket.
     ///
@@ -107,7 +110,7 @@ enum Command {
     Cluster(cluster::Args),
     /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
     Backup(backup::Args),
-    /// Show a node's version and limits, or confirm that its clock is right.
+    /// Ask one running node for its version and limits, or confirm that its clock is right.
     Server(server::Args),
     /// Manage access tokens, join tokens, the certificate authority and signing keys.
     Access(access::Args),
@@ -138,7 +141,8 @@ enum Command {
     /// Campaigns of all sizes compete for listeners, and some of them promote the same tracks. The report shows what
     /// they delivered, whether equal campaigns got equal shares, and how spend followed traffic from hour to hour. The
     /// command exits with code 1 if a budget was overspent.
-    Market(market::Args),
+    #[command(alias = "market")]
+    Simulate(market::Args),
     /// Print a completion script for a shell.
     Completions(completions::Args),
     /// Write the manual pages.
@@ -160,7 +164,7 @@ pub fn command(commit: &str) -> clap::Command {
         version.push_str(" WITH SEEDED BUGS, only for checking the tests");
     }
     // Clap takes only static text, and a process asks once.
-    Cli::command().version(&*version.leak())
+    groups::apply(Cli::command()).version(&*version.leak())
 }
 
 #[cfg(test)]
@@ -169,7 +173,11 @@ fn parse(args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), cla
 }
 
 fn parse_as(command: clap::Command, args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
-    let matches = command.try_get_matches_from(args)?;
+    let args: Vec<OsString> = args.into_iter().collect();
+    let matches = command.try_get_matches_from(&args)?;
+    if let Some(message) = units::missing(&args) {
+        return Err(clap::Error::raw(clap::error::ErrorKind::ValueValidation, message + "\n"));
+    }
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
     Ok((cli, Wording::of_command(&Cli::command(), &matches)))
 }
@@ -231,7 +239,7 @@ impl Command {
             Command::Replay(args) => Box::pin(replay::run(args)).await,
             Command::Bench(args) => Box::pin(bench::run(args)).await,
             Command::Backtest(args) => tokio::task::spawn_blocking(move || backtest::run(&args)).await?,
-            Command::Market(args) => Box::pin(market::run(args)).await,
+            Command::Simulate(args) => Box::pin(market::run(args)).await,
             Command::Completions(args) => completions::run::<Cli>(&args),
             Command::Man(args) => man::run::<Cli>(&args),
             Command::Debug(args) => Box::pin(debug::run(args)).await,
@@ -259,7 +267,7 @@ impl Command {
             Command::Backup(args) => args.json(),
             Command::Server(args) => args.json(),
             Command::Backtest(args) => args.json,
-            Command::Market(args) => args.common.json,
+            Command::Simulate(args) => args.common.json,
             Command::Access(args) => args.json(),
             Command::Demo(args) => args.json,
             Command::Replay(args) => args.json,

@@ -127,12 +127,12 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
 
     let (code, updated, _) = node.andante(&["campaign", "update", "c1", "--budget-micros", "6000000", "--json"]);
     assert_eq!((code, &updated["campaign"]["spec"]["budget_micros"]), (0, &Value::from(6_000_000)));
-    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--etag", "1-1", "--hold-ms", "400000"]);
+    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--etag", "1-1", "--hold", "400000"]);
     assert_eq!(code, 4);
     assert!(error.contains("the current etag is 1-2"), "{error}");
-    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "20000"]);
+    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold", "20000"]);
     assert!(code == 0 && error.contains("a hold time of at least 35 seconds"), "{code}: {error}");
-    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "60000"]);
+    let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold", "60000"]);
     assert!(code == 0 && error.starts_with("warning: the hold time is 1 minute"), "{code}: {error}");
     let (code, paused, _) = node.andante(&["campaign", "pause", "c1", "--json"]);
     assert_eq!((code, &paused["campaign"]["state"]), (0, &Value::from("PAUSED")));
@@ -264,10 +264,10 @@ fn errors_name_what_was_typed_and_give_amounts_in_both_units() {
         ("campaign update c --price 6", 4, "--budget: must be at least as high as the price, which is 6.00"),
         ("campaign update c --price 0 --dry-run", 4, "failed: --price: is required and must be at least 0.000001"),
         ("campaign update --for-owner label --end -1h", 4, "--end: must be in the future"),
-        ("campaign update c --hold-ms 2h", 4, "--hold-ms: must be from 10 seconds to 1 hour"),
-        ("campaign update c --hold-ms 5", 4, "--hold-ms: must be from 10 seconds to 1 hour"),
+        ("campaign update c --hold 2h", 4, "--hold: must be from 10 seconds to 1 hour"),
+        ("campaign update c --hold 5", 4, "--hold: must be from 10 seconds to 1 hour"),
         ("campaign update c --market UK", 4, "--market: \"UK\" is not an ISO 3166-1 country code"),
-        ("campaign update c --hold-ms 1m", 0, "warning: the hold time is 1 minute, which is shorter"),
+        ("campaign update c --hold 1m", 0, "warning: the hold time is 1 minute, which is shorter"),
         (
             "campaign update c --price 2",
             0,
@@ -309,12 +309,12 @@ fn the_help_gives_the_defaults_that_a_new_campaign_gets() {
     let plain = node.create("plain", &typed);
     let fields = [
         ("--billable", "billable"),
-        ("--min-stream-ms", "min_stream_ms"),
-        ("--hold-ms", "hold_ms"),
+        ("--min-stream", "min_stream_ms"),
+        ("--hold", "hold_ms"),
         ("--relevance-floor", "relevance_floor"),
         ("--relative-floor", "relative_floor"),
         ("--boost-cap", "boost_cap"),
-        ("--frequency-window-ms", "frequency_window_ms"),
+        ("--frequency-window", "frequency_window_ms"),
         ("--expected-billable-share", "expected_billable_share"),
     ];
     for (option, _) in fields {
@@ -498,9 +498,9 @@ fn commands_end_when_nobody_reads_them_and_write_no_control_codes() {
     let node = Node::start();
     node.create("a", &["--track", "t"]);
     for args in [
-        &["campaign", "watch", "a", "--interval-ms", "100"][..],
-        &["campaign", "watch", "a", "--interval-ms", "100", "--json"],
-        &["cluster", "status", "--watch", "--every-ms", "1000"],
+        &["campaign", "watch", "a", "--every", "100"][..],
+        &["campaign", "watch", "a", "--every", "100", "--json"],
+        &["cluster", "status", "--watch", "--every", "1000"],
     ] {
         let mut watching = node.command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("starts");
         let mut line = String::new();

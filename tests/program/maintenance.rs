@@ -49,7 +49,7 @@ fn a_node_in_maintenance_keeps_its_replicas_and_leads_nothing_even_after_a_resta
     let status = cluster.until_status("the node to still lead nothing", is_idle);
     assert!(status.notes.iter().any(|note| note.text.contains("maintenance") && note.text.contains("new kernel")));
 
-    cluster.command(0, &["cluster", "uncordon", &node]);
+    cluster.command(0, &["cluster", "end-maintenance", &node]);
     assert!(cluster.until_balanced().shards.iter().any(|shard| shard.leader == id));
 }
 

@@ -158,6 +158,22 @@ fn every_released_command_and_option_keeps_its_names_default_and_variables() {
 }
 
 #[test]
+fn the_help_and_the_completions_offer_the_new_names() {
+    let text = |line: &str| {
+        String::from_utf8(Command::new(ANDANTE).args(line.split(' ')).output().expect("runs").stdout).expect("text")
+    };
+    for (line, new, old) in [
+        ("cluster --help", "  rebalance ", "  apply "),
+        ("cluster apply --help", "andante cluster rebalance", "andante cluster apply"),
+        ("campaign create --help", "--hold <TIME>", "--hold-ms"),
+        ("completions bash", "--min-stream ", "--min-stream-ms"),
+    ] {
+        let text = text(line);
+        assert!(text.contains(new) && !text.contains(old), "{line}");
+    }
+}
+
+#[test]
 fn a_listing_allows_additions_and_new_names_but_no_removal_or_change() {
     let program = |bench: clap::Command| built(clap::Command::new("andante").subcommand(bench));
     let bench = |args: &[Arg]| clap::Command::new("bench").args(args);

@@ -94,7 +94,7 @@ const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "clu
 /// Crates with the order of their modules: each imports only those before it. (Between crates the compiler checks it.)
 const LAYERS: &[(&str, &[&str])] = &[
     ("cluster/src", &["fatal", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"]),
-    ("src/cli", &["shared", "console", "commands", "examples"]),
+    ("src/cli", &["shared", "console", "commands", "groups", "units", "examples"]),
     (
         "src/ingest",
         &[

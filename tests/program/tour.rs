@@ -82,7 +82,7 @@ fn the_tour_bills_one_stream_once_and_prints_what_the_readme_shows() {
 fn the_guide_describes_exactly_the_settings_that_campaign_create_takes() {
     /// These flags say how the command runs. They are not settings of the campaign.
     const OTHER_FLAGS: [&str; 10] =
-        ["file", "request-id", "addr", "token", "token-file", "ca", "json", "timeout-ms", "help", "version"];
+        ["file", "request-id", "addr", "token", "token-file", "ca", "json", "timeout", "help", "version"];
     /// Returns the names of the long flags in a text, sorted and without repeats.
     fn flags(text: &str) -> Vec<&str> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');

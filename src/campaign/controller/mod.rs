@@ -1,7 +1,7 @@
 //! The rules of a campaign's actor, as one pure function: [`Controller::step`].
 //!
 //! A step takes the time, the campaign and what its cells observed. It returns the weights to score with, the grants to
-//! propose, a checkpoint and the time of the next wake-up. A node's actors and `andante market` both run it.
+//! propose, a checkpoint and the time of the next wake-up. A node's actors and `andante simulate` both run it.
 //!
 //! | question | answered by |
 //! |---|---|

@@ -43,9 +43,10 @@ pub(crate) struct Args {
     /// Run the load for this many seconds before each measurement begins.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=600))]
     warm_up: u32,
-    /// A score request or a claim fails if it has no reply after this many milliseconds.
-    #[arg(long, default_value_t = 250, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=60_000))]
-    timeout_ms: u32,
+    /// A score request or a claim fails if it has no reply after this time, such as 1s. The default is in milliseconds.
+    #[arg(long = "timeout", alias = "timeout-ms", value_name = "TIME")]
+    #[arg(default_value_t = 250, value_parser = typed::milliseconds_within::<1, 60_000>)]
+    timeout_ms: u64,
     /// Number of connections to each node.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     connections: u8,
@@ -123,7 +124,7 @@ impl Args {
         }
         let seconds = |seconds: u32| Duration::from_secs(seconds.into());
         let mut client = self.reach.config()?;
-        client.deadlines.score = Duration::from_millis(self.timeout_ms.into());
+        client.deadlines.score = Duration::from_millis(self.timeout_ms);
         client.deadlines.claim = client.deadlines.score;
         Ok(Options {
             client,

@@ -154,7 +154,7 @@ enum Command {
     /// offers that rankers claim.
     #[command(after_help = "Examples:
   andante campaign watch spring-ep
-  andante campaign watch spring-ep --interval-ms 5s --count 12")]
+  andante campaign watch spring-ep --every 5s --count 12")]
     Watch(watch::Args),
 }
 

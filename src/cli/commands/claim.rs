@@ -55,9 +55,9 @@ pub(crate) struct Args {
     /// with repeated hold-outs and after a change of the share. It implies --measures-lift.
     #[arg(long, value_name = "SHARE")]
     hold_out_share: Option<f64>,
-    /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. They then have
-    /// no late window, so a later play is free. Default: each campaign's hold time.
-    #[arg(long = "hold", visible_alias = "hold-ms", value_parser = typed::milliseconds)]
+    /// Shorten the time in which the placements can be billed, such as to 5m. They then have no late window, so a later
+    /// play is free. Default: each campaign's hold time.
+    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// The number of tracks in the slate. At most the cluster's promoted share of them is placed. Default: no limit.
     #[arg(long, value_name = "N", value_parser = typed::count)]

@@ -31,7 +31,7 @@ enum Command {
     /// cluster is healthy, 10 if it is degraded, and 11 if a shard or the directory does not answer.
     #[command(after_help = "Examples:
   andante cluster status
-  andante cluster status --watch --every-ms 5s")]
+  andante cluster status --watch --every 5s")]
     Status(status::Args),
     /// List the nodes with their zones, replicas, load and status.
     #[command(after_help = "Examples:
@@ -56,9 +56,10 @@ enum Command {
     Plan(operation::Plan),
     /// Rebalance the cluster, so that all nodes have about the same load.
     #[command(after_help = "Examples:
-  andante cluster apply --wait
-  andante cluster apply plan.json --wait")]
-    Apply(operation::Apply),
+  andante cluster rebalance --wait
+  andante cluster rebalance plan.json --wait")]
+    #[command(alias = "apply")]
+    Rebalance(operation::Apply),
     /// Move a replica of a shard from one node to another.
     #[command(after_help = "Examples:
   andante cluster move 0 --from 3 --to 4 --wait
@@ -83,13 +84,15 @@ enum Command {
     Cordon(operation::Cordon),
     /// Put a node into maintenance, in which it keeps its replicas but leads nothing.
     ///
-    /// This also works with three nodes, and lasts through restarts until you uncordon the node.
+    /// This also works with three nodes, and lasts through restarts until you run `cluster end-maintenance`.
     #[command(after_help = "Examples:
   andante cluster maintain 2 --reason \"new kernel\" --wait")]
     Maintain(operation::OnNode),
-    /// Allow new replicas and leaderships on a node again after a cordon, a drain or maintenance.
+    /// Put a node back into service after a cordon, a drain or maintenance (also called `end-maintenance`).
     #[command(after_help = "Examples:
-  andante cluster uncordon 4")]
+  andante cluster uncordon 4
+  andante cluster end-maintenance 2")]
+    #[command(visible_alias = "end-maintenance")]
     Uncordon(operation::OnNode),
     /// Drain a running node and remove it from the cluster.
     ///
@@ -173,7 +176,7 @@ impl Args {
             Command::Status(args) => args.common.json,
             Command::Nodes(common) | Command::Shards(common) | Command::Activity(common) => common.json,
             Command::Plan(args) => args.common.json,
-            Command::Apply(args) => args.how.common.json,
+            Command::Rebalance(args) => args.how.common.json,
             Command::Move(args) => args.how.common.json,
             Command::Transfer(args) => args.how.common.json,
             Command::Cordon(args) => args.how.common.json,
@@ -198,7 +201,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Shards(common) => status::shards(&common).await,
         Command::Activity(common) => activity::run(&common).await,
         Command::Plan(args) => operation::plan(args).await,
-        Command::Apply(args) => operation::apply(args).await,
+        Command::Rebalance(args) => operation::apply(args).await,
         Command::Move(args) => operation::move_replica(args).await,
         Command::Transfer(args) => operation::transfer(args).await,
         Command::Drain(args) => operation::on_node(OperationKind::Drain, args).await,

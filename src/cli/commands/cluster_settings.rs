@@ -162,8 +162,8 @@ fn describe(shown: &Shown) -> String {
         return table.to_string();
     }
     format!(
-        "{table}\n\nThe cluster has no limit on what promotion costs listeners. Try one on your own traffic with `andante market \
-         --replay`, and set it with `--set listener_cost_limit=0.01`."
+        "{table}\n\nThe cluster has no limit on what promotion costs listeners. Try one on your own traffic with \
+         `andante simulate --replay`, and set it with `--set listener_cost_limit=0.01`."
     )
 }
 

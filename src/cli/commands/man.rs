@@ -33,6 +33,7 @@ mod tests {
         let page = |name: &str| std::fs::read_to_string(out.join(name)).expect("a page");
         assert!(page("andante.1").contains("Exit codes"), "{}", page("andante.1"));
         assert!(page("andante-campaign-create.1").contains("budget"));
+        assert!(page("andante-cluster-rebalance.1").contains("Rebalance"));
         assert!(page("andante-debug-bundle.1").contains("secrets"));
         assert!(!out.join("andante-man.1").exists(), "hidden commands have none");
     }

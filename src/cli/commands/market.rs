@@ -1,4 +1,4 @@
-//! `andante market`: many campaigns on the pacing code, offline or on a cluster.
+//! `andante simulate`: many campaigns on the pacing code, offline or on a cluster.
 
 use std::{
     io::{Write, stdout},
@@ -30,16 +30,16 @@ use crate::shared::{
 /// The largest sheet of campaigns.
 const SHEET_BYTES_MAX: u64 = 256 << 20;
 
-/// Options of `andante market`.
+/// Options of `andante simulate`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante market
-  andante market --slots
-  andante market --days 7 --nodes 5 --requests 300000
-  andante market --flight 2h --plays 10-100 --reports complete
-  andante market --slate-length 10 --cost-limit 1%
-  andante market --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
-  andante market --live --flight 10m --campaigns 50 --requests 6000 --disliked 0.2")]
+  andante simulate
+  andante simulate --slots
+  andante simulate --days 7 --nodes 5 --requests 300000
+  andante simulate --flight 2h --plays 10-100 --reports complete
+  andante simulate --slate-length 10 --cost-limit 1%
+  andante simulate --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
+  andante simulate --live --flight 10m --campaigns 50 --requests 6000 --disliked 0.2")]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]

@@ -1,5 +1,5 @@
-//! `andante cluster` plan, apply, move, transfer, drain, cordon, maintain, uncordon, decommission, replace, replicate,
-//! ops, events.
+//! `andante cluster` plan, rebalance, move, transfer, drain, cordon, maintain, uncordon, decommission, replace,
+//! replicate, ops, events.
 
 mod change;
 mod follow;
@@ -139,7 +139,7 @@ pub(super) struct Transfer {
 /// A plan to show.
 #[derive(Debug, clap::Args)]
 pub(super) struct Plan {
-    /// Also save the plan in this file, which you can pass to `andante cluster apply`.
+    /// Also save the plan in this file, which you can pass to `andante cluster rebalance`.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]

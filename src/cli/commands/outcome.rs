@@ -26,8 +26,8 @@ const SHORT_MS: u64 = 1_000;
 /// Options of `andante outcome`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante outcome TOKEN --kind stream --stream-ms 3m --last
-  andante outcome TOKEN --kind skip --stream-ms 12s --last
+  andante outcome TOKEN --kind stream --length 3m --last
+  andante outcome TOKEN --kind skip --length 12s --last
   andante outcome TOKEN --kind not-used
   andante outcome --file events.csv")]
 pub(crate) struct Args {
@@ -38,11 +38,11 @@ pub(crate) struct Args {
     /// What happened to the placements. Required unless --file is given.
     #[arg(long, value_enum, ignore_case = true, required_unless_present = "file")]
     kind: Option<OutcomeKind>,
-    /// How long the track was played, in milliseconds or with a unit such as 3m. Required with --kind stream and
-    /// with --last.
-    #[arg(long, value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
+    /// How long the track was played, such as 187s or 3m. Required with --kind stream and with --last.
+    #[arg(long = "length", alias = "stream-ms", value_name = "TIME")]
+    #[arg(value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
     stream_ms: Option<u64>,
-    /// Mark this as the last report of the play, with --stream-ms as its total length. If the play does not bill, its
+    /// Mark this as the last report of the play, with --length as its total length. If the play does not bill, its
     /// money is freed at once.
     #[arg(long)]
     last: bool,
@@ -129,7 +129,7 @@ impl Args {
         let events: Result<Vec<_>, String> = match (&self.file, self.kind) {
             (Some(path), _) => return read_outcomes(path).map_err(refused),
             (None, Some(kind)) if self.stream_ms.is_none() && needs_length(kind, self.last) => {
-                Err("--last needs the play's total length. Add --stream-ms".to_owned())
+                Err("--last needs the play's total length. Add --length".to_owned())
             }
             (None, Some(kind)) => {
                 let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));

@@ -85,10 +85,9 @@ pub(crate) struct Args {
     /// Default: the share applies to the candidates.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_size: Option<u32>,
-    /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. They then have
-    /// no late window, so a later play is free. With --offers, give it to `andante claim` instead. Default: each
-    /// campaign's hold time.
-    #[arg(long, value_parser = typed::milliseconds)]
+    /// Shorten the time in which the placements can be billed, such as to 5m. They then have no late window, so a later
+    /// play is free. With --offers, give it to `andante claim` instead. Default: each campaign's hold time.
+    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// The name of the model that computed the relevances. Default: none.
     #[arg(long)]
@@ -267,8 +266,8 @@ mod tests {
         assert_eq!(changed(&[]), plain());
         assert_eq!(changed(&["--slots", "0"]), ScoreRequest { slots: 0, ..plain() });
         assert_eq!(changed(&["--surface", "radio"]), ScoreRequest { surface: "radio".into(), ..plain() });
-        assert_eq!(changed(&["--hold-ms", "0"]), ScoreRequest { hold_ms: 0, ..plain() });
-        assert_eq!(changed(&["--hold-ms", "5m"]), ScoreRequest { hold_ms: 300_000, ..plain() });
+        assert_eq!(changed(&["--hold", "0"]), ScoreRequest { hold_ms: 0, ..plain() });
+        assert_eq!(changed(&["--hold", "5m"]), ScoreRequest { hold_ms: 300_000, ..plain() });
         assert_eq!(changed(&["--market", "no"]), ScoreRequest { market: "NO".into(), ..plain() });
         assert_eq!(changed(&["--listener", "ben"]), ScoreRequest { listener_id: "ben".into(), ..plain() });
         assert_eq!(changed(&["--model", ""]), ScoreRequest { model: String::new(), ..plain() });

@@ -84,12 +84,11 @@ pub(crate) struct SpecArgs {
     /// What the owner pays for. This cannot be changed later. Default for a new campaign: stream.
     #[arg(long, value_enum, ignore_case = true)]
     billable: Option<BillableKind>,
-    /// How long a play must last to count as a stream, in milliseconds or with a unit. Default for a new campaign: 30s.
-    #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
+    /// How long a play must last to count as a stream. Default for a new campaign: 30s.
+    #[arg(long = "min-stream", alias = "min-stream-ms", value_name = "TIME", value_parser = typed::milliseconds)]
     min_stream_ms: Option<u64>,
-    /// How long a placement can be billed after it is handed out, from 10s to 1h, in milliseconds or with a unit.
-    /// Default for a new campaign: 45m.
-    #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
+    /// How long a placement can be billed after it is handed out, from 10s to 1h. Default for a new campaign: 45m.
+    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// How long after the hold time a play can still be billed or reversed, such as 7d, at most 35d, or `none`. A late
     /// play bills only if money is left. Default for a new campaign: the cluster's setting.
@@ -109,9 +108,9 @@ pub(crate) struct SpecArgs {
     /// means no limit.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     frequency_cap: Option<u32>,
-    /// The period that --frequency-cap applies to, from 1m to 7d, in milliseconds or with a unit. Default for a new
-    /// campaign: 1d.
-    #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
+    /// The period that --frequency-cap applies to, from 1m to 7d. Default for a new campaign: 1d.
+    #[arg(long = "frequency-window", alias = "frequency-window-ms", value_name = "TIME")]
+    #[arg(value_parser = typed::milliseconds)]
     frequency_window_ms: Option<u64>,
     /// The share of placements that you expect to be billed, above 0 and at most 1. Pacing uses it until it has
     /// measured the real share. Default for a new campaign: 0.5.
@@ -308,8 +307,8 @@ mod tests {
             (&["--end", "2027-11-07T00:00:00[America/New_York]"], "end_ms", json!(1_825_560_000_000u64)),
             (&["--end", "1803859200000"], "end_ms", json!(1_803_859_200_000u64)),
             (&["--billable", "IMPRESSION"], "billable", json!("IMPRESSION")),
-            (&["--min-stream-ms", "30000"], "min_stream_ms", json!(30_000)),
-            (&["--hold-ms", "45m"], "hold_ms", json!(2_700_000)),
+            (&["--min-stream", "30s"], "min_stream_ms", json!(30_000)),
+            (&["--hold", "45m"], "hold_ms", json!(2_700_000)),
             (&["--late-window", "7d"], "late_window_ms", json!(604_800_000)),
             (&["--late-window", "none"], "late_window_ms", json!(0)),
             (&["--relevance-floor", "0,5"], "relevance_floor", json!(0.5)),
@@ -348,7 +347,7 @@ mod tests {
             (&["--end", "2026-05-01"], "--end: \"2026-05-01\" has no time zone. Add --time-zone"),
             (&["--end", "01/05/2026", "--time-zone", "UTC"], "could mean 2026-05-01 or 2026-01-05"),
             (&["--end", "tomorrow"], "is not a time like"),
-            (&["--hold-ms", "long"], "long"),
+            (&["--hold", "long"], "long"),
             (&["--frequency-cap", "5000000000"], "too large"),
             (&["--billable", "click"], "impression, stream"),
         ];

@@ -24,7 +24,8 @@ pub(super) struct Args {
     #[arg(long)]
     watch: bool,
     /// Time between updates with --watch, from 1s to 60s. A number without a unit means milliseconds.
-    #[arg(long, default_value_t = 2_000, value_parser = typed::milliseconds_within::<1_000, 60_000>)]
+    #[arg(long = "every", alias = "every-ms", value_name = "TIME")]
+    #[arg(default_value_t = 2_000, value_parser = typed::milliseconds_within::<1_000, 60_000>)]
     every_ms: u64,
     #[command(flatten)]
     pub(super) common: Common,

@@ -163,7 +163,7 @@ impl From<ConfigError> for Failure {
             ConfigError::AddressCount(_) | ConfigError::Address { .. } => "--addr",
             ConfigError::NoCa(_) | ConfigError::Ca(_) => "--ca",
             ConfigError::Token | ConfigError::TokenInClear(_) => "--token",
-            ConfigError::Deadline => "--timeout-ms",
+            ConfigError::Deadline => "--timeout",
         };
         Failure::usage(format!("{flag}: {error}"))
     }
@@ -177,8 +177,9 @@ pub(crate) struct Common {
     /// Print JSON instead of text.
     #[arg(long)]
     pub(crate) json: bool,
-    /// How long to wait for each call to the cluster, in milliseconds or with a unit such as 5s.
-    #[arg(long, default_value_t = 10_000, value_parser = typed::milliseconds_within::<1, 600_000>)]
+    /// How long to wait for each call to the cluster, such as 5s. The default is in milliseconds.
+    #[arg(long = "timeout", alias = "timeout-ms", value_name = "TIME")]
+    #[arg(default_value_t = 10_000, value_parser = typed::milliseconds_within::<1, 600_000>)]
     #[arg(help_heading = HEADING)]
     timeout_ms: u64,
 }

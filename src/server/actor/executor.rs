@@ -1,4 +1,4 @@
-//! Runs a campaign's controller on its cell. It has no task, clock or log, so `andante market` uses it too.
+//! Runs a campaign's controller on its cell. It has no task, clock or log, so `andante simulate` uses it too.
 
 use std::sync::Arc;
 

@@ -276,13 +276,13 @@ fn each_trouble_has_its_sentence_and_its_command() {
              permanently lost, replace it",
             "andante cluster replace 3",
         ),
-        (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --phase finished"),
+        (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --state finished"),
         (4, full, "the disk of node 2 (n2:1) is nearly full. ", "andante cluster drain 2"),
         (
             3,
             |view| view.condition(1).disk_full = true,
             "the disk of node 1 (n1:1) is full. It gives up its leaderships if it can",
-            "andante campaign list --phase finished",
+            "andante campaign list --state finished",
         ),
         (
             3,

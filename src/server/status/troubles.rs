@@ -94,7 +94,8 @@ impl Shown<'_> {
                 true => format!("{name} leads nothing because it was put into maintenance by {by}{why}"),
                 false => format!("{name} receives no new replicas because it was cordoned by {by}{why}"),
             };
-            Some(remark(text, format!("andante cluster uncordon {}", node.node_id)))
+            let verb = if cordon.maintenance { "end-maintenance" } else { "uncordon" };
+            Some(remark(text, format!("andante cluster {verb} {}", node.node_id)))
         });
         self.pair().into_iter().chain(self.held_upgrade()).chain(cordoned).collect()
     }
@@ -246,7 +247,7 @@ impl Shown<'_> {
                         remark(format!("{what}. {effect}. Add disk space, or drain the node"), drain())
                     } else {
                         let text = format!("{what}. {effect}. Add disk space, or delete finished campaigns");
-                        remark(text, "andante campaign list --phase finished")
+                        remark(text, "andante campaign list --state finished")
                     }
                 }
                 Ailment::DiskSlow => {
@@ -310,7 +311,7 @@ impl Shown<'_> {
                     remark(text, explain(group))
                 }
                 (None, Some(shard)) if self.is_moving(shard) => return None,
-                (None, Some(_)) => remark(format!("{what} has too few replicas"), "andante cluster apply"),
+                (None, Some(_)) => remark(format!("{what} has too few replicas"), "andante cluster rebalance"),
                 (None, None) => {
                     remark(format!("{what} has too few replicas. The cluster adds them automatically"), WATCH)
                 }

@@ -23,12 +23,9 @@ use crate::{
     },
 };
 
-/// Each operation with its name in the query and its subcommand of `andante cluster`.
-const KINDS: [(OperationKind, &str, &str); 3] = [
-    (OperationKind::Rebalance, "rebalance", "apply"),
-    (OperationKind::Drain, "drain", "drain"),
-    (OperationKind::Maintain, "maintain", "maintain"),
-];
+/// Each operation with its name in the query, which is also its subcommand of `andante cluster`.
+const KINDS: [(OperationKind, &str); 3] =
+    [(OperationKind::Rebalance, "rebalance"), (OperationKind::Drain, "drain"), (OperationKind::Maintain, "maintain")];
 
 /// The operation that a visitor asks about.
 struct Wanted {
@@ -40,8 +37,8 @@ struct Wanted {
 
 impl Wanted {
     fn of(query: &Fields) -> Result<Self, &'static str> {
-        let named = KINDS.into_iter().find(|(_, name, _)| *name == query.get("kind"));
-        let (kind, _, verb) = named.ok_or("The field kind must be rebalance, drain or maintain.")?;
+        let named = KINDS.into_iter().find(|(_, name)| *name == query.get("kind"));
+        let (kind, verb) = named.ok_or("The field kind must be rebalance, drain or maintain.")?;
         if kind == OperationKind::Rebalance {
             let command = text::command(["cluster", verb, "--wait"]);
             return Ok(Self { spec: operation::spec(kind, 0), command, ending: String::new() });
@@ -49,10 +46,11 @@ impl Wanted {
         let node_id = typed::id::<u64>(query.get("node")).ok().filter(|node| *node > 0);
         let node_id = node_id.ok_or("The field node must be the number of a node.")?;
         let node = node_id.to_string();
+        let ending = if kind == OperationKind::Maintain { "end-maintenance" } else { "uncordon" };
         Ok(Self {
             spec: operation::spec(kind, node_id),
             command: text::command(["cluster", verb, node.as_str(), "--wait"]),
-            ending: text::command(["cluster", "uncordon", node.as_str()]),
+            ending: text::command(["cluster", ending, node.as_str()]),
         })
     }
 }
@@ -148,7 +146,7 @@ mod tests {
     #[test]
     fn each_preview_has_a_command_that_parses_and_starts_the_same_operation() {
         for (query, operation, command) in [
-            ("kind=rebalance&node=x", "rebalance", "andante cluster apply --wait"),
+            ("kind=rebalance&node=x", "rebalance", "andante cluster rebalance --wait"),
             ("kind=drain&node=4", "drain node 4", "andante cluster drain 4 --wait"),
             ("kind=maintain&node=2", "put node 2 into maintenance", "andante cluster maintain 2 --wait"),
         ] {

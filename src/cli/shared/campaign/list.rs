@@ -26,8 +26,8 @@ pub(crate) struct Filter {
     /// Include only campaigns in this state.
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) state: Option<State>,
-    /// Include only campaigns for which `campaign list` shows exactly this state.
-    #[arg(long, value_enum, ignore_case = true)]
+    /// Include only campaigns for which `campaign list` shows exactly this state. Released scripts use this option.
+    #[arg(long, value_enum, ignore_case = true, hide = true)]
     pub(crate) phase: Option<CampaignPhase>,
     /// Whether the campaigns that carry opt-ins are included. Only `campaign list` offers that.
     #[arg(skip)]

@@ -110,8 +110,8 @@ fn each_error_stands_at_its_input_in_the_words_of_the_form() {
         ("time-zone", "Sweden/Oslo", "is not a known time zone"),
         ("market", "SE, XX", "Markets"),
         ("market", "all, SE", "Markets: \"all\" and \"SE\" contradict"),
-        ("hold-ms", "45", "is not a length of time"),
-        ("hold-ms", "2h", "from 10 seconds to 1 hour"),
+        ("hold", "45", "is not a length of time"),
+        ("hold", "2h", "from 10 seconds to 1 hour"),
     ] {
         let errors = new(&[(name, text)]).unwrap_err();
         assert!(errors.entries.len() == 1 && errors.of(name).contains(expected), "{name} {text}: {:?}", errors.entries);
