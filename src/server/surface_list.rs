@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use andante_campaign::limits::SURFACES_MAX;
 use andante_cluster::directory::Directory;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -60,6 +61,16 @@ impl SurfaceList {
     /// The number of slots that a new surface cannot have on this day.
     pub(crate) fn taken(&self, today: u32) -> usize {
         (0..self.names.len()).filter(|slot| self.free_from_day(*slot) > today).count()
+    }
+
+    /// The surfaces that are offered to people as choices, sorted by name. The oldest ones win, because a caller that puts
+    /// an id into the name makes many new ones.
+    pub(crate) fn in_use(&self, today: u32) -> Vec<String> {
+        let mut slots: Vec<usize> = (0..self.names.len()).filter(|slot| self.free_from_day(*slot) > today).collect();
+        slots.sort_by_key(|slot| self.first_days.get(*slot).copied());
+        let mut names: Vec<String> = slots.iter().take(SURFACES_MAX).map(|slot| self.names[*slot].clone()).collect();
+        names.sort_unstable();
+        names
     }
 
     /// Records that these surfaces are in use, and gives slots to the new ones while there is room. Without `today`, it
@@ -155,6 +166,17 @@ mod tests {
         assert_eq!(list, SurfaceList { names: vec!["radio".into(), "mix".into()], ..SurfaceList::default() });
         assert_eq!([0, 1, 2, 3].map(|number| list.name(number)), [None, Some("radio"), Some("mix"), None]);
         assert_eq!((full().names.len(), full().taken(DAY)), (SLOTS, SLOTS));
+    }
+
+    #[test]
+    fn the_oldest_surfaces_in_use_are_offered() {
+        let mut list = SurfaceList::default();
+        for (name, day) in [("typo", DAY), ("radio", DAY), ("radio", DAY + 5), ("mix", DAY + 5)] {
+            enter(&mut list, name, day);
+        }
+        assert_eq!(list.in_use(DAY + 6), ["mix", "radio"]);
+        list.enter(&Vec::from_iter((0..100).map(|id| format!("a{id}"))), Some(DAY + 6));
+        assert_eq!(list.in_use(DAY + 6)[SURFACES_MAX - 2..], ["mix", "radio"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::{
     node::ConfirmClockError,
     rpc::Method,
     settings::Settings,
+    surface_list,
 };
 use andante_api::{CANDIDATES_MAX, EVENTS_MAX, MESSAGE_BYTES_MAX, PAGE_SIZE_MAX, v1};
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
@@ -28,6 +29,7 @@ impl v1::server_service_server::ServerService for ServerHandler {
         let allowed = Role::ALL.into_iter().filter(move |role| token.is_none_or(|token| token.roles.allow(*role)));
         api.answer(Method::GetServerInfo, request.metadata(), "", |_| async move {
             let info = api.node.info();
+            let surfaces = surface_list::names(&api.node.host().directory().borrow());
             Ok(v1::GetServerInfoResponse {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 feature_level: api.node.host().supported_level(),
@@ -44,6 +46,7 @@ impl v1::server_service_server::ServerService for ServerHandler {
                 token_name: token.map(|token| token.name.clone()).unwrap_or_default(),
                 roles: allowed.map(Role::number).collect(),
                 owners: token.map(|token| token.owners.clone()).unwrap_or_default(),
+                surfaces: surfaces.in_use(surface_list::day(api.node.agreed_ms())),
             })
         })
         .await
