@@ -15,6 +15,7 @@ pub(crate) mod completions;
 pub(crate) mod debug;
 pub(crate) mod demo;
 pub(crate) mod feed;
+pub(crate) mod forecast;
 pub(crate) mod ingest;
 pub(crate) mod lift;
 pub(crate) mod man;

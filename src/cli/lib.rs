@@ -16,8 +16,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use self::shared::exit_code;
 use self::{
     commands::{
-        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, ingest,
-        lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
+        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast,
+        ingest, lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
 };
@@ -44,6 +44,12 @@ enum Command {
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),
+    /// Forecast how many plays tracks can get, before you book them.
+    ///
+    /// Without a subcommand, it forecasts a new campaign from the options of `campaign create`. Only --track and --end
+    /// are required. Without a budget, it shows the most plays that the tracks can get. A forecast changes nothing. The
+    /// exit code is 0 even if there is too little traffic to tell.
+    Forecast(forecast::Args),
     /// Opt in an owner's tracks, which are then promoted without a budget.
     ///
     /// The selection renews each month until it is changed. Opt-ins share the listener cost that paid campaigns leave.
@@ -219,6 +225,7 @@ impl Command {
         match self {
             Command::Node(args) => Box::pin(node::run(args, commit)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
+            Command::Forecast(args) => Box::pin(forecast::run(args, wording.clone())).await,
             Command::OptIn(args) => Box::pin(opt_in::run(args)).await,
             Command::Report(args) => Box::pin(report::run(args)).await,
             Command::Lift(args) => Box::pin(lift::run(args)).await,
@@ -251,6 +258,7 @@ impl Command {
         match self {
             Command::Node(args) => args.json,
             Command::Campaign(args) => args.json(),
+            Command::Forecast(args) => args.json(),
             Command::OptIn(args) => args.json(),
             Command::Report(args) => args.json(),
             Command::Lift(args) => args.common.json,

@@ -7,6 +7,7 @@ pub(crate) mod connect;
 pub mod exit_code;
 pub(crate) mod export;
 pub(crate) mod failure;
+pub(crate) mod forecast;
 pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod lift;

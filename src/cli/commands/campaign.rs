@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use self::state::Verb;
+pub(super) use self::update::Edit;
 use super::spec_args::{Settings, SpecArgs};
 use crate::shared::{
     campaign::{
@@ -25,7 +26,7 @@ use crate::shared::{
     },
     connect::Common,
     failure::{Failure, REFUSED},
-    json,
+    forecast, json,
     look::{counted, first_of, in_line, money},
     output::Output,
     time,
@@ -263,6 +264,14 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
         let name = wording.name(setting.field).unwrap_or_else(|| setting.title());
         format!("the campaign was created without {name}, because this node runs an older version of Andante")
     }));
+    let as_it_is = v1::ForecastCampaignsRequest {
+        spec: Some(v1::CampaignSpec { name: spec.name.clone(), ..Default::default() }),
+        given: Some(prost_types::FieldMask { paths: vec!["name".to_owned()] }),
+        update: true,
+        ..Default::default()
+    };
+    let forecasts = forecast::aside(&client, vec![as_it_is]).await.unwrap_or_default().forecasts;
+    created.warnings.extend(forecasts.iter().flat_map(|one| forecast::doubts(one, money)));
     warn(output, &created.warnings);
     let text = described(&client, created.campaign.as_ref(), output).await;
     output.result(&created, |_| text)

@@ -7,9 +7,7 @@ use crate::shared::look;
 
 /// A count with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let separator = |at: usize| if at > 0 && (digits.len() - at).is_multiple_of(3) { "," } else { "" };
-    digits.chars().enumerate().map(|(at, digit)| format!("{}{digit}", separator(at))).collect()
+    look::thousands(number)
 }
 
 /// An exact amount with thousands separators and its currency, such as `1,234.50 EUR`.

@@ -48,6 +48,13 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// A count with thousands separators, such as `12,345`.
+pub(crate) fn thousands(number: u64) -> String {
+    let digits = number.to_string();
+    let separator = |at: usize| if at > 0 && (digits.len() - at).is_multiple_of(3) { "," } else { "" };
+    digits.chars().enumerate().map(|(at, digit)| format!("{}{digit}", separator(at))).collect()
+}
+
 /// The first entries of a list, and the number of the others: `a, b and 7 more`.
 pub(crate) fn first_of(entries: &[String], shown_max: usize) -> String {
     match entries.split_at(entries.len().min(shown_max)) {

@@ -1,21 +1,26 @@
 //! `andante campaign import`.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::HashSet, path::PathBuf, process::ExitCode};
 
 use super::warn;
 use crate::shared::{
     campaign::{
         file,
-        import::{Checked, Imported, Options, Remark, carry_out},
+        import::{Checked, Imported, Options, Remark, carry_out, only_owner},
         postponed,
     },
     connect::Common,
     exit_code::{PARTLY_DONE, REFUSED},
-    look::{bar, counted, in_line, shortened},
+    forecast,
+    look::{bar, counted, in_line, money, shortened},
     output::Output,
     wording::Wording,
 };
-use andante_api::v1::ImportCampaignsResponse;
+use andante_api::v1::{ForecastCampaignsRequest, ImportCampaignsResponse};
+use andante_client::Client;
+
+/// The warnings from the forecast that a dry run shows.
+const DOUBTS_SHOWN: usize = 10;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
@@ -43,7 +48,12 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     let client = args.common.client()?;
     let warning = checked.warn_of_postponed(&client).await?;
     postponed::confirm(warning.filter(|_| !args.yes && !args.dry_run), output).await?;
-    let imported = carry_out(&client, checked, args.dry_run, output).await?;
+    let planned = checked.take_planned().filter(|_| args.dry_run);
+    let mut imported = carry_out(&client, checked, args.dry_run, output).await?;
+    if let Some(planned) = planned {
+        let doubts = forecast_doubts(&client, planned, &imported, &lines).await?;
+        imported.warnings.extend(doubts);
+    }
     warn(output, &imported.warnings);
     output.result(&imported, |imported| describe(imported, &lines, &wording))?;
     let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
@@ -52,6 +62,36 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         (_, 0) => ExitCode::from(REFUSED),
         _ => ExitCode::from(PARTLY_DONE),
     })
+}
+
+/// The probable mistakes and the undeliverable budgets among the campaigns that the import would accept.
+async fn forecast_doubts(
+    client: &Client,
+    mut planned: Vec<(u64, ForecastCampaignsRequest)>,
+    imported: &Imported,
+    lines: &[u64],
+) -> anyhow::Result<Vec<String>> {
+    let failed = imported.result.failures.iter().map(|one| one.index);
+    let left_out: HashSet<u64> = failed.chain(imported.skipped.iter().map(|one| one.index)).collect();
+    planned.retain(|(index, _)| !left_out.contains(index));
+    if planned.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (indexes, mut campaigns): (Vec<u64>, Vec<_>) = planned.into_iter().unzip();
+    let owner = only_owner(client).await?;
+    let ownerless = campaigns.iter_mut().flat_map(|one| &mut one.spec).filter(|spec| spec.owner.is_empty());
+    ownerless.for_each(|spec| spec.owner.clone_from(&owner));
+    let mut doubts = Vec::new();
+    for (index, one) in indexes.into_iter().zip(forecast::aside(client, campaigns).await.unwrap_or_default().forecasts)
+    {
+        let placed = |doubt: String| format!("line {}, {}: {doubt}", lines[index as usize], one.name);
+        doubts.extend(forecast::doubts(&one, money).into_iter().map(placed));
+    }
+    if doubts.len() > DOUBTS_SHOWN {
+        doubts.truncate(DOUBTS_SHOWN);
+        doubts.push("the forecast has more warnings. `andante forecast sheet` shows every campaign".to_owned());
+    }
+    Ok(doubts)
 }
 
 fn describe(imported: &Imported, file_lines: &[u64], wording: &Wording) -> String {

@@ -37,9 +37,7 @@ pub(super) struct Args {
     #[command(flatten)]
     targets: Targets,
     #[command(flatten)]
-    spec: SpecArgs,
-    #[command(flatten)]
-    lists: ListArgs,
+    edit: Edit,
     /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
     /// this option, only the values that you edited are applied.
     #[arg(long, requires = "file")]
@@ -55,6 +53,41 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
+/// The options that change settings.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Edit {
+    #[command(flatten)]
+    spec: SpecArgs,
+    #[command(flatten)]
+    lists: ListArgs,
+}
+
+impl Edit {
+    fn read(self, wording: Wording) -> anyhow::Result<Change> {
+        self.lists.check(&self.spec)?;
+        let mut settings = self.spec.read_for_update()?;
+        self.lists.clear(&mut settings);
+        let (wording, edits) = (wording.with_file(&settings.file_names), self.lists.edits()?);
+        Ok(Change { settings, edits, etag: String::new(), request_id: String::new(), wording })
+    }
+
+    /// The request that would change one campaign, and what the user calls its fields.
+    pub(crate) async fn request(
+        self,
+        client: &Client,
+        name: &str,
+        wording: Wording,
+        output: Output,
+    ) -> anyhow::Result<(v1::UpdateCampaignRequest, Wording)> {
+        let change = self.read(wording)?;
+        let name = name_of_one(Some(name.to_owned()), &change.settings.spec.name)?;
+        say_notes(client, &change.settings, output).await?;
+        let (request, notes) = change.request(client, &name).await?;
+        warn(output, &notes);
+        Ok((request, change.wording))
+    }
+}
+
 /// What is to change, in whichever campaign.
 #[derive(Debug, Clone)]
 struct Change {
@@ -66,19 +99,16 @@ struct Change {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { targets, spec, lists, overwrite, force, yes, common } = args;
+    let Args { targets, edit, overwrite, force, yes, common } = args;
     let names = targets.named()?;
     let is_one = names.len() < 2 && !targets.has_selector();
     if force && !is_one {
         return Err(Failure::usage("--force needs the name of exactly one campaign").into());
     }
-    lists.check(&spec)?;
-    let mut settings = spec.read_for_update()?;
-    lists.clear(&mut settings);
-    settings.base.take_if(|_| overwrite);
-    let wording = wording.with_file(&settings.file_names);
-    let (etag, request_id) = (targets.etag.clone(), targets.request_id.clone());
-    let mut change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
+    let mut change =
+        Change { etag: targets.etag.clone(), request_id: targets.request_id.clone(), ..edit.read(wording)? };
+    change.settings.base.take_if(|_| overwrite);
+    let wording = change.wording.clone();
     if change.settings.fields.is_empty() && change.edits.is_empty() {
         return Err(Failure::usage("there is nothing to change. Give at least one setting, such as --budget").into());
     }

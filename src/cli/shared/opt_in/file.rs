@@ -22,6 +22,7 @@ const ROWS_MAX: usize = 200_000;
 /// The most text in which a header is looked for.
 const HEADER_BYTES_MAX: usize = 64 << 10;
 const COLUMNS_NAMED: usize = 8;
+const ROWS_NAMED: usize = 20;
 /// The names of columns. A column `track` often has titles, so it counts only if the table has no id and no ISRC.
 const IDS: [&str; 5] = ["track_id", "track_ids", "track_uri", "uri", "id"];
 const ISRCS: [&str; 3] = ["isrc", "isrc_code", "track_isrc"];
@@ -52,6 +53,12 @@ impl Listed {
     pub(crate) fn read(path: &Path, sheet: Option<String>) -> anyhow::Result<Self> {
         let sheet = sheet::read(path, FILE_BYTES_MAX, &Self::choice(sheet)).map_err(unread)?;
         Ok(Self::of(sheet).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?)
+    }
+
+    /// The first rows that could not be read, each with its line and the reason.
+    pub(crate) fn unread(&self) -> Vec<String> {
+        let line = |position: &u64| self.lines.get(*position as usize).copied().unwrap_or_default();
+        self.problems.iter().take(ROWS_NAMED).map(|(position, why)| format!("line {}: {why}", line(position))).collect()
     }
 
     /// Which sheet of a workbook to read.

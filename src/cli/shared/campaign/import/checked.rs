@@ -16,12 +16,16 @@ use super::{
 };
 use crate::shared::{
     campaign::{file, postponed, sheet::Findings},
+    forecast,
     json::{self, Given},
     time,
 };
 use andante_api::{
     MESSAGE_BYTES_MAX,
-    v1::{CampaignSpec, CampaignState, CheckImportRequest, ImportCampaignsRequest, ImportFailure},
+    v1::{
+        CampaignSpec, CampaignState, CheckImportRequest, ForecastCampaignsRequest, ImportCampaignsRequest,
+        ImportFailure,
+    },
 };
 use andante_client::{CallError, Client};
 use andante_server::handlers;
@@ -59,6 +63,10 @@ pub(crate) struct Checked {
     /// By the hash of a name: the line of its first campaign, and the hash of its settings.
     firsts: HashMap<u64, (u64, u64)>,
     hasher: RandomState,
+    /// The campaigns to send with their positions, as long as they fit into one forecast.
+    planned: Vec<(u64, ForecastCampaignsRequest)>,
+    /// The tracks of all campaigns to send.
+    tracks: usize,
 }
 
 impl Checked {
@@ -129,7 +137,30 @@ impl Checked {
         if request.update && request.spec.as_ref().is_some_and(|spec| spec.start_ms > now_ms) {
             self.future.push(index, &request)?;
         }
-        self.spool.push(index, &request)
+        self.spool.push(index, &request)?;
+        self.tracks += request.spec.as_ref().map_or(0, |spec| spec.track_ids.len());
+        if self.fits_forecast() {
+            let ImportCampaignsRequest { spec, given, .. } = request;
+            self.planned.push((index, ForecastCampaignsRequest { spec, given, update: true, ..Default::default() }));
+        }
+        Ok(())
+    }
+
+    fn fits_forecast(&self) -> bool {
+        self.spool.count() <= forecast::CAMPAIGNS_MAX as u64 && self.tracks <= forecast::TRACKS_MAX
+    }
+
+    /// The campaigns to forecast, with their positions. It is `None` if they are too many for one forecast.
+    pub(crate) fn take_planned(&mut self) -> Option<Vec<(u64, ForecastCampaignsRequest)>> {
+        self.fits_forecast().then(|| std::mem::take(&mut self.planned))
+    }
+
+    /// The first campaigns that are not sent, each with its line and the reason.
+    pub(crate) fn left_out(&self) -> Vec<String> {
+        let refused = self.imported.result.failures.iter().map(|one| (one.index, &one.name, &one.reason));
+        let skipped = self.imported.skipped.iter().map(|one| (one.index, &one.name, &one.reason));
+        let told = refused.chain(skipped).take(TOLD_MAX);
+        told.map(|(index, name, why)| format!("line {}, {name}: {why}", self.lines[index as usize])).collect()
     }
 
     fn refuse(&mut self, index: u64, name: String, reason: String) {
