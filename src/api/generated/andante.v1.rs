@@ -2036,6 +2036,29 @@ pub struct Campaign {
     #[prost(message, repeated, tag = "20")]
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub barred_tracks: ::prost::alloc::vec::Vec<BarredTrack>,
+    /// Why somebody should look at the campaign. It is not set if nobody needs to. Nodes before feature level 5 never set
+    /// it.
+    #[prost(message, optional, tag = "21")]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub attention: ::core::option::Option<Attention>,
+}
+/// Why a scheduled or running campaign needs attention. Chance and short interruptions do not cause it.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Attention {
+    /// The kind of trouble. If several apply, this is the first of them.
+    #[prost(enumeration = "AttentionKind", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<AttentionKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<AttentionKind, _>"
+        )
+    )]
+    pub kind: i32,
+    /// One or two full sentences for people, without field names or commands.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// A track of a campaign that its owner's terms forbid.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2186,7 +2209,7 @@ pub struct ListCampaignsRequest {
     /// Programs below feature level 4 ignore this field.
     #[prost(enumeration = "CampaignPhase", tag = "8")]
     pub phase: i32,
-    /// The order of the list. The default is NAME, and a cluster below feature level 4 always uses it.
+    /// The order of the list. The default is NAME, which is also used if the cluster's feature level lacks the order.
     #[prost(enumeration = "CampaignOrder", tag = "9")]
     pub order: i32,
     /// If true, shards that do not answer within about a second are left out and named in `missing_shards`. Otherwise the
@@ -2196,6 +2219,16 @@ pub struct ListCampaignsRequest {
     /// If true, the campaigns that carry opt-ins are listed too.
     #[prost(bool, tag = "11")]
     pub with_opt_ins: bool,
+    /// If true, only campaigns that need attention are listed. This filter needs feature level 5.
+    #[prost(bool, tag = "12")]
+    pub needs_attention: bool,
+    /// If true, the highest values come first. It is ignored below feature level 5.
+    #[prost(bool, tag = "13")]
+    pub descending: bool,
+    /// If true, the response has `totals`. The page then costs time in proportion to the campaigns that the filters must
+    /// look at. It is ignored below feature level 5.
+    #[prost(bool, tag = "14")]
+    pub with_totals: bool,
 }
 /// The response of ListCampaigns.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2209,12 +2242,47 @@ pub struct ListCampaignsResponse {
     /// The order that was used. Programs below feature level 4 leave it unset, and sort by name.
     #[prost(enumeration = "CampaignOrder", tag = "3")]
     pub order: i32,
-    /// The number of campaigns on all pages together. It is set only with the order BEHIND.
+    /// The number of campaigns on all pages together. A list by name has it only with `with_totals` or `descending`.
     #[prost(uint64, optional, tag = "4")]
     pub total: ::core::option::Option<u64>,
     /// The shards whose campaigns are missing from this page and from `total`. See `allow_missing_shards`.
     #[prost(uint32, repeated, tag = "5")]
     pub missing_shards: ::prost::alloc::vec::Vec<u32>,
+    /// The sums over the campaigns of all pages, if the request asked for them and the cluster uses feature level 5.
+    #[prost(message, optional, tag = "6")]
+    pub totals: ::core::option::Option<ListTotals>,
+    /// Whether the highest values come first.
+    #[prost(bool, tag = "7")]
+    pub descending: bool,
+}
+/// The sums over all campaigns that pass the filters of a list.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTotals {
+    /// The number of campaigns that need attention.
+    #[prost(uint64, tag = "1")]
+    pub needing_attention: u64,
+    /// The sum of the budgets, in micros.
+    #[prost(uint64, tag = "2")]
+    pub budget_micros: u64,
+    /// The money that has been billed, in micros.
+    #[prost(uint64, tag = "3")]
+    pub settled_micros: u64,
+    /// The money that should have been billed by now, in micros.
+    #[prost(uint64, tag = "4")]
+    pub planned_micros: u64,
+    /// The sum of the goals of the campaigns that have `goal_plays`.
+    #[prost(uint64, tag = "5")]
+    pub goal_plays: u64,
+    /// The number of billed outcomes.
+    #[prost(uint64, tag = "6")]
+    pub billed: u64,
+    /// The number of streams.
+    #[prost(uint64, tag = "7")]
+    pub streams: u64,
+    /// The number of saves.
+    #[prost(uint64, tag = "8")]
+    pub saves: u64,
 }
 /// The request of UpdateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2536,8 +2604,8 @@ pub struct ExplainCampaignResponse {
     /// The money that should have been billed by now, in micros.
     #[prost(uint64, tag = "6")]
     pub planned_micros: u64,
-    /// The money that is expected to be billed by the end of the flight if nothing changes, in micros. For a campaign
-    /// that is not running or has no traffic, it is the money that has been billed.
+    /// The money that is expected to be billed by the end of the flight if nothing changes, in micros. Unless
+    /// `projection.known` is true, it is only the money that has been billed, and must not be shown as a projection.
     #[prost(uint64, tag = "7")]
     pub projected_micros: u64,
     /// The tracks that have recent plays, with the lowest quality first.
@@ -2550,6 +2618,52 @@ pub struct ExplainCampaignResponse {
     /// artist is below the floor. The budget, the plan and the projection are then 0.
     #[prost(double, optional, tag = "10")]
     pub floor_factor: ::core::option::Option<f64>,
+    /// How far `projected_micros` can be trusted. Only a scheduled or running campaign with a budget or a goal has it.
+    /// Programs before feature level 5 never set it.
+    #[prost(message, optional, tag = "11")]
+    pub projection: ::core::option::Option<Projection>,
+    /// Why the campaign did not deliver its budget. It is set only if the flight is over or the campaign was ended, and
+    /// more than a twentieth of the budget is left.
+    #[prost(message, optional, tag = "12")]
+    pub shortfall: ::core::option::Option<Shortfall>,
+}
+/// The certainty of a campaign's projection. Its amounts are plays if the campaign has a goal.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Projection {
+    /// Whether there is enough traffic or delivery to tell. Otherwise the two amounts mean nothing.
+    #[prost(bool, tag = "1")]
+    pub known: bool,
+    /// The lower end of the interval that contains the result in about 80 % of the cases, in micros.
+    #[prost(uint64, tag = "2")]
+    pub low_micros: u64,
+    /// The upper end of that interval, in micros.
+    #[prost(uint64, tag = "3")]
+    pub high_micros: u64,
+    /// What the projection rests on, or why it is not known, as a full sentence for people.
+    #[prost(string, tag = "4")]
+    pub basis: ::prost::alloc::string::String,
+}
+/// Why a campaign is over without having delivered its budget.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Shortfall {
+    /// The condition that blocked the delivery for the longest time.
+    #[prost(enumeration = "DeliveryCondition", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
+        )
+    )]
+    pub condition: i32,
+    /// What happened, as full sentences for people.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// What to do differently, as full sentences for people. It may be empty.
+    #[prost(string, tag = "3")]
+    pub advice: ::prost::alloc::string::String,
 }
 /// The result of checking one condition for delivery.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2949,7 +3063,50 @@ impl CampaignPhase {
         }
     }
 }
-/// The order of a list of campaigns.
+/// The kinds of trouble for which a campaign needs attention.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AttentionKind {
+    /// Not set.
+    Unspecified = 0,
+    /// The campaign cannot deliver at all, for example because all its tracks are blocked.
+    Blocked = 1,
+    /// The campaign has delivered far less than its plan.
+    Behind = 2,
+    /// The campaign is near its plan, but its recent delivery or its daily cap will leave much of the budget unspent.
+    FallsShort = 3,
+}
+impl AttentionKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ATTENTION_KIND_UNSPECIFIED",
+            Self::Blocked => "ATTENTION_KIND_BLOCKED",
+            Self::Behind => "ATTENTION_KIND_BEHIND",
+            Self::FallsShort => "ATTENTION_KIND_FALLS_SHORT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ATTENTION_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "ATTENTION_KIND_BLOCKED" => Some(Self::Blocked),
+            "ATTENTION_KIND_BEHIND" => Some(Self::Behind),
+            "ATTENTION_KIND_FALLS_SHORT" => Some(Self::FallsShort),
+            _ => None,
+        }
+    }
+}
+/// The order of a list of campaigns. The lowest values come first, and ties are sorted by name. The orders after BEHIND
+/// cost as much time as it does, and need feature level 5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CampaignOrder {
@@ -2962,6 +3119,16 @@ pub enum CampaignOrder {
     /// time of the first page, so a campaign that delivers meanwhile may appear on a later page again. Each page costs
     /// time in proportion to the number of campaigns in the cluster.
     Behind = 2,
+    /// By the start of the flight.
+    Start = 3,
+    /// By the end of the flight.
+    End = 4,
+    /// By the budget. A play of a goal counts as one micro.
+    Budget = 5,
+    /// By the billed money. A play of a goal counts as one micro.
+    Spent = 6,
+    /// By the number of streams.
+    Streams = 7,
 }
 impl CampaignOrder {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2973,6 +3140,11 @@ impl CampaignOrder {
             Self::Unspecified => "CAMPAIGN_ORDER_UNSPECIFIED",
             Self::Name => "CAMPAIGN_ORDER_NAME",
             Self::Behind => "CAMPAIGN_ORDER_BEHIND",
+            Self::Start => "CAMPAIGN_ORDER_START",
+            Self::End => "CAMPAIGN_ORDER_END",
+            Self::Budget => "CAMPAIGN_ORDER_BUDGET",
+            Self::Spent => "CAMPAIGN_ORDER_SPENT",
+            Self::Streams => "CAMPAIGN_ORDER_STREAMS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2981,6 +3153,11 @@ impl CampaignOrder {
             "CAMPAIGN_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
             "CAMPAIGN_ORDER_NAME" => Some(Self::Name),
             "CAMPAIGN_ORDER_BEHIND" => Some(Self::Behind),
+            "CAMPAIGN_ORDER_START" => Some(Self::Start),
+            "CAMPAIGN_ORDER_END" => Some(Self::End),
+            "CAMPAIGN_ORDER_BUDGET" => Some(Self::Budget),
+            "CAMPAIGN_ORDER_SPENT" => Some(Self::Spent),
+            "CAMPAIGN_ORDER_STREAMS" => Some(Self::Streams),
             _ => None,
         }
     }
@@ -10803,6 +10980,890 @@ pub mod feed_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// One campaign of ForecastCampaigns.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastCampaignsRequest {
+    /// Required. The campaign's settings. A new campaign needs only `track_ids` and `end_ms`. Without a budget or a goal,
+    /// it takes all the plays that it can get. Without a price, it is treated like a campaign with a goal.
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<CampaignSpec>,
+    /// The fields that an edit changes, as in ImportCampaignsRequest. A mask with only `name` forecasts the campaign as it
+    /// is.
+    #[prost(message, optional, tag = "2")]
+    pub given: ::core::option::Option<::prost_types::FieldMask>,
+    /// If true, and a campaign of this name exists, the settings are an edit that replaces it. Otherwise they describe an
+    /// additional campaign.
+    #[prost(bool, tag = "3")]
+    pub update: bool,
+    /// The id or ISRC of an older track. Each of the campaign's tracks that has too little traffic is forecast like it.
+    #[prost(string, tag = "4")]
+    pub like_track_id: ::prost::alloc::string::String,
+}
+/// The response of ForecastCampaigns.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastCampaignsResponse {
+    /// One forecast for each campaign of the call, in the same order.
+    #[prost(message, repeated, tag = "1")]
+    pub forecasts: ::prost::alloc::vec::Vec<Forecast>,
+    /// What the booked campaigns would lose to all these campaigns together.
+    #[prost(message, optional, tag = "2")]
+    pub loss: ::core::option::Option<ForecastLoss>,
+    /// The traffic that the forecasts rest on.
+    #[prost(message, optional, tag = "3")]
+    pub basis: ::core::option::Option<ForecastBasis>,
+}
+/// What one campaign is expected to deliver. All figures cover the whole flight, so they include `delivered_plays`.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Forecast {
+    /// The campaign's name as given. It may be empty.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What limits the plays. If it is TOO_LITTLE_TRAFFIC, the figures have only the plays that are already delivered.
+    #[prost(enumeration = "ForecastLimit", tag = "2")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ForecastLimit, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ForecastLimit, _>"
+        )
+    )]
+    pub limit: i32,
+    /// The same as a sentence for people. It names no field and no command.
+    #[prost(string, tag = "3")]
+    pub explanation: ::prost::alloc::string::String,
+    /// The plays that are expected. They never exceed `goal_plays`.
+    #[prost(uint64, tag = "4")]
+    pub expected_plays: u64,
+    /// The lower end of the 80 % interval. One campaign in ten gets fewer plays.
+    #[prost(uint64, tag = "5")]
+    pub low_plays: u64,
+    /// The upper end of the 80 % interval. One campaign in ten gets more plays.
+    #[prost(uint64, tag = "6")]
+    pub high_plays: u64,
+    /// The cost of the expected plays, in micros. It is 0 without a price.
+    #[prost(uint64, tag = "7")]
+    pub expected_micros: u64,
+    /// The plays that the budget or the goal asks for. It is 0 if the campaign has neither.
+    #[prost(uint64, tag = "8")]
+    pub goal_plays: u64,
+    /// The largest goal that is likely to be delivered, with all other settings unchanged.
+    #[prost(uint64, tag = "9")]
+    pub deliverable_plays: u64,
+    /// The largest budget that is likely to be delivered, in micros. It is 0 without a price.
+    #[prost(uint64, tag = "10")]
+    pub deliverable_micros: u64,
+    /// The plays that an existing campaign has already delivered.
+    #[prost(uint64, tag = "11")]
+    pub delivered_plays: u64,
+    /// Whether the settings were forecast as an edit of an existing campaign.
+    #[prost(bool, tag = "12")]
+    pub is_edit: bool,
+    /// The tracks, markets and surfaces that probably are mistakes.
+    #[prost(message, optional, tag = "13")]
+    pub gaps: ::core::option::Option<ForecastGaps>,
+    /// The tracks with the most expected plays, at most 50. Their figures cover the rest of the flight.
+    #[prost(message, repeated, tag = "14")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackForecast>,
+}
+/// The parts of a plan that no counted request has had, and the tracks that were left out.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForecastGaps {
+    /// The first 100 tracks that no counted request has had as a candidate.
+    #[prost(string, repeated, tag = "1")]
+    pub unseen_tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of all such tracks.
+    #[prost(uint64, tag = "2")]
+    pub unseen_track_count: u64,
+    /// The surfaces that no counted request has come from, such as a mistyped `raido`.
+    #[prost(string, repeated, tag = "3")]
+    pub unseen_surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The markets that no counted request has come from.
+    #[prost(string, repeated, tag = "4")]
+    pub unseen_markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first 100 tracks that count for nothing, because they are blocked or barred, or are not the caller's own.
+    #[prost(string, repeated, tag = "5")]
+    pub excluded_tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of all such tracks.
+    #[prost(uint64, tag = "6")]
+    pub excluded_track_count: u64,
+    /// The number of tracks that were forecast like the older track.
+    #[prost(uint64, tag = "7")]
+    pub like_track_count: u64,
+    /// The same findings as sentences for people.
+    #[prost(string, repeated, tag = "8")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What promotion is expected to do for one track.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrackForecast {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Its title, if the register has one.
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    /// Its artist, if the register has one.
+    #[prost(string, tag = "3")]
+    pub artist: ::prost::alloc::string::String,
+    /// The plays that promotion is expected to deliver.
+    #[prost(uint64, tag = "4")]
+    pub expected_plays: u64,
+    /// The plays that the track gets from the same requests without promotion. Requests without a slate length count as
+    /// if their slate had as many tracks as they have slots.
+    #[prost(uint64, tag = "5")]
+    pub organic_plays: u64,
+    /// `expected_plays` divided by `organic_plays`, so 0.5 means half as many again. It is not set without organic plays.
+    #[prost(double, optional, tag = "6")]
+    pub lift: ::core::option::Option<f64>,
+    /// Whether a campaign or an opt-in of the same owner already promotes the track. Only SuggestTracks sets it.
+    #[prost(bool, tag = "7")]
+    pub is_promoted: bool,
+}
+/// The plays that booked campaigns would lose. Opt-ins always yield to campaigns, and are not counted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastLoss {
+    /// The plays that all booked campaigns would lose. For a token that is bound to owners, the part of other owners is
+    /// rounded.
+    #[prost(uint64, tag = "1")]
+    pub plays: u64,
+    /// The campaigns that would lose the most, at most 20. A token that is bound to owners sees only their own.
+    #[prost(message, repeated, tag = "2")]
+    pub campaigns: ::prost::alloc::vec::Vec<CampaignLoss>,
+}
+/// What one booked campaign would lose.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CampaignLoss {
+    /// The campaign's name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The plays that it would lose.
+    #[prost(uint64, tag = "3")]
+    pub plays: u64,
+    /// The money that it would not bill, in micros.
+    #[prost(uint64, tag = "4")]
+    pub micros: u64,
+}
+/// The traffic that a forecast rests on.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForecastBasis {
+    /// The longest time for which a node has counts, in milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub observed_ms: u64,
+    /// The number of requests that the nodes have sampled in that time. It is 0 for a token that is bound to owners.
+    #[prost(uint64, tag = "2")]
+    pub sampled_requests: u64,
+    /// The nodes that did not answer. Their traffic is missing, so the forecast is too low.
+    #[prost(uint64, repeated, tag = "3")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// What makes the forecast less certain, as sentences for people.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// One message of ForecastOptIn. A message can have up to 1 MiB, which is always enough for 10,000 tracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForecastOptInRequest {
+    /// Required in the first message, and not allowed in later ones.
+    #[prost(message, optional, tag = "1")]
+    pub opt_in: ::core::option::Option<PlannedOptIn>,
+    /// The ids or ISRCs of the next tracks. A call has at most 100,000.
+    #[prost(string, repeated, tag = "2")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// An opt-in, apart from its list of tracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlannedOptIn {
+    /// The owner. It can be empty if the access token is bound to only one, or to none.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The markets, as ISO 3166-1 alpha-2 codes. An empty list means all markets.
+    #[prost(string, repeated, tag = "2")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces. An empty list means all surfaces.
+    #[prost(string, repeated, tag = "3")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The length of the period to forecast, in milliseconds, up to 366 days. 0 means 30 days.
+    #[prost(uint64, tag = "4")]
+    pub period_ms: u64,
+    /// Also names the owner's tracks of these artists in the register, at most 1,000 artists.
+    #[prost(string, repeated, tag = "5")]
+    pub artists: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Like `artists`, for all artists.
+    #[prost(bool, tag = "6")]
+    pub all_tracks: bool,
+    /// The id or ISRC of an older track. Each track that has too little traffic is forecast like it.
+    #[prost(string, tag = "7")]
+    pub like_track_id: ::prost::alloc::string::String,
+}
+/// The response of ForecastOptIn.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastOptInResponse {
+    /// What limits the plays. If it is TOO_LITTLE_TRAFFIC, all figures of plays are 0.
+    #[prost(enumeration = "ForecastLimit", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ForecastLimit, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ForecastLimit, _>"
+        )
+    )]
+    pub limit: i32,
+    /// The same as a sentence for people. It names no field and no command.
+    #[prost(string, tag = "2")]
+    pub explanation: ::prost::alloc::string::String,
+    /// The plays that promotion is expected to add in the period.
+    #[prost(uint64, tag = "3")]
+    pub expected_plays: u64,
+    /// The lower end of the 80 % interval.
+    #[prost(uint64, tag = "4")]
+    pub low_plays: u64,
+    /// The upper end of the 80 % interval.
+    #[prost(uint64, tag = "5")]
+    pub high_plays: u64,
+    /// The plays that the tracks get from the same requests without promotion.
+    #[prost(uint64, tag = "6")]
+    pub organic_plays: u64,
+    /// `expected_plays` divided by `organic_plays`. It is not set without organic plays.
+    #[prost(double, optional, tag = "7")]
+    pub lift: ::core::option::Option<f64>,
+    /// The length of the period, in milliseconds.
+    #[prost(uint64, tag = "8")]
+    pub period_ms: u64,
+    /// The number of different tracks that the call named.
+    #[prost(uint64, tag = "9")]
+    pub track_count: u64,
+    /// The tracks, markets and surfaces that probably are mistakes.
+    #[prost(message, optional, tag = "10")]
+    pub gaps: ::core::option::Option<ForecastGaps>,
+    /// The tracks with the most expected plays, at most 50.
+    #[prost(message, repeated, tag = "11")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackForecast>,
+    /// The traffic that the forecast rests on.
+    #[prost(message, optional, tag = "12")]
+    pub basis: ::core::option::Option<ForecastBasis>,
+}
+/// The request of SuggestTracks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SuggestTracksRequest {
+    /// The owner. It can be empty if the access token is bound to only one, or if `track_ids` is set.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The ids or ISRCs of up to 10,000 tracks to choose from. If it is empty, the choice is among the owner's tracks in
+    /// the register. If the register has none, it is among the tracks of the owner's campaigns and opt-ins.
+    #[prost(string, repeated, tag = "2")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The markets, as ISO 3166-1 alpha-2 codes. An empty list means all markets.
+    #[prost(string, repeated, tag = "3")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces. An empty list means all surfaces.
+    #[prost(string, repeated, tag = "4")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The length of the period that the figures cover, in milliseconds, up to 366 days. 0 means 30 days.
+    #[prost(uint64, tag = "5")]
+    pub period_ms: u64,
+    /// The most tracks to return, up to 1,000. 0 means 20.
+    #[prost(uint32, tag = "6")]
+    pub max_tracks: u32,
+    /// If true, tracks that the owner already promotes are left out.
+    #[prost(bool, tag = "7")]
+    pub skip_promoted: bool,
+}
+/// The response of SuggestTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SuggestTracksResponse {
+    /// The tracks that would gain the most plays, in that order. Tracks with too little traffic are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackForecast>,
+    /// The number of tracks that were compared. It is at most 100,000.
+    #[prost(uint64, tag = "2")]
+    pub compared_tracks: u64,
+    /// The length of the period, in milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub period_ms: u64,
+    /// What the figures assume, or why there are none, as a sentence for people.
+    #[prost(string, tag = "4")]
+    pub explanation: ::prost::alloc::string::String,
+    /// The traffic that the figures rest on.
+    #[prost(message, optional, tag = "5")]
+    pub basis: ::core::option::Option<ForecastBasis>,
+}
+/// What keeps a campaign or an opt-in from getting more plays.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ForecastLimit {
+    /// Not set.
+    Unspecified = 0,
+    /// The budget or the goal is expected to be delivered in full.
+    Budget = 1,
+    /// The nodes have counted too few requests with these tracks to tell.
+    TooLittleTraffic = 2,
+    /// The tracks are not candidates often enough, or they are in their slates anyway.
+    Traffic = 3,
+    /// Most requests with these tracks come from other markets.
+    Markets = 4,
+    /// Most requests with these tracks come from other surfaces.
+    Surfaces = 5,
+    /// The tracks need higher boosts than the campaign's cap allows.
+    BoostCap = 6,
+    /// The tracks are mostly below the relevance floors.
+    RelevanceFloor = 7,
+    /// The same listeners would get the tracks more often than the frequency cap allows.
+    FrequencyCap = 8,
+    /// The daily cap does not allow the budget within the flight.
+    DailyCap = 9,
+    /// Other campaigns promote the same tracks.
+    Rivals = 10,
+    /// The limit on listener cost keeps boosts low. For an opt-in, it may also be that no limit is set.
+    ListenerCost = 11,
+    /// The tracks are blocked or barred, or the owner is suspended.
+    Blocked = 12,
+    /// The campaign is paused or ended, or its flight is over.
+    NotRunning = 13,
+}
+impl ForecastLimit {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FORECAST_LIMIT_UNSPECIFIED",
+            Self::Budget => "FORECAST_LIMIT_BUDGET",
+            Self::TooLittleTraffic => "FORECAST_LIMIT_TOO_LITTLE_TRAFFIC",
+            Self::Traffic => "FORECAST_LIMIT_TRAFFIC",
+            Self::Markets => "FORECAST_LIMIT_MARKETS",
+            Self::Surfaces => "FORECAST_LIMIT_SURFACES",
+            Self::BoostCap => "FORECAST_LIMIT_BOOST_CAP",
+            Self::RelevanceFloor => "FORECAST_LIMIT_RELEVANCE_FLOOR",
+            Self::FrequencyCap => "FORECAST_LIMIT_FREQUENCY_CAP",
+            Self::DailyCap => "FORECAST_LIMIT_DAILY_CAP",
+            Self::Rivals => "FORECAST_LIMIT_RIVALS",
+            Self::ListenerCost => "FORECAST_LIMIT_LISTENER_COST",
+            Self::Blocked => "FORECAST_LIMIT_BLOCKED",
+            Self::NotRunning => "FORECAST_LIMIT_NOT_RUNNING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FORECAST_LIMIT_UNSPECIFIED" => Some(Self::Unspecified),
+            "FORECAST_LIMIT_BUDGET" => Some(Self::Budget),
+            "FORECAST_LIMIT_TOO_LITTLE_TRAFFIC" => Some(Self::TooLittleTraffic),
+            "FORECAST_LIMIT_TRAFFIC" => Some(Self::Traffic),
+            "FORECAST_LIMIT_MARKETS" => Some(Self::Markets),
+            "FORECAST_LIMIT_SURFACES" => Some(Self::Surfaces),
+            "FORECAST_LIMIT_BOOST_CAP" => Some(Self::BoostCap),
+            "FORECAST_LIMIT_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
+            "FORECAST_LIMIT_FREQUENCY_CAP" => Some(Self::FrequencyCap),
+            "FORECAST_LIMIT_DAILY_CAP" => Some(Self::DailyCap),
+            "FORECAST_LIMIT_RIVALS" => Some(Self::Rivals),
+            "FORECAST_LIMIT_LISTENER_COST" => Some(Self::ListenerCost),
+            "FORECAST_LIMIT_BLOCKED" => Some(Self::Blocked),
+            "FORECAST_LIMIT_NOT_RUNNING" => Some(Self::NotRunning),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod forecast_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
+    /// nothing and promises nothing. All calls need feature level 5.
+    ///
+    /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
+    /// sees the campaigns of other owners only as one rounded sum.
+    #[derive(Debug, Clone)]
+    pub struct ForecastServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ForecastServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ForecastServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ForecastServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Forecasts new campaigns, edits of existing ones, or both. The campaigns of one call compete with each other and with
+        /// all booked campaigns. A call has at most 1,000 campaigns with 100,000 tracks. An invalid campaign fails the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn forecast_campaigns(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ForecastCampaignsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastCampaignsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ForecastService/ForecastCampaigns",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.ForecastService", "ForecastCampaigns"),
+                );
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Forecasts what tracks would get if they were opted in from now on, beside the other opt-ins.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn forecast_opt_in(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ForecastOptInRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastOptInResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ForecastService/ForecastOptIn",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ForecastService", "ForecastOptIn"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Lists the tracks of an owner that would gain the most plays from promotion.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn suggest_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SuggestTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SuggestTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ForecastService/SuggestTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ForecastService", "SuggestTracks"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod forecast_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ForecastServiceServer.
+    #[async_trait]
+    pub trait ForecastService: std::marker::Send + std::marker::Sync + 'static {
+        /// Forecasts new campaigns, edits of existing ones, or both. The campaigns of one call compete with each other and with
+        /// all booked campaigns. A call has at most 1,000 campaigns with 100,000 tracks. An invalid campaign fails the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn forecast_campaigns(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ForecastCampaignsRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastCampaignsResponse>,
+            tonic::Status,
+        >;
+        /// Forecasts what tracks would get if they were opted in from now on, beside the other opt-ins.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn forecast_opt_in(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ForecastOptInRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastOptInResponse>,
+            tonic::Status,
+        >;
+        /// Lists the tracks of an owner that would gain the most plays from promotion.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn suggest_tracks(
+            &self,
+            request: tonic::Request<super::SuggestTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SuggestTracksResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
+    /// nothing and promises nothing. All calls need feature level 5.
+    ///
+    /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
+    /// sees the campaigns of other owners only as one rounded sum.
+    #[derive(Debug)]
+    pub struct ForecastServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ForecastServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ForecastServiceServer<T>
+    where
+        T: ForecastService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.ForecastService/ForecastCampaigns" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForecastCampaignsSvc<T: ForecastService>(pub Arc<T>);
+                    impl<
+                        T: ForecastService,
+                    > tonic::server::ClientStreamingService<
+                        super::ForecastCampaignsRequest,
+                    > for ForecastCampaignsSvc<T> {
+                        type Response = super::ForecastCampaignsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ForecastCampaignsRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ForecastService>::forecast_campaigns(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForecastCampaignsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.ForecastService/ForecastOptIn" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForecastOptInSvc<T: ForecastService>(pub Arc<T>);
+                    impl<
+                        T: ForecastService,
+                    > tonic::server::ClientStreamingService<super::ForecastOptInRequest>
+                    for ForecastOptInSvc<T> {
+                        type Response = super::ForecastOptInResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ForecastOptInRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ForecastService>::forecast_opt_in(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForecastOptInSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.ForecastService/SuggestTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct SuggestTracksSvc<T: ForecastService>(pub Arc<T>);
+                    impl<
+                        T: ForecastService,
+                    > tonic::server::UnaryService<super::SuggestTracksRequest>
+                    for SuggestTracksSvc<T> {
+                        type Response = super::SuggestTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SuggestTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ForecastService>::suggest_tracks(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SuggestTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ForecastServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.ForecastService";
+    impl<T> tonic::server::NamedService for ForecastServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Where a selection is promoted.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -13742,6 +14803,10 @@ pub struct GetServerInfoResponse {
     /// The Git commit from which the node's program was built, in hexadecimal digits. It is empty if it is not known.
     #[prost(string, tag = "15")]
     pub commit: ::prost::alloc::string::String,
+    /// The surfaces on which campaigns have recently promoted tracks, sorted by name. Only the 32 that have been in use for
+    /// the longest time are listed. Programs below feature level 5 leave it empty.
+    #[prost(string, repeated, tag = "20")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

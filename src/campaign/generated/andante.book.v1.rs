@@ -2562,4 +2562,11 @@ pub struct PacingEstimates {
     /// How many placements it is below its floor. The number is negative above the floor.
     #[prost(float, tag = "29")]
     pub floor_deficit: f32,
+    /// The reasons that have blocked the campaign, one byte each. Their numbers are in explain/hindrances.rs. Feature
+    /// level 5.
+    #[prost(bytes = "vec", tag = "30")]
+    pub hindrances: ::prost::alloc::vec::Vec<u8>,
+    /// For each of them, how long it has blocked, in milliseconds. Feature level 5.
+    #[prost(float, repeated, tag = "31")]
+    pub hindered_ms: ::prost::alloc::vec::Vec<f32>,
 }

@@ -554,6 +554,18 @@ pub struct ListCampaigns {
     /// Whether the carriers of opt-ins are listed too. Feature level 5.
     #[prost(bool, tag = "16")]
     pub with_opt_ins: bool,
+    /// Whether only the campaigns that need attention are listed. Feature level 5.
+    #[prost(bool, tag = "17")]
+    pub needs_attention: bool,
+    /// If this is not 0, the campaigns are ranked in this andante.v1.CampaignOrder instead. Feature level 5.
+    #[prost(int32, tag = "18")]
+    pub order: i32,
+    /// Whether the highest values come first. Feature level 5.
+    #[prost(bool, tag = "19")]
+    pub descending: bool,
+    /// Whether the reply has the totals of a ranked list. Feature level 5.
+    #[prost(bool, tag = "20")]
+    pub with_totals: bool,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -597,6 +609,47 @@ pub struct ReadCampaignsResponse {
     /// A part of the track register, if the request asked for it. Feature level 5.
     #[prost(message, optional, tag = "20")]
     pub register: ::core::option::Option<RegisterPart>,
+    /// An encoded andante.v1.ListTotals, if the request asked for it. Feature level 5.
+    #[prost(bytes = "vec", tag = "30")]
+    pub totals: ::prost::alloc::vec::Vec<u8>,
+    /// The delivery that the projection of the campaign in `checklist` rests on. Feature level 5.
+    #[prost(message, optional, tag = "31")]
+    pub recent_delivery: ::core::option::Option<RecentDelivery>,
+}
+/// What a scheduled or running campaign has delivered and still has to deliver. Amounts are plays, and lengths of time are
+/// weighted by the usual traffic of each hour.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct RecentDelivery {
+    /// The most plays that the budget and the daily cap allow in all.
+    #[prost(double, tag = "1")]
+    pub most: f64,
+    /// The billed plays.
+    #[prost(double, tag = "2")]
+    pub billed: f64,
+    /// The placements that wait for their outcomes and are expected to bill.
+    #[prost(double, tag = "3")]
+    pub awaited: f64,
+    /// The plays that the plan wants by now.
+    #[prost(double, tag = "4")]
+    pub planned: f64,
+    /// The plays of the observed time. Older ones weigh less.
+    #[prost(double, tag = "5")]
+    pub recent: f64,
+    /// The observed time, weighted alike.
+    #[prost(double, tag = "6")]
+    pub recent_ms: f64,
+    /// The part of the flight that is over.
+    #[prost(double, tag = "7")]
+    pub elapsed_ms: f64,
+    /// The rest of the flight.
+    #[prost(double, tag = "8")]
+    pub left_ms: f64,
+    /// Whether a stage lets too few candidates pass now.
+    #[prost(bool, tag = "9")]
+    pub is_limited: bool,
+    /// Whether the campaign cannot deliver at all now.
+    #[prost(bool, tag = "10")]
+    pub is_stopped: bool,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -613,6 +666,9 @@ pub struct CampaignView {
     /// What should have been billed by now. Feature level 4.
     #[prost(uint64, optional, tag = "4")]
     pub planned_micros: ::core::option::Option<u64>,
+    /// An encoded andante.v1.Attention, if the campaign needs attention. Feature level 5.
+    #[prost(bytes = "vec", optional, tag = "5")]
+    pub attention: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// Pacing of a campaign.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
