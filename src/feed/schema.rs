@@ -1,4 +1,4 @@
-//! The columns of the three tables. `src/docs/data.md` explains them.
+//! The columns of the three tables. `src/docs/sql/schema.sql` lists them for users.
 
 use std::{borrow::Cow, sync::Arc};
 

@@ -20,7 +20,7 @@ from pathlib import Path
 import duckdb
 import pyarrow.parquet as pq
 
-GUIDE = Path(__file__).parents[2] / "src/docs/data.md"
+SQL = Path(__file__).parents[2] / "src/docs/sql"
 READER_ID = "5f3a90c1d2e4b687"
 SHARDS = 16
 FILES_MAX = 16
@@ -59,8 +59,8 @@ VALUES = {
 
 def write_day(folder: Path, rows: int, files: int) -> None:
     """Writes the files of all shards, with the columns that the guide lists."""
-    table = GUIDE.read_text().split("### The table `feed`")[1].split("###")[0]
-    columns = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", table, re.MULTILINE)
+    table = (SQL / "schema.sql").read_text().split("CREATE TABLE feed (")[1].split("\n);")[0]
+    columns = re.findall(r"^    (\w+) (\w+(?:\(.+?\))?)", table, re.MULTILINE)
     selected = ", ".join(f'({VALUES.get(name, "NULL")})::{kind} AS "{name}"' for name, kind in columns)
     query = f"SELECT {selected} FROM (SELECT i, (hash(i, $shard) >> 1)::BIGINT AS r FROM range($rows) t(i))"
     for shard in range(SHARDS):
@@ -73,7 +73,7 @@ def write_day(folder: Path, rows: int, files: int) -> None:
 
 def query_the_view(target: Path) -> tuple[object, float]:
     """The number of rows in the guide's view with a checksum, and the seconds that the query took."""
-    views = GUIDE.read_text().split("-- The feed.\n")[1].split("```")[0].replace("'export/", f"'{target}/")
+    views = (SQL / "feed.sql").read_text().replace("'export/", f"'{target}/")
     begun = time.monotonic()
     query = "SELECT count(*), sum(amount_micros), sum(hash(shard, position, listener, track_id, stream_ms)) FROM feed"
     return duckdb.connect().execute(views + query).fetchone(), time.monotonic() - begun

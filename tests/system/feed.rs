@@ -1,4 +1,4 @@
-//! The feed's exporter on real nodes. DuckDB reads the files, with the queries of `src/docs/data.md`.
+//! The feed's exporter on real nodes. DuckDB reads the files, with the queries of `src/docs/sql`.
 
 mod compaction;
 mod duckdb;

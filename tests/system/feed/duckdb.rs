@@ -4,6 +4,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    sync::LazyLock,
 };
 
 use andante_testkit::skip::or_skip;
@@ -17,15 +18,19 @@ use crate::{
     },
 };
 
-pub(super) const GUIDE: &str = include_str!("../../../src/docs/data.md");
+pub(super) const SCHEMA: &str = include_str!("../../../src/docs/sql/schema.sql");
 /// All files of the feed, as queries read them that were written for feature level 4.
 pub(super) const FILES: &str =
     "read_parquet('export/feed/v1/*/*.parquet', hive_partitioning = true, union_by_name = true)";
 
-/// The guide's query that begins with this comment.
+/// The file in `src/docs/sql` that begins with this comment, without its last semicolon.
 pub(super) fn guide_query(comment: &str) -> &'static str {
-    let (_, rest) = GUIDE.split_once(&format!("```sql\n-- {comment}\n")).expect("the guide has the query");
-    rest.split_once(";\n```").expect("it ends").0
+    static QUERIES: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let entries = fs::read_dir(repository("src/docs/sql")).expect("lists");
+        entries.map(|entry| fs::read_to_string(entry.expect("an entry").path()).expect("reads")).collect()
+    });
+    let query = QUERIES.iter().find(|query| query.starts_with(&format!("-- {comment}\n")));
+    query.expect("the guide has the query").trim_end().trim_end_matches(';')
 }
 
 pub(super) struct DuckDb {

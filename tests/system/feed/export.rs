@@ -7,18 +7,17 @@ use andante_client::ClaimOptions;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-use super::duckdb::{DuckDb, GUIDE, guide_query};
+use super::duckdb::{DuckDb, SCHEMA, guide_query};
 use crate::common::{
     plays::{PRICE_MICROS, Plays},
     workload::{request, stream},
 };
 
-/// The first two cells of each line of the guide's table with this header, after this heading.
-fn documented(heading: &str, header: &str) -> Vec<Value> {
-    let (_, section) = GUIDE.split_once(&format!("# {heading}\n")).expect("the guide has the heading");
-    let lines = section.lines().skip_while(|line| !line.starts_with(header)).skip(2);
-    let cells = |line: &str| line.split('|').skip(1).take(2).map(|cell| cell.trim().trim_matches('`')).collect();
-    lines.take_while(|line| line.starts_with('|')).map(cells).collect()
+/// The name and the type of each column that the guide's schema gives for a table.
+fn documented(table: &str) -> Vec<Value> {
+    let (_, columns) = SCHEMA.split_once(&format!("CREATE TABLE {table} (\n")).expect("the schema has the table");
+    let words = |line: &str| line.split_whitespace().take(2).map(|word| word.trim_end_matches(',')).collect();
+    columns.lines().take_while(|line| *line != ");").map(words).collect()
 }
 
 /// Claims the offer of the first campaign for a listener, and reports a stream. Returns how many claims that took.
@@ -72,7 +71,7 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     let tables = ["feed", "decisions", "claims"];
     let columns = query(&format!("SELECT {}", tables.map(described).join(", "))).remove(0);
     for table in tables {
-        assert_eq!(columns[table], json!(documented(&format!("The table `{table}`"), "| column")), "{table}");
+        assert_eq!(columns[table], json!(documented(table)), "{table}");
     }
 
     let facts = [
