@@ -1,6 +1,18 @@
-# Alert rules for Andante. They expect one cluster in a Prometheus job named `andante`. deploy/alerts.md says how to
-# install them, and has a section for each alert that explains what to do. It also describes the metrics,
-# except for `up`, which Prometheus creates for every target.
+# Alert rules for Andante. They expect one cluster in a Prometheus job named `andante`. deploy/alerts.md has a section
+# for each alert that explains what to do. It also describes the metrics, except for `up`, which Prometheus creates for
+# every target.
+#
+# To link each rule to its section in your copy of that page:
+#   sed 's,runbook: ,runbook_url: https://git.example/andante/blob/main/,' deploy/prometheus/alerts.yaml > alerts.yaml
+#
+# To apply the rules with the Prometheus Operator:
+#   {
+#       echo "apiVersion: monitoring.coreos.com/v1"
+#       echo "kind: PrometheusRule"
+#       echo "metadata: { name: andante, namespace: andante }"
+#       echo "spec:"
+#       sed 's/^/  /' alerts.yaml
+#   } | kubectl apply -f -
 groups:
   - name: andante-cluster
     rules:

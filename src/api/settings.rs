@@ -75,7 +75,7 @@ pub static SETTINGS: &[Setting] = settings! {
             "Frequency cap" in "per listener", "The most placements for one listener. Empty means no limit.";
     }
     More {
-        3 labels: Labels, Optional, level 1, option "label", column 18 "labels" | "label",
+        3 labels: Labels, Optional, level 1, option "tag", column 18 "labels" | "label",
             "Labels", "For finding and grouping campaigns, such as genre=folk, lang=sv.";
         11 billable: Billable, Fixed, level 1, option "billable", column 10 "billable",
             "Billed for", "What the owner pays for. It cannot be changed later.";

@@ -6,7 +6,12 @@
 use std::{collections::BTreeSet, fs, io::Cursor, path::Path};
 
 use andante_cli::exit_code;
-use andante_server::{config, feature::FEATURE_LEVEL, metrics::Metrics};
+use andante_server::{
+    config,
+    feature::FEATURE_LEVEL,
+    metrics::Metrics,
+    settings::{ClusterSettings, Kind},
+};
 use andante_tools::trace::{Format, Reader};
 
 use crate::pages::{PAGES, Page, repository};
@@ -18,18 +23,51 @@ fn page(path: &str) -> &'static Page {
     PAGES.iter().find(|page| page.path == path).unwrap_or_else(|| panic!("there is no page {path}"))
 }
 
+fn cluster_settings() -> String {
+    let time = |ms: u64| {
+        let units = [(86_400_000, "d"), (60_000, "min"), (1_000, "s")];
+        let (size, unit) = units.into_iter().find(|(size, _)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
+        format!("{} {unit}", ms / size)
+    };
+    let rows = ClusterSettings::TABLE.iter().map(|setting| {
+        let range = match setting.kind {
+            Kind::Time(min, max) => format!("{} to {}", time(min), time(max)),
+            Kind::TimeOrNever(min, max) => format!("0, or {} to {}", time(min), time(max)),
+            Kind::Window(max) => format!("0 to {}", time(max)),
+            Kind::Share | Kind::BySurface => "above 0, up to 1".to_owned(),
+            Kind::ShareOrNone => "0 to 1".to_owned(),
+            Kind::CountOrNone(max) => format!("0 to {max}"),
+            Kind::Switch => "true or false".to_owned(),
+            Kind::Zones => "up to 64 zones".to_owned(),
+            Kind::Currency => "an ISO 4217 code".to_owned(),
+        };
+        let default = setting.get(&ClusterSettings::default());
+        format!("| `{}` | {default} | {range} | {} |\n", setting.name, setting.meaning)
+    });
+    rows.fold("| setting | default | range | meaning |\n|---|---|---|---|\n".to_owned(), |table, row| table + &row)
+}
+
+fn ingest_metrics() -> String {
+    let rows = andante_ingest::METRICS.map(|(name, meaning)| format!("| `{name}` | {meaning}. |\n"));
+    format!("| metric | meaning |\n|---|---|\n{}", rows.concat())
+}
+
 #[test]
 fn tables_are_printed_from_the_code() {
     let tables = [
         ("deploy/README.md", "exit codes", exit_code::markdown()),
         ("deploy/configuration.md", "configuration", config::markdown()),
         ("deploy/alerts.md", "metrics", Metrics::new().markdown()),
+        ("deploy/configuration.md", "cluster settings", cluster_settings()),
+        ("src/docs/play-logs.md", "metrics", ingest_metrics()),
     ];
     let write = std::env::var_os("ANDANTE_GENERATE").is_some();
     let mut stale = Vec::new();
     for (path, name, table) in tables {
         let (begin, end) = (format!("<!-- {name}: begin -->\n"), format!("<!-- {name}: end -->"));
-        let (before, rest) = page(path).text.split_once(&begin).unwrap_or_else(|| panic!("{path} lacks {begin}"));
+        // A page can have two tables, so it is read again after the first one has been written.
+        let text = fs::read_to_string(repository(path)).expect("reads");
+        let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("{path} lacks {begin}"));
         let (old, after) = rest.split_once(&end).unwrap_or_else(|| panic!("{path} lacks {end}"));
         if old != table {
             stale.push(path);
@@ -110,10 +148,7 @@ fn every_alert_has_a_section_and_a_test() {
 fn every_metric_that_is_named_exists() {
     let metrics = Metrics::new();
     let mut known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
-    for (name, _) in andante_ingest::METRICS {
-        assert!(page("src/docs/play-logs.md").text.contains(name), "{name} is not in the manual");
-        known.insert(name);
-    }
+    known.extend(andante_ingest::METRICS.map(|(name, _)| name));
     let pages = PAGES.iter().filter(|page| page.path.starts_with("deploy/")).map(|page| page.text.as_str());
     let words = pages.chain([ALERTS]).flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for metric in words.filter(|word| word.starts_with("andante_")) {

@@ -1,6 +1,7 @@
 //! What a newcomer reads first is true: the README's tour works as printed, and the guide's tables are complete.
 
 use std::{
+    fs,
     net::{Ipv4Addr, TcpListener},
     path::Path,
     process::{Command, Stdio},
@@ -8,6 +9,8 @@ use std::{
 
 use andante_campaign::explain::LostReason;
 use serde_json::Value;
+
+use crate::pages::repository;
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 const README: &str = include_str!("../../README.md");
@@ -101,10 +104,16 @@ fn the_guide_describes_exactly_the_settings_that_campaign_create_takes() {
     assert_eq!(flags(section(CAMPAIGNS, "Settings")), taken);
 }
 
+/// The guide leaves the remedies to `campaign explain`, where every condition comes with its advice.
 #[test]
-fn the_guide_has_a_remedy_for_every_reason_why_placements_are_lost() {
-    let remedies = section(CAMPAIGNS, "Why a campaign does not deliver");
-    for explanation in LostReason::ALL.map(LostReason::text) {
-        assert!(remedies.contains(&format!("\n| {explanation} | ")), "src/docs/campaigns.md lacks {explanation:?}");
+fn the_checklist_has_a_condition_for_every_reason_why_placements_are_lost() {
+    use LostReason::*;
+    let files = fs::read_dir(repository("src/server/campaigns/checklist")).expect("lists");
+    let code: String = files.filter_map(|file| fs::read_to_string(file.ok()?.path()).ok()).collect();
+    let words: Vec<&str> = code.split(|c: char| !c.is_alphanumeric()).collect();
+    // These need no remedy, or the checklist reads them from the campaign instead of its diagnosis.
+    let others = [AwaitsOutcomes, CatchingUp, NotStarted, Ended, BudgetExhausted];
+    for reason in LostReason::ALL.into_iter().filter(|reason| !others.contains(reason)) {
+        assert!(words.contains(&format!("{reason:?}").as_str()), "the checklist lacks {reason:?}");
     }
 }

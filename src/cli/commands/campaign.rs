@@ -96,7 +96,7 @@ enum Command {
     Changes(changes::Args),
     /// Change the settings of one or more campaigns.
     ///
-    /// Settings that you do not give stay as they are. --track, --market, --surface and --label replace a whole list.
+    /// Settings that you do not give stay as they are. --track, --market, --surface and --tag replace a whole list.
     /// The --add-... and --remove-... options change single entries, and --clear empties a list.
     #[command(after_help = "Examples:
   andante campaign update spring-ep --budget 650.00 --add-track nl-03
@@ -105,7 +105,7 @@ enum Command {
     /// Pause campaigns. Placements that were already handed out can still be billed.
     #[command(after_help = "Examples:
   andante campaign pause spring-ep
-  andante campaign pause --for-label season=spring --dry-run")]
+  andante campaign pause --for-tag season=spring --dry-run")]
     Pause(state::Args),
     /// Resume paused campaigns.
     #[command(after_help = "Examples:
@@ -123,7 +123,7 @@ enum Command {
     /// `andante campaign get NAME --deleted` shows what it spent.
     #[command(after_help = "Examples:
   andante campaign delete spring-ep
-  andante campaign delete --for-label test --yes")]
+  andante campaign delete --for-tag test --yes")]
     Delete(state::Delete),
     /// Create or update many campaigns from an Excel, CSV or JSON file.
     ///

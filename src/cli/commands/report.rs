@@ -23,7 +23,7 @@ use crate::shared::{
   andante report this-month --by day --campaign spring-ep
   andante report last-week --by track --owner northlight
   andante report last-month --by artist --owner northlight
-  andante report --by campaign --audience --label album=spring")]
+  andante report --by campaign --audience --tag album=spring")]
 pub(crate) struct Args {
     /// The days to include: today, yesterday, this-week, last-week, this-month, last-month, a day such as 2027-03-14,
     /// a week such as 2027-W11, a month such as 2027-03, a year, or a range such as 2027-03-01..2027-03-15. Default: all
@@ -43,8 +43,8 @@ pub(crate) struct Args {
     /// Include only the campaign with this name.
     #[arg(long, value_name = "NAME", value_parser = typed::filter)]
     campaign: Option<String>,
-    /// Include only campaigns with this label, written as `key` or `key=value`.
-    #[arg(long, value_parser = typed::label_filter)]
+    /// Include only campaigns with this tag, written as `key` or `key=value`.
+    #[arg(long = "tag", alias = "label", value_name = "TAG", value_parser = typed::label_filter)]
     label: Option<String>,
     /// Also estimate the listeners, the new ones and those who saved. A report by artist always does. The period must
     /// consist of whole months, or of whole weeks among the last six.

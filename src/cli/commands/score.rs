@@ -46,7 +46,7 @@ pub(crate) struct Args {
         required_unless_present = "file"
     )]
     candidates: Vec<Candidates>,
-    /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `lifted`, which is
+    /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `boosted`, which is
     /// relevance × (1 + score). With --json, the scores are in `offers`.
     #[arg(long)]
     offers: bool,

@@ -33,8 +33,8 @@ pub(crate) struct SpecArgs {
     /// bound to one owner.
     #[arg(long, value_parser = typed::text)]
     owner: Option<String>,
-    /// Labels for finding and grouping campaigns, such as genre=folk,lang=sv. Default for a new campaign: none.
-    #[arg(long = "label", value_name = "KEY=VALUE,...")]
+    /// Tags for finding and grouping campaigns, such as genre=folk,lang=sv. Default for a new campaign: none.
+    #[arg(long = "tag", alias = "label", value_name = "KEY=VALUE,...")]
     pub(super) labels: Vec<String>,
     /// The ids of the tracks to promote, at most 500. Required for a new campaign.
     #[arg(long = "track", value_name = "ID,...")]
@@ -203,7 +203,7 @@ impl SpecArgs {
             time_zone = self.time_zone;
             goal_plays = self.goal_plays;
             daily_cap_plays = self.daily_cap_plays;
-            labels = typed::labels("--label", &self.labels)?;
+            labels = typed::labels("--tag", &self.labels)?;
             track_ids = typed::list("--track", &self.tracks)?;
             surfaces = typed::list("--surface", &self.surfaces)?;
             markets = typed::list("--market", &self.markets)?;
@@ -291,9 +291,9 @@ mod tests {
             (&["--market", "all"], "markets", json!([])),
             (&["--surface", "Radio;mix"], "surfaces", json!(["radio", "mix"])),
             (&["--surface", "ALL"], "surfaces", json!([])),
-            (&["--label", "genre=folk,lang=sv"], "labels", json!({"genre": "folk", "lang": "sv"})),
-            (&["--label", "genre = folk"], "labels", json!({"genre": "folk"})),
-            (&["--label", "none"], "labels", json!({})),
+            (&["--tag", "genre=folk,lang=sv"], "labels", json!({"genre": "folk", "lang": "sv"})),
+            (&["--tag", "genre = folk"], "labels", json!({"genre": "folk"})),
+            (&["--tag", "none"], "labels", json!({})),
             (&["--owner", " Cafe\u{301} Records\u{a0}"], "owner", json!("Caf\u{e9} Records")),
             (&["--budget", "5.00"], "budget_micros", json!(5_000_000)),
             (&["--budget", "5"], "budget_micros", json!(5_000_000)),
@@ -333,9 +333,9 @@ mod tests {
             (&["--budget", "5,000"], "could mean 5 or 5000"),
             (&["--budget", "5", "--budget-micros", "5000000"], "cannot be used with"),
             (&["--price", "1", "--price-micros", "1000000"], "cannot be used with"),
-            (&["--label", "note=this, that"], "\"that\" has no value"),
-            (&["--label", "a=1,a=2"], "a is given twice"),
-            (&["--label", "genre:folk"], "write genre=folk"),
+            (&["--tag", "note=this, that"], "\"that\" has no value"),
+            (&["--tag", "a=1,a=2"], "a is given twice"),
+            (&["--tag", "genre:folk"], "write genre=folk"),
             (&["--market", "all,US"], "`all` and \"US\" contradict each other"),
             (&["--surface", "radio", "--surface", "All"], "`all` and \"radio\" contradict each other"),
             (&["--budget", "+50"], "Write the new total without a sign"),

@@ -87,7 +87,7 @@ enum Command {
         /// The id of the track, or an ISRC for all its tracks.
         #[arg(value_name = "ID", value_parser = typed::text)]
         track: String,
-        /// Lift the block of this owner. By default, the command lifts what `track block` sets without this option.
+        /// Remove the block of this owner. By default, the command removes what `track block` sets without this option.
         #[arg(long, value_parser = typed::filter)]
         owner: Option<String>,
         #[command(flatten)]

@@ -251,7 +251,7 @@ mod tests {
     fn labels_are_read_or_refused_with_the_cause() {
         let of = |typed: &[&str]| {
             let typed: Vec<String> = typed.iter().map(|text| (*text).to_owned()).collect();
-            labels("--label", &typed).map_err(|error| error.to_string()).map(|labels| {
+            labels("--tag", &typed).map_err(|error| error.to_string()).map(|labels| {
                 let labels = labels.expect("they were given").into_iter();
                 labels.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
             })
@@ -279,7 +279,7 @@ mod tests {
         ];
         for (typed, expected) in wrong {
             let error = of(typed).unwrap_err();
-            assert!(error.starts_with("--label: ") && error.contains(expected), "{typed:?}: {error}");
+            assert!(error.starts_with("--tag: ") && error.contains(expected), "{typed:?}: {error}");
         }
         assert_eq!(label_filter(" genre = folk "), Ok("genre=folk".to_owned()));
         assert_eq!(label_filter("genre"), Ok("genre".to_owned()));

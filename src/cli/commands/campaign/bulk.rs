@@ -35,9 +35,9 @@ pub(super) struct Targets {
     /// Select all campaigns of this owner. Campaigns whose state does not allow the change are left out.
     #[arg(long, value_name = "OWNER", value_parser = typed::filter)]
     for_owner: Option<String>,
-    /// Select all campaigns with this label, written as `key` or `key=value`. Campaigns whose state does not allow the
+    /// Select all campaigns with this tag, written as `key` or `key=value`. Campaigns whose state does not allow the
     /// change are left out.
-    #[arg(long, value_name = "LABEL", value_parser = typed::label_filter)]
+    #[arg(long = "for-tag", alias = "for-label", value_name = "TAG", value_parser = typed::label_filter)]
     for_label: Option<String>,
     /// Select the campaigns named in this file. It can have one name per line, or be the output of `campaign export` or
     /// `campaign list --json`.
@@ -67,7 +67,7 @@ impl Targets {
         self.for_owner.is_some() || self.for_label.is_some() || self.for_file.is_some()
     }
 
-    /// The names of the selected campaigns, at least one. All names in a file count. An owner or a label selects only
+    /// The names of the selected campaigns, at least one. All names in a file count. An owner or a tag selects only
     /// campaigns that pass `fits`, because it usually also matches campaigns that ended long ago.
     pub(super) async fn selected(
         &self,

@@ -77,11 +77,11 @@ fn scores(response: &ScoreResponse) -> String {
 /// The candidates of a packed request, in the order that the offers give them.
 fn ranking(request: &ScoreRequest, response: &ScoreResponse) -> String {
     let candidates = request.track_ids.iter().zip(request.relevances.iter().copied());
-    let mut table = look::table(["track", "relevance", "score", "lifted", "campaign"]);
+    let mut table = look::table(["track", "relevance", "score", "boosted", "campaign"]);
     for track in Ranking::new(candidates, response.offers.clone()).tracks() {
         let Offer { score, campaign, .. } = track.offer.clone().unwrap_or_default();
-        let [relevance, score, lifted] = [track.relevance, score, track.lifted()].map(|value| format!("{value:.4}"));
-        table.add_row([track.track_id.clone(), relevance, score, lifted, campaign]);
+        let [relevance, score, boosted] = [track.relevance, score, track.lifted()].map(|value| format!("{value:.4}"));
+        table.add_row([track.track_id.clone(), relevance, score, boosted, campaign]);
     }
     table.to_string()
 }
@@ -167,12 +167,12 @@ mod tests {
             ..Default::default()
         };
         insta::assert_snapshot!(describe(&ScoreRequest { explain: true, ..(&request).into() }, &answer), @"
-        ┌────────────────────────────────────────────────┐
-        │ track   relevance   score    lifted   campaign │
-        ╞════════════════════════════════════════════════╡
-        │ t1      0.9000      0.2500   1.1250   c        │
-        │ t2      1.0000      0.0000   1.0000            │
-        └────────────────────────────────────────────────┘
+        ┌─────────────────────────────────────────────────┐
+        │ track   relevance   score    boosted   campaign │
+        ╞═════════════════════════════════════════════════╡
+        │ t1      0.9000      0.2500   1.1250    c        │
+        │ t2      1.0000      0.0000   1.0000             │
+        └─────────────────────────────────────────────────┘
         ┌───────────────────────────────────────────────────────────────┐
         │ track   campaign   price   relevance needed   decision        │
         ╞═══════════════════════════════════════════════════════════════╡

@@ -20,8 +20,8 @@ pub(crate) struct Filter {
     /// Include only campaigns that contain this track.
     #[arg(long, value_name = "ID", value_parser = typed::filter)]
     pub(crate) track: Option<String>,
-    /// Include only campaigns with this label, written as `key` or `key=value`.
-    #[arg(long, value_parser = typed::label_filter)]
+    /// Include only campaigns with this tag, written as `key` or `key=value`.
+    #[arg(long = "tag", alias = "label", value_name = "TAG", value_parser = typed::label_filter)]
     pub(crate) label: Option<String>,
     /// Include only campaigns in this state.
     #[arg(long, value_enum, ignore_case = true)]

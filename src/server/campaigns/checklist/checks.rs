@@ -184,7 +184,7 @@ pub(super) fn of_blocked_tracks(
         Condition::TracksAllowed,
         blocked == tracks,
         finding,
-        "Promote other tracks, or ask for the block to be lifted.",
+        "Promote other tracks, or ask for the block to be removed.",
     )
 }
 

@@ -32,11 +32,11 @@ pub(super) struct ListArgs {
     /// Remove these surfaces from the campaign.
     #[arg(long = "remove-surface", value_name = "SURFACE,...", conflicts_with = "surfaces")]
     remove_surfaces: Vec<String>,
-    /// Add these labels, or change their values.
-    #[arg(long = "add-label", value_name = "KEY=VALUE,...", conflicts_with = "labels")]
+    /// Add these tags, or change their values.
+    #[arg(long = "add-tag", alias = "add-label", value_name = "KEY=VALUE,...", conflicts_with = "labels")]
     add_labels: Vec<String>,
-    /// Remove the labels with these keys.
-    #[arg(long = "remove-label", value_name = "KEY,...", conflicts_with = "labels")]
+    /// Remove the tags with these keys.
+    #[arg(long = "remove-tag", alias = "remove-label", value_name = "KEY,...", conflicts_with = "labels")]
     remove_labels: Vec<String>,
     /// Empty one or more of the lists `markets`, `surfaces` and `labels`. A campaign with no list of markets or
     /// surfaces promotes in all of them.
@@ -129,8 +129,8 @@ impl ListArgs {
                 add: lower(list("--add-surface", &self.add_surfaces)?),
                 remove: lower(list("--remove-surface", &self.remove_surfaces)?),
             },
-            add_labels: typed::labels("--add-label", &self.add_labels)?.unwrap_or_default(),
-            remove_labels: list("--remove-label", &self.remove_labels)?,
+            add_labels: typed::labels("--add-tag", &self.add_labels)?.unwrap_or_default(),
+            remove_labels: list("--remove-tag", &self.remove_labels)?,
         })
     }
 }
@@ -276,17 +276,17 @@ mod tests {
             (&["--clear", "markets"], "markets", json!([])),
             (&["--market", "all"], "markets", json!([])),
             (&["--clear", "Labels"], "labels", json!({})),
-            (&["--add-label", "lang=sv"], "labels", json!({"genre": "folk", "lang": "sv"})),
-            (&["--add-label", "genre=jazz"], "labels", json!({"genre": "jazz"})),
-            (&["--remove-label", "genre"], "labels", json!({})),
-            (&["--remove-label", "genre=folk"], "labels", json!({})),
+            (&["--add-tag", "lang=sv"], "labels", json!({"genre": "folk", "lang": "sv"})),
+            (&["--add-tag", "genre=jazz"], "labels", json!({"genre": "jazz"})),
+            (&["--remove-tag", "genre"], "labels", json!({})),
+            (&["--remove-tag", "genre=folk"], "labels", json!({})),
         ];
         for (args, field, expected) in table {
             let (spec, fields, notes) = change(args, &["SE"]).unwrap_or_else(|error| panic!("{args:?}: {error}"));
             assert_eq!((&spec[field], fields), (expected, vec![(*field).to_owned()]), "{args:?}");
             assert_eq!(notes, [""; 0], "{args:?}");
         }
-        let args = ["--remove-track", "b,x", "--remove-label", "genre=jazz"];
+        let args = ["--remove-track", "b,x", "--remove-tag", "genre=jazz"];
         let (spec, _, notes) = change(&args, &[]).expect("is fine");
         assert_eq!((&spec["track_ids"], &spec["labels"]), (&json!(["a"]), &json!({"genre": "folk"})));
         assert_eq!(
@@ -308,7 +308,7 @@ mod tests {
         }
         for args in [
             ["--clear", "markets", "--market", "SE"],
-            ["--clear", "labels", "--add-label", "a=1"],
+            ["--clear", "labels", "--add-tag", "a=1"],
             ["--track", "a", "--add-track", "b"],
         ] {
             let error = change(&args, &["SE"]).expect_err("contradicts itself");

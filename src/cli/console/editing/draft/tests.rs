@@ -161,7 +161,7 @@ fn the_command_for_an_edit_makes_the_same_change() {
     let spec = campaign().spec;
     let optional = settings::offered(spec.as_ref()).filter(|setting| !settings::is_required(setting, false));
     let emptied: Vec<(&str, &str)> = optional.map(|setting| (setting.option, "")).collect();
-    for changed in [&emptied[..], &[("track", "[\"x,y\"]"), ("start", "now"), ("label", "a=b, c=")][..]] {
+    for changed in [&emptied[..], &[("track", "[\"x,y\"]"), ("start", "now"), ("tag", "a=b, c=")][..]] {
         let plan = edited(changed).plan(Some(&campaign()), CONTEXT).unwrap();
         let (spec, fields) = parsed(&plan.command(false));
         assert!(plan.review.changes.len() >= 3);
