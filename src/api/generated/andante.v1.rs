@@ -3002,8 +3002,7 @@ impl CampaignState {
         }
     }
 }
-/// What a campaign is doing now, derived from its state, flight and ledger. The comments are also the help of `andante
-/// campaign list --phase`.
+/// What a campaign is doing now, derived from its state, flight and ledger.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -8862,7 +8861,7 @@ impl DecisionReason {
         }
     }
 }
-/// The result of claiming a quote. With any status except PLACED, nobody pays for the track, so rank it without its lift.
+/// The result of claiming a quote. With any status except PLACED, nobody pays for the track, so rank it without its boost.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
