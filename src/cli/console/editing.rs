@@ -1,21 +1,34 @@
 //! The pages that change campaigns.
 //!
-//! - [`form`] creates and edits one campaign. [`draft`] decides what its inputs mean, and [`command`] writes the
-//!   same change as a command.
+//! - [`form`] takes a campaign from its [`inputs`] through its [`review`] to the call. [`draft`] decides what the inputs
+//!   mean, and [`command`] writes the same change as a command. [`tracks`], [`places`] and [`words`] supply the inputs.
+//! - [`copy`] fills that form from another campaign, and [`end`] ends one.
 //! - [`upload`] imports a sheet.
-//! - [`opt_in`] changes an owner's selection with a file.
+//! - [`catalogue`] lists an owner's tracks and changes its selection with a click. [`opt_in`] changes it with a file.
+//!   Both show a [`difference`] first.
+//! - [`forecast`] says what each of these changes would deliver.
 //! - [`terms`] shows and changes the terms and the credit of owners.
 //! - [`control`] draws inputs and their errors.
 
+mod catalogue;
 pub(super) mod command;
 pub(super) mod control;
+mod copy;
+mod difference;
 mod draft;
+mod end;
+mod forecast;
 mod form;
+mod inputs;
 mod opt_in;
+mod places;
+mod review;
 mod terms;
+mod tracks;
 mod upload;
+mod words;
 
-use andante_api::v1::{CampaignState, PauseCampaignRequest, ResumeCampaignRequest, Role};
+use andante_api::v1::{Campaign, CampaignState, PauseCampaignRequest, ResumeCampaignRequest, Role};
 use axum::{
     http::StatusCode,
     response::{IntoResponse as _, Redirect},
@@ -34,6 +47,10 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .route("/campaigns/new", get(form::new).post(form::send_new))
         .route("/campaign/edit", get(form::edit).post(form::send_edit))
+        .route("/campaign/copy", get(copy::show))
+        .route("/campaign/end", get(end::ask).post(end::send))
+        .route("/catalogue", get(catalogue::show))
+        .route("/catalogue/change", get(catalogue::change::ask).post(catalogue::change::send))
         .route("/campaigns/upload", get(upload::ask).post(upload::send))
         .route("/opt-ins", get(opt_in::ask).post(opt_in::send))
         .route("/terms", get(terms::show).post(terms::send))
@@ -48,6 +65,14 @@ pub(super) fn require(visit: &Visit, role: Role) -> Result<(), Problem> {
     }
     let role = json::name(role).to_lowercase();
     Err(Problem::new(StatusCode::FORBIDDEN, format!("This page needs an access token with the role {role}.")))
+}
+
+/// Refuses a campaign that carries an opt-in, because only a change of the selection changes it.
+fn refuse_opt_in(campaign: &Campaign) -> Result<(), Problem> {
+    match campaign.opt_in_artist {
+        Some(_) => Err(Problem::new(StatusCode::CONFLICT, "These tracks are opted in. Change that in the catalogue.")),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn campaign_link(name: &str) -> String {

@@ -171,6 +171,7 @@ fn page(form: &Fields, errors: Errors, result: Option<Scored>) -> Page {
         is_required: !matches!(name, "surface" | "model"),
         value: form.get(name).to_owned(),
         error: errors.of(name),
+        ..Control::default()
     };
     let controls = INPUTS.map(control).to_vec();
     Page { errors, controls, result }

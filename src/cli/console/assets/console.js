@@ -1,8 +1,11 @@
-// Refreshes live pages and adds buttons that copy commands. Every page also works without this script.
+// Refreshes live pages, adds buttons that copy commands, and updates the form of a campaign while it is filled in. Every
+// page also works without this script.
 "use strict";
 
 const REFRESH_MS = 5000;
 const TIMEOUT_MS = 30000;
+// How long the form waits for the next key before it searches or forecasts.
+const TYPING_MS = 350;
 const FOCUSABLE = "a[href], button, input, select, textarea, summary, [tabindex]";
 
 const main = document.querySelector("main");
@@ -78,6 +81,109 @@ async function keepRefreshing() {
   if (!control.hidden) setTimeout(keepRefreshing, REFRESH_MS);
 }
 
+// Sends the form without leaving the page, and returns the page that the node would have shown.
+async function askFor(form, part, button, signal) {
+  const body = new URLSearchParams(new FormData(form));
+  body.set("part", part);
+  if (button) body.set(button.name, button.value);
+  const signals = [AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])];
+  const response = await fetch(form.getAttribute("action"), { method: "POST", body, signal: AbortSignal.any(signals) });
+  if (!response.ok || response.redirected) throw new Error(response.statusText);
+  return new DOMParser().parseFromString(await response.text(), "text/html");
+}
+
+// Takes the content of an element from a newer page. The focus and the scroll position of its list stay.
+function takeOver(element, page) {
+  const fresh = page.getElementById(element.id);
+  if (!fresh || (fresh.innerHTML === element.innerHTML && !element.querySelector("input"))) return;
+  const focused = element.contains(document.activeElement) ? document.activeElement.id : undefined;
+  const scrolled = element.querySelector("ul")?.scrollTop;
+  element.replaceChildren(...fresh.childNodes);
+  if (scrolled) element.querySelector("ul")?.scrollTo(0, scrolled);
+  if (focused === undefined) return;
+  const card = element.closest(".card");
+  (document.getElementById(focused) ?? card.querySelector("#find, #market, #budget, #goal-plays"))?.focus();
+}
+
+function enliven(form) {
+  const forecast = document.getElementById("forecast");
+  const timers = {};
+  const soon = (work) => {
+    clearTimeout(timers[work.name]);
+    timers[work.name] = setTimeout(work, TYPING_MS);
+  };
+
+  let running;
+  async function updateForecast() {
+    running?.abort();
+    const own = (running = new AbortController());
+    forecast.ariaBusy = "true";
+    try {
+      takeOver(forecast, await askFor(form, "forecast", undefined, own.signal));
+    } catch {
+      if (own.signal.aborted) return;
+      forecast.textContent = "No forecast is available at the moment. You can go on without one.";
+    }
+    forecast.ariaBusy = "false";
+  }
+
+  // Each request builds on the answer to the one before, so quick clicks lose no track.
+  let [queue, waiting] = [Promise.resolve(), 0];
+  function updateLists(button) {
+    waiting += 1;
+    queue = queue.then(async () => {
+      const isForMarkets = button?.id === "add-market";
+      try {
+        const page = await askFor(form, "lists", button);
+        for (const list of form.querySelectorAll("[data-list]")) {
+          if ((list.id === "chosen-markets") === isForMarkets) takeOver(list, page);
+        }
+        if (isForMarkets) document.getElementById("market").value = "";
+        if (button?.name.endsWith("-track")) {
+          document.getElementById("track").value = page.getElementById("track").value;
+          updateForecast();
+        }
+      } catch {
+        const status = document.getElementById(isForMarkets ? "forecast" : "found-status");
+        if (status) status.textContent = "The service did not answer. Try again.";
+      }
+      waiting -= 1;
+    });
+  }
+  const search = () => updateLists();
+
+  form.addEventListener("input", ({ target }) => {
+    if (target.id === "find" || target.id === "track") soon(search);
+    if (!["find", "display-name", "name"].includes(target.id)) soon(updateForecast);
+  });
+  form.addEventListener("submit", (event) => {
+    const button = event.submitter;
+    if (button?.value === "review") {
+      if (waiting === 0) return;
+      // The review must have the track that was added a moment ago.
+      queue.then(() => form.requestSubmit(button));
+    } else if (button?.name === "use") {
+      const [id, amount] = button.value.split("=");
+      Object.assign(document.getElementById(id), { value: amount }).focus();
+      updateForecast();
+    } else if (button?.hasAttribute("data-lists")) {
+      updateLists(button);
+    } else if (document.activeElement.id === "find") {
+      search();
+    } else {
+      updateForecast();
+    }
+    event.preventDefault();
+  });
+
+  document.getElementById("update-forecast").hidden = true;
+  const [zones, own] = [document.getElementById("time-zone"), Intl.DateTimeFormat().resolvedOptions().timeZone];
+  const isUnchosen = form.hasAttribute("data-fresh") && zones.value === "UTC";
+  if (isUnchosen && [...zones.options].some((option) => option.value === own)) zones.value = own;
+}
+
+const booking = document.getElementById("booking");
+if (booking) enliven(booking);
 addCopyButtons();
 if (control) {
   control.hidden = false;

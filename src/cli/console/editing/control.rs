@@ -4,17 +4,19 @@ use askama::Template;
 
 use crate::{
     console::text::sentence,
-    shared::{failure::Failure, look::shortened},
+    shared::{failure::Failure, look::shortened, terms::TERMS},
 };
 
 /// How a value is entered.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Input {
     #[default]
     Line,
     Lines,
+    Day,
+    Time,
     /// The options, each with its value and its title.
-    Choice(&'static [(&'static str, &'static str)]),
+    Choice(Vec<(String, String)>),
 }
 
 /// One input. Its name is also its id in the page.
@@ -24,6 +26,8 @@ pub(crate) struct Control {
     pub(crate) name: &'static str,
     pub(crate) label: String,
     pub(crate) hint: &'static str,
+    /// What follows the hint for this visitor, such as a limit in the owner's terms.
+    pub(crate) note: String,
     pub(crate) input: Input,
     pub(crate) is_required: bool,
     pub(crate) value: String,
@@ -32,9 +36,54 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    fn is_chosen(&self, option: &str) -> bool {
-        self.value == option
+    fn kind(&self) -> &'static str {
+        match self.input {
+            Input::Day => "date",
+            Input::Time => "time",
+            _ => "text",
+        }
     }
+
+    /// The value and the title of each option, and whether it is chosen.
+    fn options(&self) -> Vec<(&str, &str, bool)> {
+        let Input::Choice(options) = &self.input else { return Vec::new() };
+        options.iter().map(|(value, title)| (value.as_str(), title.as_str(), *value == self.value)).collect()
+    }
+}
+
+/// A message of the API or of a command's code. Its sentences with a command or with the key of a term are folded away.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Template)]
+#[template(path = "editing/message.html")]
+pub(crate) struct Message {
+    /// The input that the message links to, if it has one.
+    input: &'static str,
+    plain: String,
+    technical: String,
+}
+
+impl Message {
+    pub(crate) fn new(message: &str) -> Self {
+        let whole = sentence(&in_form(message));
+        let is_technical = |part: &&str| {
+            part.contains("\"andante ") || TERMS.iter().any(|term| part.contains(&format!("term {}", term.name)))
+        };
+        let (technical, plain): (Vec<&str>, Vec<&str>) = whole.split_inclusive(". ").partition(is_technical);
+        let [plain, technical] = [plain, technical].map(|parts| parts.concat().trim_end().to_owned());
+        if plain.is_empty() {
+            Self { plain: technical, ..Self::default() }
+        } else {
+            Self { input: "", plain, technical }
+        }
+    }
+
+    pub(crate) fn all(messages: &[String]) -> Vec<Self> {
+        messages.iter().map(|message| Self::new(message)).collect()
+    }
+}
+
+/// A message with quotation marks in place of the backticks that a terminal shows.
+pub(crate) fn in_form(message: &str) -> String {
+    message.replace('`', "\"")
 }
 
 /// The list of errors above a form. It gets the focus, and links to the inputs.
@@ -53,16 +102,47 @@ impl Errors {
         }
     }
 
+    /// The error of an input, without its technical sentences.
     pub(crate) fn of(&self, name: &str) -> String {
-        self.entries.iter().find(|(other, _)| *other == name).map(|(_, error)| error.clone()).unwrap_or_default()
+        let entry = self.entries.iter().find(|(other, _)| *other == name);
+        entry.map(|(_, error)| Message::new(error).plain).unwrap_or_default()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
+    fn messages(&self) -> Vec<Message> {
+        self.entries.iter().map(|entry| Message { input: entry.0, ..Message::new(&entry.1) }).collect()
+    }
+
     /// The errors for a script that asked for JSON.
     pub(crate) fn into_failure(self) -> Failure {
         Failure::invalid(self.entries.into_iter().map(|(name, why)| (name.to_owned(), why)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_folded_away_unless_nothing_else_is_said() {
+        for (message, plain, technical) in [
+            (
+                "there is no limit. Run `andante cluster settings`",
+                "There is no limit.",
+                "Run \"andante cluster settings\".",
+            ),
+            (
+                "too many. Raise the term max-opt-in-tracks. Or wait",
+                "Too many. Or wait.",
+                "Raise the term max-opt-in-tracks.",
+            ),
+            ("run `andante status`", "Run \"andante status\".", ""),
+            ("write `all`. It costs 0.02", "Write \"all\". It costs 0.02.", ""),
+        ] {
+            assert_eq!(Message::new(message), Message { input: "", plain: plain.into(), technical: technical.into() });
+        }
     }
 }

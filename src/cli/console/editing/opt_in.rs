@@ -5,7 +5,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use andante_api::v1::{GetSelectionRequest, Role, Selection, SelectionAction, SelectionChange, SelectionDifference};
+use andante_api::v1::{GetSelectionRequest, OptInTrack, Role, SelectionAction, SelectionChange, SelectionDifference};
 use andante_campaign::token::campaign_key;
 use andante_client::Deadlines;
 use andante_files::sheet;
@@ -14,31 +14,31 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    control::{Control, Errors},
+    control::{Control, Errors, Input, Message, in_form},
+    difference::{Difference, LISTED_MAX, obstacle},
     require,
-    upload::{in_form, sent::File},
+    upload::sent::File,
 };
 use crate::{
     console::{
-        text,
+        fields::link,
         visit::{Answer, Section, Visit},
     },
     shared::{
         failure::Failure,
         input::unread,
-        opt_in::{self, Row, file::Listed},
+        opt_in::{self, file::Listed},
     },
 };
 
 /// The largest file, and the most text that a workbook may have. Either holds 100,000 tracks with their artists.
 const FILE_BYTES_MAX: usize = 8 << 20;
 const TEXT_BYTES_MAX: u64 = 16 << 20;
-/// The changed tracks and the refused rows that the page lists.
-const LISTED_MAX: usize = 200;
+const TITLE: &str = "Opt in from a file";
 const CALL_MAX: Duration = Duration::from_secs(90);
 const ACTIONS: [(&str, &str, SelectionAction); 3] = [
-    ("replace", "Replace the selection with them", SelectionAction::Replace),
-    ("add", "Add them to the selection", SelectionAction::Add),
+    ("replace", "Opt in these, and withdraw all others", SelectionAction::Replace),
+    ("add", "Opt in these as well", SelectionAction::Add),
     ("withdraw", "Withdraw them", SelectionAction::Remove),
 ];
 const STARTS: [(&str, &str); 2] = [("now", "Now"), ("next-month", "Next month")];
@@ -50,36 +50,29 @@ type Sent = super::upload::sent::Sent<FILE_BYTES_MAX>;
 struct Page<'a> {
     sent: &'a Sent,
     errors: Errors,
-    controls: [Control; 4],
+    controls: Vec<Control>,
+    catalogue_link: String,
+    /// Why no track can be opted in. It is empty if nothing prevents that.
+    obstacle: String,
     may_change: bool,
-    /// The selection or its difference, with the titles of its months.
-    table: Option<([String; 2], Vec<Row>)>,
-    warnings: Vec<String>,
     outcome: Option<Outcome>,
 }
 
 /// What a change has done or would do.
 struct Outcome {
-    difference: SelectionDifference,
+    answer: SelectionDifference,
+    difference: Difference,
     is_applied: bool,
     /// Whether the visitor wanted the change, but something had changed since the difference was shown.
     is_outdated: bool,
     etag: String,
     fingerprint: String,
-    notes: Vec<String>,
-    /// The id, the artist and the change of each listed track.
-    tracks: Vec<[String; 3]>,
-    /// The line, the track and the reason of each listed row.
-    refused: Vec<[String; 3]>,
+    notes: Vec<Message>,
 }
 
 impl Page<'_> {
     fn is_applied(&self) -> bool {
         self.outcome.as_ref().is_some_and(|outcome| outcome.is_applied)
-    }
-
-    fn is_chosen(&self, name: &str, value: &str) -> bool {
-        self.sent.fields.get(name) == value
     }
 }
 
@@ -94,12 +87,9 @@ pub(super) async fn ask(visit: Visit) -> Answer {
         true => None,
         false => visit.client.get_selection(GetSelectionRequest { owner }).await?.selection,
     };
-    let mut page = Page { may_change: visit.may(Role::Campaign), ..page(&sent, Errors::default()) };
-    if let Some(selection) = &selection {
-        page.table = Some((opt_in::months(selection), opt_in::facts(selection)));
-        page.warnings = sentences(opt_in::obstacles(selection));
-    }
-    Ok(visit.show(Section::Campaigns, "Opt in tracks", &page, &serde_json::json!({"selection": selection})))
+    let obstacle = selection.as_ref().and_then(obstacle).unwrap_or_default();
+    let page = Page { may_change: visit.may(Role::Campaign), obstacle, ..page(&sent, Errors::default()) };
+    Ok(visit.show(Section::Campaigns, TITLE, &page, &serde_json::json!({"selection": selection})))
 }
 
 pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
@@ -108,13 +98,12 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     let (mut errors, mut outcome) = (Errors::default(), None);
     match (&sent.file, asked(&sent)) {
         _ if sent.is_too_large => {
-            let why =
-                format!("the file is larger than {} MiB. Use the command \"andante opt-in\"", FILE_BYTES_MAX >> 20);
-            errors.add("file", &why);
+            let larger = format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20);
+            errors.add("file", &format!("{larger}, so split it. The command `andante opt-in` reads larger files"));
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),
-        (Some(file), Ok(asked)) => match change(&visit, &sent, file, asked).await {
+        (Some(file), Ok(asked)) => match Box::pin(change(&visit, &sent, file, asked)).await {
             Ok(done) => outcome = Some(done),
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                 return Err(failure.into());
@@ -122,39 +111,34 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
             Err(failure) if failure.violations().is_empty() => errors.add("", &in_form(failure.message())),
             Err(failure) => failure.violations().iter().for_each(|(field, why)| {
                 let input = ["owner", "markets", "surfaces"].into_iter().find(|input| input == field);
-                errors.add(input.unwrap_or_default(), &in_form(&format!("{field}: {why}")));
+                errors.add(input.unwrap_or_default(), &in_form(&format!("{}: {why}", field.replace('_', " "))));
             }),
         },
     }
     if visit.query.wants_json() && outcome.is_none() {
         return Err(errors.into_failure().into());
     }
-    let (mut page, difference) = (page(&sent, errors), outcome.as_ref().map(|outcome| outcome.difference.clone()));
-    if let Some(difference) = &difference {
-        let after: Selection = difference.after.clone().unwrap_or_default();
-        page.table = Some((opt_in::months(&after), opt_in::compared(difference, "→")));
-        page.warnings = sentences([difference.warnings.clone(), opt_in::obstacles(&after)].concat());
-    }
-    page.outcome = outcome;
-    Ok(visit.show(Section::Campaigns, "Opt in tracks", &page, &difference))
+    let answer = outcome.as_ref().map(|outcome| outcome.answer.clone());
+    Ok(visit.show(Section::Campaigns, TITLE, &Page { outcome, ..page(&sent, errors) }, &answer))
 }
 
 fn page(sent: &Sent, errors: Errors) -> Page<'_> {
+    let actions = ACTIONS.map(|(value, title, _)| (value.to_owned(), title.to_owned())).to_vec();
+    let starts = STARTS.map(|(value, title)| (value.to_owned(), title.to_owned())).to_vec();
     let controls = [
-        ("owner", "Owner", "Whose tracks they are."),
-        ("markets", "Markets", "Such as SE, NO or all. Empty keeps the present ones."),
-        ("surfaces", "Surfaces", "Such as radio or all. Empty keeps the present ones."),
-        ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with tracks."),
+        ("action", "What to do with its tracks", "", Input::Choice(actions)),
+        ("from", "From", "", Input::Choice(starts)),
+        ("owner", "Owner", "Whose tracks they are.", Input::Line),
+        ("markets", "Markets", "Such as SE, NO or all. Empty keeps the present ones.", Input::Line),
+        ("surfaces", "Surfaces", "Such as radio or all. Empty keeps the present ones.", Input::Line),
+        ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with tracks.", Input::Line),
     ]
-    .map(|(name, label, hint)| {
+    .map(|(name, label, hint, input)| {
         let (label, value) = (label.to_owned(), sent.fields.get(name).to_owned());
-        Control { name, label, hint, value, error: errors.of(name), ..Control::default() }
+        Control { name, label, hint, input, value, error: errors.of(name), ..Control::default() }
     });
-    Page { sent, errors, controls, may_change: true, table: None, warnings: Vec::new(), outcome: None }
-}
-
-fn sentences(texts: Vec<String>) -> Vec<String> {
-    texts.iter().map(|one| text::sentence(&in_form(one))).collect()
+    let (controls, catalogue_link) = (controls.to_vec(), link("/catalogue", &[("owner", sent.fields.get("owner"))]));
+    Page { sent, errors, controls, catalogue_link, obstacle: String::new(), may_change: true, outcome: None }
 }
 
 /// The change that the form asks for. An error comes with the name of its input.
@@ -188,7 +172,7 @@ async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange)
         anyhow::Ok((Listed::of(sheet.map_err(unread)?).map_err(Failure::usage)?, place))
     };
     let (mut listed, _place) = spawn_blocking(read).await.map_err(anyhow::Error::from)??;
-    let tracks = Arc::from(std::mem::take(&mut listed.tracks));
+    let tracks: Arc<[OptInTrack]> = Arc::from(std::mem::take(&mut listed.tracks));
     let send = async |change| visit.client.change_selection(change, Arc::clone(&tracks)).await.map_err(Failure::from);
     let (is_confirmed, etag) = (sent.fields.get("step") == "apply", sent.fields.get("etag").to_owned());
     let mut applied = None;
@@ -199,20 +183,22 @@ async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange)
         }
     }
     let is_applied = applied.is_some();
-    let difference = listed.explained(match applied {
+    let asked = SelectionChange { dry_run: !is_applied, ..asked };
+    let answer = listed.explained(match applied {
         Some(difference) => difference,
-        None => send(SelectionChange { dry_run: true, ..asked }).await?,
+        None => send(asked.clone()).await?,
     });
-    let tracks = difference.tracks.iter().take(LISTED_MAX);
-    let refused = difference.refused.iter().take(LISTED_MAX);
+    let mut difference = Box::pin(Difference::new(visit, &asked, &tracks, &answer)).await;
+    for (row, refused) in difference.refused.iter_mut().zip(answer.refused.iter().take(LISTED_MAX)) {
+        row[0] = listed.line(refused).to_string();
+    }
     Ok(Outcome {
         is_applied,
         is_outdated: is_confirmed && !is_applied,
-        etag: difference.before.clone().unwrap_or_default().etag,
+        etag: answer.before.clone().unwrap_or_default().etag,
         fingerprint,
-        notes: sentences(listed.notes.clone()),
-        tracks: tracks.map(|track| [track.track_id.clone(), track.artist.clone(), opt_in::change(track)]).collect(),
-        refused: refused.map(|row| [listed.line(row).to_string(), row.track.clone(), in_form(&row.reason)]).collect(),
+        notes: Message::all(&listed.notes),
         difference,
+        answer,
     })
 }

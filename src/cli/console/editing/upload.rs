@@ -7,7 +7,7 @@ pub(super) mod sent;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use andante_api::v1::{BaseVersion, CampaignSpec, ImportCampaignsRequest, Role};
+use andante_api::v1::{BaseVersion, CampaignSpec, ForecastCampaignsRequest, ImportCampaignsRequest, Role};
 use andante_client::Deadlines;
 use andante_files::sheet;
 use andante_server::work::Place;
@@ -20,8 +20,9 @@ use tokio_util::sync::CancellationToken;
 use self::sent::{FILE_BYTES_MAX, File, Sent, arguments, fingerprint};
 use super::{
     campaign_link,
-    control::{Control, Errors},
-    require,
+    control::{Control, Errors, Input, Message, in_form},
+    forecast::Panel,
+    places, require, words,
 };
 use crate::{
     console::{
@@ -37,6 +38,7 @@ use crate::{
             sheet::{Findings, Reading},
         },
         failure::{Failure, NOT_FOUND, REFUSED},
+        forecast::CAMPAIGNS_MAX as FORECASTS_MAX,
         input::unread,
         json::Given,
         look::shortened,
@@ -53,7 +55,7 @@ const CAMPAIGNS_MAX: usize = 5_000;
 const LISTED_MAX: usize = 100;
 /// The wait for one call. A dry run checks hundreds of campaigns in each, so it gets longer than a page does.
 const CALL_MAX: Duration = Duration::from_secs(60);
-const USE_THE_COMMAND: &str = "Split the file, or import it with the command `andante campaign import`";
+const USE_THE_COMMAND: &str = "Split the file. The command `andante campaign import` reads larger ones";
 
 /// The labels of the options that a failed record may need.
 const OPTION_LABELS: [(&str, &str); 2] =
@@ -82,8 +84,9 @@ struct Outcome {
     figures: [(&'static str, String); 5],
     changed: u64,
     failed: u64,
-    notes: Vec<String>,
-    warnings: Vec<String>,
+    notes: Vec<Message>,
+    warnings: Vec<Message>,
+    forecast: Option<Panel>,
     rows: Vec<Row>,
     has_unlisted: bool,
     command: String,
@@ -97,6 +100,8 @@ struct Row {
     verdict: &'static str,
     tone: &'static str,
     text: String,
+    /// It is empty if the campaign has no forecast.
+    forecast: String,
 }
 
 impl Page<'_> {
@@ -122,13 +127,15 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),
-        (Some(file), Ok(options)) => match import(&visit, &sent, file, options, visit.admit_upload().await?).await {
-            Ok((outcome, imported)) => return show(&visit, &sent, errors, Some(outcome), &imported),
-            Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
-                return Err(failure.into());
+        (Some(file), Ok(options)) => {
+            match Box::pin(import(&visit, &sent, file, options, visit.admit_upload().await?)).await {
+                Ok((outcome, imported)) => return show(&visit, &sent, errors, Some(outcome), &imported),
+                Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
+                    return Err(failure.into());
+                }
+                Err(failure) => failure.to_string().lines().for_each(|line| errors.add("", &in_form(line.trim()))),
             }
-            Err(failure) => failure.to_string().lines().for_each(|line| errors.add("", &in_form(line.trim()))),
-        },
+        }
     }
     if visit.query.wants_json() {
         let status = if sent.is_too_large { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST };
@@ -139,14 +146,16 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
 
 fn show(visit: &Visit, sent: &Sent, errors: Errors, outcome: Option<Outcome>, data: &impl serde::Serialize) -> Answer {
     let controls = [
-        ("time-zone", "Time zone", "For dates without a zone and for new campaigns, such as Europe/Stockholm."),
+        ("time-zone", "Time zone", "For dates without a zone, and for new campaigns."),
         ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with campaigns."),
         ("map-column", "Columns with other names", "Say what they hold, such as Spend=budget, Label=owner."),
         ("ignore-column", "Columns to leave out", "Separate them with commas. Notes are left out anyway."),
     ]
     .map(|(name, label, hint)| {
         let (label, value) = (label.to_owned(), sent.fields.get(name).to_owned());
-        Control { name, label, hint, value, error: errors.of(name), ..Control::default() }
+        let zones = || [vec![(String::new(), "As the file says".to_owned())], places::zones(&value)].concat();
+        let input = if name == "time-zone" { Input::Choice(zones()) } else { Input::Line };
+        Control { name, label, hint, input, value, error: errors.of(name), ..Control::default() }
     });
     let limits = format!("{} MiB and {} campaigns", FILE_BYTES_MAX >> 20, text::count(CAMPAIGNS_MAX as u64));
     Ok(visit.show(Section::Campaigns, "Upload a sheet", &Page { sent, errors, controls, outcome, limits }, data))
@@ -170,19 +179,27 @@ async fn import(
     let labels = OPTION_LABELS.map(|(option, label)| (option.to_owned(), label.to_owned())).to_vec();
     let (wording, mut checked) = (Wording::of_form(&labels).with_file(&findings.file_names), Checked::default());
     checked.findings = findings;
-    let mut missing = Vec::new();
+    let (mut missing, mut planned) = (Vec::new(), Vec::new());
     for (campaign, index) in campaigns.into_iter().zip(0..) {
         let version = versions.get(&campaign.spec.name).cloned().flatten();
-        if version.is_none() && missing.len() < 3 * LISTED_MAX {
+        let exists = version.is_some();
+        if !exists && missing.len() < 3 * LISTED_MAX {
             missing.push((index, campaign.spec.clone()));
         }
-        checked.add(campaign, &options, now_ms, |request| pin(request, version))?;
+        checked.add(campaign, &options, now_ms, |request| {
+            pin(request, version);
+            if !is_applied && planned.len() <= FORECASTS_MAX {
+                let (spec, given, update) = (request.spec.clone(), request.given.clone(), exists);
+                planned.push((index, ForecastCampaignsRequest { spec, given, update, ..Default::default() }));
+            }
+        })?;
     }
     let (lines, is_cut) = (checked.lines.clone(), checked.is_cut);
     checked.warn_of_postponed(&visit.client).await?;
     let mut imported = carry_out(&visit.client, checked, !is_applied, Output::new(true)).await?;
     imported.warnings.extend(is_cut.then(|| file::why_cut(lines.len())));
 
+    let forecast = Box::pin(forecast_of(visit, planned, &imported)).await;
     let result = &imported.result;
     let [failed, updated, skipped, kept] = imported.remarks(&wording);
     let created = created(&imported, &missing, [&failed, &skipped], &visit.info.currency);
@@ -200,8 +217,10 @@ async fn import(
         rows.extend(remarks.into_iter().take(LISTED_MAX).map(|Remark { index, name, text }| {
             let exists = versions.get(name).is_some_and(Option::is_some) || verdict == "Created";
             let (line, link) = (lines.get(index as usize).copied().unwrap_or(0), exists.then(|| campaign_link(name)));
+            let outlook = forecast.as_ref().map(|panel| panel.of_row(name, &visit.info.currency)).unwrap_or_default();
             let (name, text) = (shortened(name).into_owned(), in_form(&text));
-            Row { line, name, link: link.unwrap_or_default(), verdict, tone, text }
+            let forecast = if matches!(tone, "ok" | "info") { outlook } else { String::new() };
+            Row { line, name, link: link.unwrap_or_default(), verdict, tone, text, forecast }
         }));
     }
     let skipped = imported.skipped.len() as u64;
@@ -212,7 +231,6 @@ async fn import(
         (tense("To skip", "Skipped"), skipped),
         (tense("With errors", "Failed"), result.failed),
     ];
-    let sentences = |all: &[String]| all.iter().map(|one| text::sentence(&in_form(one))).collect();
     let outcome = Outcome {
         is_applied,
         is_outdated: is_confirmed && !is_applied,
@@ -221,13 +239,33 @@ async fn import(
         figures: counts.map(|(title, count)| (title, text::count(count))),
         changed: result.created + result.updated,
         failed: result.failed,
-        notes: sentences(&imported.notes),
-        warnings: sentences(&imported.warnings),
+        notes: Message::all(&imported.notes),
+        warnings: Message::all(&imported.warnings),
+        forecast,
         rows,
         has_unlisted: result.created + result.updated + result.failed + skipped > listed as u64,
         command: text::command(arguments(&file.title, &options)),
     };
     Ok((outcome, imported))
+}
+
+/// Forecasts the campaigns that a dry run would import. One invalid campaign would fail the whole forecast, so there is
+/// none if the dry run has not named all that fail.
+async fn forecast_of(
+    visit: &Visit,
+    mut planned: Vec<(u64, ForecastCampaignsRequest)>,
+    imported: &Imported,
+) -> Option<Panel> {
+    let (result, is_cut) = (&imported.result, planned.len() > FORECASTS_MAX);
+    planned.truncate(FORECASTS_MAX);
+    planned.retain(|(index, _)| {
+        result.failures.iter().all(|one| one.index != *index) && imported.skipped.iter().all(|one| one.index != *index)
+    });
+    if planned.is_empty() || result.created + result.updated == 0 || result.failed > result.failures.len() as u64 {
+        return None;
+    }
+    let campaigns: Vec<ForecastCampaignsRequest> = planned.into_iter().map(|(_, campaign)| campaign).collect();
+    Some(Panel::of_sheet(visit, campaigns, is_cut).await)
 }
 
 /// Reads the file, and returns the upload's place with it. The place stays taken until the reading has stopped, even if
@@ -303,16 +341,12 @@ fn created<'a>(
             let fields = ["owner", "budget_micros", "price_micros", "goal_plays", "start_ms", "end_ms"];
             let given =
                 fields.into_iter().filter_map(settings::of_path).filter(|one| !settings::typed(one, spec).is_empty());
-            let parts = given.map(|one| format!("{} {}", one.title(), settings::shown(one, spec, currency)));
+            let parts =
+                given.map(|one| format!("{} {}", words::label(one).to_lowercase(), words::shown(one, spec, currency)));
             created.push(Remark { index: *index, name: &spec.name, text: parts.collect::<Vec<_>>().join("; ") });
         }
     }
     created
-}
-
-/// A message with quotation marks in place of the backticks that a terminal shows.
-pub(super) fn in_form(message: &str) -> String {
-    message.replace('`', "\"")
 }
 
 #[cfg(test)]

@@ -88,6 +88,49 @@ fn dates_are_read_in_the_zone_of_the_form_and_offsets_from_the_review() {
 }
 
 #[test]
+fn a_browsers_inputs_for_days_times_and_targets_change_only_what_was_touched() {
+    let changed = |inputs: &str| {
+        let mut form = Fields::parse(inputs.as_bytes());
+        form.0.extend(Draft::of_campaign(&campaign()).hidden());
+        Draft::of_form(&form, false).unwrap().plan(Some(&campaign()), CONTEXT).unwrap()
+    };
+    let untouched =
+        "start=2027-01-15&start-time=08:59&end=2027-10-31&end-time=02:30&market=DE&market=SE&market=&surface=";
+    assert_eq!(changed(untouched).paths().len(), 0);
+    let plan = changed("end=2027-11-30&end-time=&market=SE&market=NO&market=SE&surface=radio&surface=Radio");
+    let (spec, end) = (&plan.review.spec, settings::of_path("end_ms").unwrap());
+    assert_eq!((spec.markets.concat(), spec.surfaces.concat()), ("NOSE".into(), "radio".into()));
+    assert_eq!([words::typed(end, spec), words::shown(end, spec, "")], ["2027-11-30", "30 November 2027"]);
+    assert_eq!(spec.start_ms, NOW_MS - 12_345);
+}
+
+#[test]
+fn a_flight_whose_first_day_is_today_begins_now() {
+    for (day, start_ms) in [("2027-01-15", NOW_MS), ("2027-01-16", NOW_MS + 16 * 3_600_000)] {
+        assert_eq!(new(&[("start", day)]).unwrap().review.spec.start_ms, start_ms);
+    }
+}
+
+#[test]
+fn buttons_edit_the_tracks_and_the_budget_and_an_incomplete_form_has_a_forecast() {
+    let mut draft = Draft::suggested("label", CONTEXT);
+    assert!(draft.sketch(CONTEXT).unwrap_err().starts_with("choose tracks"));
+    for button in
+        ["add-track=a%0D%0Ab+c,d%0D%0Ae", "add-track=a", "remove-track=e", "use=budget%3D24.00", "use=owner%3Dx"]
+    {
+        assert!(draft.press(&Fields::parse(button.as_bytes())));
+    }
+    assert!(!draft.press(&Fields::parse(b"step=review")));
+    let spec = draft.sketch(CONTEXT).unwrap().spec.unwrap();
+    assert_eq!(spec.track_ids, ["a", "b c,d"]);
+    assert_eq!((draft.typed.get("budget"), spec.owner.as_str(), spec.budget_micros), ("24.00", "label", 0));
+
+    let edit = edited(&[("budget", "600")]).sketch(CONTEXT).unwrap();
+    assert_eq!(edit.given.unwrap().paths, ["budget_micros", "name"]);
+    assert_eq!(edit.spec, campaign().spec.map(|spec| CampaignSpec { budget_micros: 600_000_000, ..spec }));
+}
+
+#[test]
 fn a_new_campaign_has_money_or_a_goal() {
     let spec = new(&[("budget", "€1,250.50"), ("market", "se, no")]).unwrap().review.spec;
     assert_eq!(
@@ -105,8 +148,9 @@ fn each_error_stands_at_its_input_in_the_words_of_the_form() {
         ("budget", "$5", "the cluster's currency is EUR"),
         ("price", "", "required without a goal in plays"),
         ("owner", "", "Owner: this is required."),
-        ("name", "Not A Name", "Name: must"),
-        ("end", "2026-01-01", "End: must"),
+        ("display-name", "", "Name: this is required."),
+        ("name", "Not A Name", "Id: must"),
+        ("end", "2026-01-01", "Last day: must"),
         ("time-zone", "Sweden/Oslo", "is not a known time zone"),
         ("market", "SE, XX", "Markets"),
         ("market", "all, SE", "Markets: \"all\" and \"SE\" contradict"),
