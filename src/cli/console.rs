@@ -5,6 +5,7 @@
 //! between visitors, for a few seconds and after a check of their roles. Nothing runs between requests.
 //!
 //! - [`guard`] checks every request, passes it to the console's own threads, and sets the security headers.
+//! - [`credential`] finds the visitor's token, or the person whom a sign-on proxy vouches for.
 //! - [`visit`] gives a handler its client, and puts its page into the [`layout`]. [`problem`] shows failures.
 //! - [`missing`] limits the wait for a cluster that does not answer, and names the parts that a page lacks.
 //! - [`root`] adds the path of a proxy to every address, so that pages need not know it.
@@ -14,6 +15,7 @@
 mod campaigns;
 mod chart;
 mod cluster;
+mod credential;
 mod editing;
 mod fields;
 mod guard;
@@ -29,8 +31,12 @@ mod visit;
 
 use std::sync::Arc;
 
-use andante_cluster::env::{CallerEnv, Env};
-use andante_server::{handlers::Pages, work::Workload};
+use andante_cluster::env::{Clock, Env, Rng};
+use andante_server::{
+    access::SignOn,
+    handlers::{Inside, Pages},
+    work::Workload,
+};
 use anyhow::Context as _;
 use axum::{
     Router,
@@ -66,20 +72,23 @@ const ASSETS: [(&str, &str, &str); 4] = [
 ];
 
 /// How the client port is protected.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Protection {
     pub(crate) needs_token: bool,
     pub(crate) has_tls: bool,
     /// The names under which a node without tokens answers, beside IP addresses.
     pub(crate) host_names: Vec<String>,
     pub(crate) root: Root,
+    pub(crate) sign_on: Option<SignOn>,
 }
 
 /// What all requests share.
 struct Console {
     protection: Protection,
-    /// The environment of the visitors' clients. Its network connects every address to this node's API.
-    env: CallerEnv,
+    /// The environment of the visitors' clients.
+    clock: Arc<dyn Clock>,
+    network: Inside,
+    rng: Arc<dyn Rng>,
     threads: Threads,
     /// Each page takes a place there, so that visitors cannot crowd out the rankers or each other.
     workload: Arc<Workload>,
@@ -92,8 +101,7 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> 
     let threads = Threads::for_console().context("cannot start the threads for the console")?;
     let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
     Ok(Box::new(move |network, workload| {
-        let env = CallerEnv { clock, network, rng };
-        let console = Arc::new(Console { protection, env, threads, workload });
+        let console = Arc::new(Console { protection, clock, network, rng, threads, workload });
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });

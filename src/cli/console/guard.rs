@@ -12,7 +12,7 @@ use axum::{
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Console, Protection, fields::Fields, problem::Problem, visit::Identified};
+use super::{Console, Protection, Root, fields::Fields, problem::Problem, visit::Identified};
 
 /// The longest time for a request, including an upload and the wait for a free place.
 const REQUEST_MAX: Duration = Duration::from_secs(120);
@@ -53,6 +53,9 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S));
     }
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"Andante\""));
+    }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
@@ -62,13 +65,18 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
 fn check(protection: &Protection, request: &Request) -> Result<(), Problem> {
     let named = request.uri().authority().cloned().or_else(|| text(request.headers(), "host")?.parse().ok());
     let Some(host) = named else { return Err(Problem::new(StatusCode::BAD_REQUEST, "The request names no host.")) };
-    if !protection.needs_token && !is_own_name(&protection.host_names, host.host()) {
+    if !protection.needs_token
+        && !is_own_name(&protection.host_names, host.host())
+        && !protection.root.has_host(host.host())
+    {
         let text = "This node needs no token, so its console answers only under the node's own names. Use its IP \
-                    address, or add this name to the configuration key tls_names.";
+                    address, or add this name to the configuration key tls_names or console_url.";
         return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, text));
     }
-    if !request.method().is_safe() && !is_same_origin(request.headers(), &host) {
-        return Err(Problem::new(StatusCode::FORBIDDEN, "This form was sent from another site, so it was ignored."));
+    if !request.method().is_safe() && !is_same_origin(request.headers(), &host, &protection.root) {
+        let text = "This form was sent from another site, so it was ignored. If you reach the console through a proxy, \
+                    the configuration key console_url must have the proxy's address.";
+        return Err(Problem::new(StatusCode::FORBIDDEN, text));
     }
     Ok(())
 }
@@ -80,11 +88,17 @@ fn is_own_name(names: &[String], host: &str) -> bool {
 }
 
 /// Browsers send at least one of the two headers with a form. A request without either comes from a script.
-fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
+///
+/// A proxy may have replaced the host. Another site cannot make a browser send `X-Forwarded-Host`, so that header needs
+/// no proof.
+fn is_same_origin(headers: &HeaderMap, host: &Authority, root: &Root) -> bool {
+    let forwarded = text(headers, "x-forwarded-host").and_then(|hosts| hosts.split(',').next()).map(str::trim);
+    let is_own = |from: &str| host == from || forwarded.is_some_and(|host| host.eq_ignore_ascii_case(from));
     match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
         (Some(site), _) => site == "same-origin" || site == "none",
         (None, Some(_)) => {
-            text(headers, "origin").and_then(|origin| origin.split_once("://")).is_some_and(|(_, from)| host == from)
+            let origin = text(headers, "origin").unwrap_or_default();
+            root.has_origin(origin) || origin.split_once("://").is_some_and(|(_, from)| is_own(from))
         }
         (None, None) => true,
     }
@@ -101,7 +115,9 @@ mod tests {
     use super::*;
 
     fn status(needs_token: bool, method: &str, headers: &[(&str, &str)]) -> u16 {
-        let protection = Protection { needs_token, host_names: vec!["localhost".into()], ..Protection::default() };
+        let root = Root::new("https://Tools.example:443/andante");
+        let protection =
+            Protection { needs_token, host_names: vec!["localhost".into()], root, ..Protection::default() };
         let request = headers.iter().fold(Request::builder().method(method), |request, (k, v)| request.header(*k, *v));
         check(&protection, &request.body(Body::empty()).unwrap())
             .map_or_else(|problem| problem.status.as_u16(), |()| 200)
@@ -113,6 +129,7 @@ mod tests {
             ("127.0.0.1:7400", 200),
             ("[::1]:7400", 200),
             ("LocalHost:7400", 200),
+            ("tools.example", 200),
             ("other.example:7400", 421),
             ("localhost.other.example", 421),
             ("127.0.0.1.other.example", 421),
@@ -131,7 +148,10 @@ mod tests {
             (("sec-fetch-site", "cross-site"), 403),
             (("origin", "http://localhost:7400"), 200),
             (("origin", "http://localhost:8080"), 403),
+            (("origin", "https://tools.example"), 200),
+            (("origin", "http://tools.example"), 403),
             (("origin", "null"), 403),
+            (("origin", ""), 403),
             (("user-agent", "script"), 200),
         ] {
             for needs_token in [false, true] {
@@ -139,5 +159,10 @@ mod tests {
                 assert_eq!(status(needs_token, "GET", &[("host", "localhost:7400"), header]), 200, "{header:?}");
             }
         }
+        let proxied = |origin| [("host", "node:7400"), ("x-forwarded-host", "proxy:81, inner"), ("origin", origin)];
+        assert_eq!(
+            ["http://proxy:81", "http://proxy"].map(|origin| status(true, "POST", &proxied(origin))),
+            [200, 403]
+        );
     }
 }

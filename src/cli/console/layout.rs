@@ -1,6 +1,7 @@
 //! What surrounds every page, and the JSON that can replace it.
 
 use andante_api::v1::{GetServerInfoResponse, Role};
+use andante_server::access::PERSON_PREFIX;
 use askama::Template;
 use axum::{
     http::header::CONTENT_TYPE,
@@ -57,6 +58,11 @@ impl<'a> Layout<'a> {
         let offered = SECTIONS.into_iter().filter(|(.., role)| is_offered(*role));
         let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
         Self { title, content: render(page), tabs: tabs.collect(), json_link: None, info, is_live: false }
+    }
+
+    /// The name of a visitor who has signed on at a proxy. Only the proxy can end that session.
+    fn person(&self) -> Option<&str> {
+        self.info?.token_name.strip_prefix(PERSON_PREFIX)
     }
 }
 

@@ -16,19 +16,41 @@ use axum::{
 /// The endings of the names of attributes that hold an address. They also match `formaction` and `data-href`.
 const ATTRIBUTES: [&str; 3] = ["href", "action", "src"];
 
-/// A path such as `/andante`, without a slash at its end. It is empty if the console has its host to itself.
+/// The address under which a proxy offers the console. Its parts are empty if none is configured.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Root(String);
+pub(crate) struct Root {
+    /// The scheme, host and port, as a browser writes them in the header `Origin`.
+    origin: String,
+    host: String,
+    path: String,
+}
 
 impl Root {
-    /// The configuration has checked that the path needs no escaping.
-    pub(crate) fn new(path: &str) -> Self {
-        Self(path.trim_end_matches('/').to_owned())
+    /// The configuration has checked the URL, and that its path needs no escaping.
+    pub(crate) fn new(url: &str) -> Self {
+        let url: Uri = url.parse().expect("the console's URL was not checked");
+        let (scheme, host) = (url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default().to_lowercase());
+        let port = url.port_u16().filter(|port| !matches!((scheme, *port), ("http", 80) | ("https", 443)));
+        let origin = format!("{scheme}://{host}{}", port.map(|port| format!(":{port}")).unwrap_or_default());
+        Self { origin, host, path: url.path().trim_end_matches('/').to_owned() }
+    }
+
+    /// A path such as `/andante`, without a slash at its end.
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(super) fn has_origin(&self, origin: &str) -> bool {
+        !self.origin.is_empty() && self.origin == origin
+    }
+
+    pub(super) fn has_host(&self, host: &str) -> bool {
+        !self.host.is_empty() && self.host.eq_ignore_ascii_case(host)
     }
 
     /// The address without the path, if it starts with it.
     pub(super) fn remove_from(&self, uri: &Uri) -> Option<Uri> {
-        let rest = uri.path_and_query()?.as_str().strip_prefix(self.0.as_str())?;
+        let rest = uri.path_and_query()?.as_str().strip_prefix(self.path())?;
         let inside = match rest.chars().next() {
             Some('/') => rest.to_owned(),
             Some('?') | None => format!("/{rest}"),
@@ -41,12 +63,12 @@ impl Root {
 
     /// Adds the path to the target of a redirect, and to the addresses in a page.
     pub(super) async fn add_to(&self, response: Response) -> Response {
-        if self.0.is_empty() {
+        if self.path.is_empty() {
             return response;
         }
         let (mut head, mut body) = response.into_parts();
         if let Some(target) = head.headers.get_mut(LOCATION) {
-            let whole = [self.0.as_bytes(), target.as_bytes()].concat();
+            let whole = [self.path.as_bytes(), target.as_bytes()].concat();
             *target = HeaderValue::from_bytes(&whole).expect("the console's path is not valid in a header");
         }
         if head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/html")) {
@@ -63,7 +85,7 @@ impl Root {
         for piece in page.split_inclusive("=\"/") {
             match piece.strip_suffix("=\"/") {
                 Some(before) if ATTRIBUTES.iter().any(|name| before.ends_with(name)) => {
-                    whole.extend([before, "=\"", self.0.as_str(), "/"]);
+                    whole.extend([before, "=\"", self.path(), "/"]);
                 }
                 _ => whole.push_str(piece),
             }
@@ -81,12 +103,13 @@ mod tests {
         let page =
             r##"<a href="/">href=&#34;/</a><a href="#top" data-href="/a?b=/c"><input value="/d" formaction="/e">"##;
         let expected = r##"<a href="/p/">href=&#34;/</a><a href="#top" data-href="/p/a?b=/c"><input value="/d" formaction="/p/e">"##;
-        assert_eq!(Root::new("/p/").add_to_page(page), expected);
+        assert_eq!(Root::new("https://host/p/").add_to_page(page), expected);
     }
 
     #[test]
     fn only_whole_segments_are_removed() {
-        let inside = |uri: &str| Root::new("/a/b").remove_from(&uri.parse().unwrap()).map(|uri| uri.to_string());
+        let inside =
+            |uri: &str| Root::new("https://host/a/b").remove_from(&uri.parse().unwrap()).map(|uri| uri.to_string());
         for (uri, expected) in [
             ("/a/b", Some("/")),
             ("/a/b?x=1", Some("/?x=1")),

@@ -7,6 +7,7 @@ use std::{
 
 use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
+use andante_cluster::env::CallerEnv;
 use andante_server::{
     rpc::Pool,
     work::{Place, Tenant, Workload},
@@ -16,11 +17,7 @@ use axum::{
     BoxError,
     body::{Body, to_bytes},
     extract::{FromRequest, FromRequestParts, Request},
-    http::{
-        HeaderMap, StatusCode,
-        header::{AUTHORIZATION, COOKIE},
-        request::Parts,
-    },
+    http::{StatusCode, request::Parts},
     response::{IntoResponse, Response},
 };
 use futures::{StreamExt as _, stream};
@@ -28,7 +25,8 @@ use serde::Serialize;
 
 pub(super) use super::layout::Section;
 use super::{
-    Console, OWN_URL, Protection,
+    Console, OWN_URL,
+    credential::Credential,
     fields::Fields,
     layout::{Layout, SECTIONS, json},
     problem::Problem,
@@ -72,8 +70,8 @@ impl FromRequestParts<Arc<Console>> for Visit {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Self, Problem> {
-        let token = token(&console.protection, &request.headers);
-        let (client, info) = connect(console, token).await?;
+        let credential = Credential::of(&console.protection, request)?;
+        let (client, info) = connect(console, credential).await?;
         if let Some(Identified(visitor)) = request.extensions.get::<Identified>() {
             visitor.get_or_init(|| info.clone());
         }
@@ -102,20 +100,6 @@ pub(super) fn body(mut request: Request) -> Body {
     Body::from_stream(chunks.fuse())
 }
 
-/// The token of a request. A script sends it as it does to the API.
-pub(super) fn token<'a>(protection: &Protection, headers: &'a HeaderMap) -> Option<&'a str> {
-    let values = |name| headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    let bearer = values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer "));
-    let mut cookies = values(COOKIE).flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let cookie = cookies.find(|(name, _)| *name == cookie_name(protection)).map(|(_, token)| token);
-    bearer.or(cookie).filter(|_| protection.needs_token)
-}
-
-/// With the prefix, a browser accepts the cookie only from this host and over TLS.
-pub(super) fn cookie_name(protection: &Protection) -> &'static str {
-    if protection.has_tls { "__Host-andante" } else { "andante" }
-}
-
 /// Reads the form in a request's body.
 pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Fields, Problem> {
     let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
@@ -139,13 +123,19 @@ impl<S: Sync> FromRequest<S> for Fields {
 /// Connects to this node's API, which checks the token.
 pub(super) async fn connect(
     console: &Console,
-    token: Option<&str>,
+    credential: Credential<'_>,
 ) -> Result<(Client, GetServerInfoResponse), Problem> {
     // Until the token is checked, all visitors are one tenant.
     let _place = admit(&console.workload, Pool::Logins, Tenant::OPERATOR).await?;
-    let (token, deadlines) = (token.map(str::to_owned), Deadlines::each(CALL_MAX));
+    let (token, person) = match credential {
+        Credential::Token(token) => (token.map(str::to_owned), None),
+        Credential::Person(person) => (None, Some(person)),
+    };
+    let (clock, rng) = (Arc::clone(&console.clock), Arc::clone(&console.rng));
+    let env = CallerEnv { clock, network: console.network.for_visitor(person), rng };
+    let deadlines = Deadlines::each(CALL_MAX);
     let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new([OWN_URL]) };
-    let client = Client::connect(console.env.clone(), config)
+    let client = Client::connect(env, config)
         .map_err(|_| Problem::new(StatusCode::UNAUTHORIZED, "the access token is invalid"))?;
     let info = client.server_info().await?;
     Ok((client, info))

@@ -5,6 +5,7 @@
 //! - [`AccessTable`]: the directory's tokens, parsed. The score path reads it without a lock.
 //! - [`Access`]: follows the directory, creates and revokes tokens.
 //! - [`Role`], [`Roles`]: what a token allows. Operators may do everything.
+//! - [`SignOn`], [`Person`]: a visitor of the console whom a proxy vouches for, and who needs no token.
 //! - [`ServerTls`]: the server's certificate, from the cluster's authority or from files, replaced while the server
 //!   runs.
 
@@ -12,7 +13,9 @@ mod certificate;
 mod first;
 mod join;
 mod parts;
+mod person;
 mod role;
+mod sign_on;
 mod store;
 mod table;
 mod token;
@@ -25,8 +28,10 @@ mod proto {
 
 pub use certificate::{CertificateSource, ServerTls};
 pub use first::OPERATOR_TOKEN_FILE;
+pub use person::{PERSON_PREFIX, Person};
 pub use role::{Role, Roles};
+pub use sign_on::{SignOn, SignOnConfig, SignOnError};
 pub use store::{Access, AccessError, NewToken, TOKEN_NAME_BYTES_MAX};
 pub use table::{AccessTable, Denied, Grant, TokenInfo};
-pub use token::{AccessToken, TokenParseError};
+pub use token::{AccessToken, PREFIX as TOKEN_PREFIX, TokenParseError};
 pub(crate) use token::{parse_id, show_id};

@@ -24,7 +24,7 @@ use crate::{directory_setting, feature};
 /// Most bytes of a token's name.
 pub const TOKEN_NAME_BYTES_MAX: usize = 40;
 /// Most owners of one token, which is enough for a group of labels with all its imprints.
-const OWNERS_MAX: usize = 200;
+pub(super) const OWNERS_MAX: usize = 200;
 /// Shortest life of a token: with less, small differences between clocks would matter.
 const TTL_MIN_MS: u64 = 60_000;
 /// Longest life of a token that expires: ten years.
@@ -258,23 +258,30 @@ fn check(new: NewToken, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> 
         let rule = "lower case letters, digits, `-`, `_` or `.`";
         return invalid("name", format!("must consist of 1 to {TOKEN_NAME_BYTES_MAX} {rule}"));
     }
-    if roles.is_empty() {
-        return invalid("roles", "must name at least one role".into());
-    }
+    check_scope(roles, &owners)?;
     if ttl_ms != 0 && !(TTL_MIN_MS..=TTL_MAX_MS).contains(&ttl_ms) {
         return invalid("ttl_ms", crate::words::outside(ttl_ms, TTL_MIN_MS, TTL_MAX_MS));
-    }
-    if owners.len() > OWNERS_MAX || !owners.iter().all(|owner| is_text(owner, OWNER_BYTES_MAX)) {
-        let rule = format!("must have at most {OWNERS_MAX} entries, each of 1 to {OWNER_BYTES_MAX} bytes");
-        return invalid("owners", rule);
-    }
-    if let Some(role) = roles.iter().find(|role| !owners.is_empty() && !matches!(role, Role::Campaign | Role::Reader)) {
-        return invalid("owners", format!("can only limit the roles campaign and reader, but not {role}"));
     }
     owners.sort_unstable();
     owners.dedup();
     let expires_ms = if ttl_ms == 0 { 0 } else { now_ms + ttl_ms };
     Ok(TokenInfo { id, name, roles, owners, created_ms: now_ms, expires_ms })
+}
+
+/// Checks the roles and owners of a token, or of a group of people.
+pub(super) fn check_scope(roles: Roles, owners: &[String]) -> Result<(), AccessError> {
+    let invalid = |field, reason: String| Err(AccessError::Invalid { field, reason });
+    if roles.is_empty() {
+        return invalid("roles", "must name at least one role".into());
+    }
+    if owners.len() > OWNERS_MAX || !owners.iter().all(|owner| is_text(owner, OWNER_BYTES_MAX)) {
+        let rule = format!("must have at most {OWNERS_MAX} entries, each of 1 to {OWNER_BYTES_MAX} bytes");
+        return invalid("owners", rule);
+    }
+    match roles.iter().find(|role| !owners.is_empty() && !matches!(role, Role::Campaign | Role::Reader)) {
+        Some(role) => invalid("owners", format!("can only limit the roles campaign and reader, but not {role}")),
+        None => Ok(()),
+    }
 }
 
 fn add(

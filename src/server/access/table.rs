@@ -16,7 +16,7 @@ use super::{
 /// An access token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenInfo {
-    /// Its id.
+    /// Its id. It is 0 for a [`Person`](super::Person).
     pub id: u64,
     /// Its purpose.
     pub name: String,
@@ -56,7 +56,10 @@ pub struct Grant(pub Arc<TokenInfo>);
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.0.name, show_id(self.0.id))
+        match self.0.id {
+            0 => f.write_str(&self.0.name),
+            id => write!(f, "{} ({})", self.0.name, show_id(id)),
+        }
     }
 }
 
@@ -82,6 +85,9 @@ pub enum Denied {
     /// The token is valid, but lacks this role.
     #[error("this call needs an access token with the role {0}")]
     Role(Role),
+    /// The caller is a person, and none of that person's groups has this role.
+    #[error("this needs the role {0}, which none of your groups has")]
+    Groups(Role),
     /// The token is bound to owners, and the call concerns the whole cluster.
     #[error("this call concerns the whole cluster, so it needs an access token that is not bound to owners")]
     Bound,

@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use sha2::{Digest as _, Sha256};
 
 /// Prefix of every token, by which scanners for leaked secrets can find it.
-const PREFIX: &str = "andante_";
+pub const PREFIX: &str = "andante_";
 const ID_DIGITS: usize = 16;
 const SECRET_BYTES: usize = 32;
 /// Characters of the secret: 32 bytes in base64 without padding.

@@ -3,6 +3,7 @@
 //! Every value is typed and checked before anything starts; [`Loaded::explain`] lists each value with its source and
 //! meaning (`andante node --check`). The docs of the fields are also the help texts for operators.
 
+mod console;
 mod explain;
 mod load;
 
@@ -51,8 +52,17 @@ documented! {
         pub grpc: SocketAddr,
         /// Serve the web console on the `grpc` address.
         pub console: bool,
-        /// The path under which a proxy offers the console, such as `/andante`.
-        pub console_path: String,
+        /// The address under which a proxy offers the console, such as `https://tools.example/andante`.
+        pub console_url: Option<String>,
+        /// Turns sign-on through a proxy on. Each line of this file is a secret with which the proxy can prove its
+        /// identity.
+        pub sign_on_secret_file: Option<PathBuf>,
+        /// A TOML file with the roles and owners of the groups that the sign-on proxy names.
+        pub sign_on_groups_file: Option<PathBuf>,
+        /// The header in which the sign-on proxy names the person.
+        pub sign_on_user_header: String,
+        /// The header in which the sign-on proxy lists the person's groups, separated by commas.
+        pub sign_on_groups_header: String,
         /// The address on which the node serves metrics and health checks.
         pub http: SocketAddr,
         /// The address on which the node listens for the other nodes of its cluster.
@@ -159,7 +169,11 @@ impl Default for Config {
             data_dir: PathBuf::from("./andante-data"),
             grpc: SocketAddr::from(([127, 0, 0, 1], 7400)),
             console: true,
-            console_path: "/".to_owned(),
+            console_url: None,
+            sign_on_secret_file: None,
+            sign_on_groups_file: None,
+            sign_on_user_header: "X-Forwarded-Email".to_owned(),
+            sign_on_groups_header: "X-Forwarded-Groups".to_owned(),
             http: SocketAddr::from(([127, 0, 0, 1], 7401)),
             peer: SocketAddr::from(([127, 0, 0, 1], 7402)),
             advertise: None,
@@ -217,11 +231,7 @@ impl Config {
             return invalid("data_dir", "must not be empty");
         }
         self.validate_security()?;
-        if !is_plain_path(&self.console_path) {
-            let rule =
-                "Write it like /tools/andante, with letters, digits and the characters - . _ ~ between the slashes";
-            return invalid("console_path", format!("{:?} is not a usable path. {rule}", self.console_path));
-        }
+        self.validate_console()?;
         if self.grpc == self.http && self.grpc.port() != 0 {
             return invalid("http", format!("must differ from grpc, but both are {}", self.grpc));
         }
@@ -489,13 +499,6 @@ fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
-/// Whether a text is an absolute path that needs no escaping in a URL, a page or a cookie.
-fn is_plain_path(text: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~".contains(c);
-    let is_segment = |segment: &str| !matches!(segment, "" | "." | "..") && segment.chars().all(is_plain);
-    text.strip_prefix('/').is_some_and(|rest| rest.split_terminator('/').all(is_segment))
-}
-
 /// Returns a URL without the user name and password that it may contain, for logs and messages.
 pub(crate) fn without_password(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
@@ -521,10 +524,7 @@ mod tests {
     #[test]
     fn every_value_out_of_its_limits_is_named() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 35] = [
-            ("console_path", |c| c.console_path = "andante".to_owned()),
-            ("console_path", |c| c.console_path = "//other.example".to_owned()),
-            ("console_path", |c| c.console_path = "/a\"b".to_owned()),
+        let cases: [(&str, Change); 32] = [
             ("tls_cert", |c| (c.tls, c.insecure) = (Switch::On, true)),
             ("data_dir", |c| c.data_dir = PathBuf::new()),
             ("tls", |c| (c.grpc, c.tls) = ("0.0.0.0:7400".parse().unwrap(), Switch::Off)),

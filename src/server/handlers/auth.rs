@@ -17,9 +17,10 @@ use tokio::time::sleep;
 use tonic::{Extensions, Status, metadata::MetadataMap};
 use tower::{Layer, Service};
 
-use super::{contract, error::ApiError};
+use super::{call::require_level, contract, error::ApiError, incoming::Arrival};
 use crate::{
-    access::{Denied, Role, TokenInfo},
+    access::{Denied, Person, Role, TokenInfo},
+    feature,
     node::Node,
     rpc::Method,
 };
@@ -104,7 +105,12 @@ impl Guard {
     }
 
     fn authorize<B>(&self, request: &mut Request<B>, method: Option<Method>, needs: Needs) -> Result<(), Status> {
-        let denied = match (needs, self.authenticate(request)) {
+        let person = request.extensions().get::<Arrival>().and_then(|arrival| arrival.person.clone());
+        if person.is_some() {
+            // Nodes of a lower level would ignore the person's owners.
+            require_level(&self.node, feature::LABEL_ACCESS, "people who sign on through a proxy")?;
+        }
+        let denied = match (needs, self.authenticate(request, method, person.as_deref())) {
             (Needs::Nothing, _) => return Ok(()),
             (Needs::Role(role), Ok(token)) if !token.roles.allow(role) => Denied::Role(role),
             (_, Ok(token)) if !token.owners.is_empty() && method.is_some_and(|method| !method.admits_bound()) => {
@@ -121,9 +127,18 @@ impl Guard {
         Err(status)
     }
 
-    fn authenticate<B>(&self, request: &mut Request<B>) -> Result<Arc<TokenInfo>, Denied> {
+    fn authenticate<B>(
+        &self,
+        request: &mut Request<B>,
+        method: Option<Method>,
+        person: Option<&Person>,
+    ) -> Result<Arc<TokenInfo>, Denied> {
         let authorization = request.headers().get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
-        let grant = self.node.access().authenticate(authorization, self.node.agreed_ms())?;
+        let grant = match (person, method.and_then(Method::role)) {
+            (None, _) => self.node.access().authenticate(authorization, self.node.agreed_ms())?,
+            (Some(person), Some(role)) => person.grant(role)?,
+            (Some(person), None) => person.grant_without_role(method.is_some_and(Method::admits_bound)),
+        };
         request.extensions_mut().insert(grant.clone());
         Ok(grant.0)
     }
@@ -133,7 +148,7 @@ impl Guard {
 #[derive(Clone)]
 pub(super) struct Credential {
     node: Arc<Node>,
-    /// The header. It is `None` if authentication is off.
+    /// The header. It is `None` if authentication is off, or if a page calls for a person.
     authorization: Option<Vec<u8>>,
 }
 

@@ -65,18 +65,22 @@ impl Drop for Events<'_> {
     }
 }
 
+/// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
+pub(super) fn require_level(node: &Node, needed: u32, what: &str) -> Result<(), ApiError> {
+    let level = node.router().feature_level();
+    if level >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "{what} need feature level {needed}, but the cluster uses level {level}. {}",
+        crate::feature::FINISH_UPGRADE
+    );
+    Err(ApiError::FeatureLevel { level, text })
+}
+
 impl Api {
-    /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
     pub(super) fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
-        let level = self.node.router().feature_level();
-        if level >= needed {
-            return Ok(());
-        }
-        let text = format!(
-            "{what} need feature level {needed}, but the cluster uses level {level}. {}",
-            crate::feature::FINISH_UPGRADE
-        );
-        Err(ApiError::FeatureLevel { level, text })
+        require_level(&self.node, needed, what)
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {

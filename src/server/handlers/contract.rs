@@ -132,7 +132,7 @@ mod tests {
         for (arrival, refused) in [(None, false), (Some(false), false), (Some(true), true)] {
             let mut request = request("/", &[]);
             if let Some(lacks_tls) = arrival {
-                request.extensions_mut().insert(Arrival { lacks_tls, is_of_page: false });
+                request.extensions_mut().insert(Arrival { lacks_tls, ..Arrival::default() });
             }
             assert_eq!(check_tls(&request).is_err(), refused, "{arrival:?}");
         }
@@ -143,7 +143,7 @@ mod tests {
         let score = Method::Score.path();
         for (path, expected) in [(score, Code::FailedPrecondition), (WATCH_HEALTH, Code::Unimplemented)] {
             let mut request = request(path, &[]);
-            request.extensions_mut().insert(Arrival { lacks_tls: true, is_of_page: false });
+            request.extensions_mut().insert(Arrival { lacks_tls: true, ..Arrival::default() });
             let (code, reason, _) = why(check_tls(&request));
             assert_eq!((code, reason.as_str()), (expected, reason::TLS_NEEDED), "{path}");
         }

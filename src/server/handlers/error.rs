@@ -189,9 +189,9 @@ impl From<ApiError> for Status {
                 format!("{} or {}", Denied::Role(Role::Campaign), Role::Reader),
                 info(reason::ROLE_NEEDED, [("role", Role::Campaign.to_string())]),
             ),
-            ApiError::Denied(Denied::Role(role)) => status(
+            ApiError::Denied(denied @ (Denied::Role(role) | Denied::Groups(role))) => status(
                 Code::PermissionDenied,
-                Denied::Role(role).to_string(),
+                denied.to_string(),
                 info(reason::ROLE_NEEDED, [("role", role.to_string())]),
             ),
             ApiError::Denied(Denied::Bound) => {

@@ -25,7 +25,10 @@ use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
 
 use super::batching::Batching;
-use crate::{access::ServerTls, metrics::Metrics};
+use crate::{
+    access::{Person, ServerTls},
+    metrics::Metrics,
+};
 
 /// Pause after a failed accept. Its usual cause, a lack of file descriptors, lasts longer than an immediate retry.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -52,6 +55,7 @@ pub(crate) struct Connection {
     lacks_tls: bool,
     /// A page of the console has opened it.
     is_of_page: bool,
+    person: Option<Arc<Person>>,
     /// Bytes that must arrive before the client's time is over.
     awaited: usize,
     time_over: BoxFuture<'static, ()>,
@@ -117,6 +121,7 @@ impl Connection {
             first: None,
             lacks_tls: false,
             is_of_page: false,
+            person: None,
             awaited: 0,
             time_over: Box::pin(pending()),
             crowded: false,
@@ -127,8 +132,8 @@ impl Connection {
     }
 
     /// A connection inside the process, over which a page calls the API.
-    pub(super) fn of_page(io: Box<dyn Io>) -> Self {
-        Self { is_of_page: true, ..Self::new(io, None) }
+    pub(super) fn of_page(io: Box<dyn Io>, person: Option<Arc<Person>>) -> Self {
+        Self { is_of_page: true, person, ..Self::new(io, None) }
     }
 
     /// The same connection, with its writes batched while this flag is set.
@@ -232,19 +237,21 @@ async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter
 }
 
 /// What each call knows of its connection.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Arrival {
     /// The port has TLS, but the client does not use it.
     pub(crate) lacks_tls: bool,
     /// A page of the console makes the call.
     pub(crate) is_of_page: bool,
+    /// The person for whom the page calls. It belongs to the connection, so no header of a call can claim it.
+    pub(crate) person: Option<Arc<Person>>,
 }
 
 impl Connected for Connection {
     type ConnectInfo = Arrival;
 
     fn connect_info(&self) -> Arrival {
-        Arrival { lacks_tls: self.lacks_tls, is_of_page: self.is_of_page }
+        Arrival { lacks_tls: self.lacks_tls, is_of_page: self.is_of_page, person: self.person.clone() }
     }
 }
 

@@ -60,6 +60,6 @@ mod watch;
 pub mod http;
 
 pub use import::doubts;
-pub use pages::Pages;
+pub use pages::{Inside, Pages};
 pub use review::{Review, review_new, review_update, setting_changes, stored_settings};
 pub use serve::{Listeners, ServeConfig, serve};

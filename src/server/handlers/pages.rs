@@ -11,7 +11,7 @@ use std::{
 
 use andante_cluster::env::{Incoming, Io, Network};
 use futures::{
-    FutureExt as _, Stream, StreamExt as _,
+    FutureExt as _, Stream,
     future::{BoxFuture, Either},
 };
 use http::{
@@ -24,16 +24,15 @@ use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
 
 use super::incoming::{Arrival, Connection};
-use crate::work::Workload;
+use crate::{access::Person, work::Workload};
 
 /// The buffer of a connection inside the process, in each direction.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Connections inside the process that wait to be served.
 const WAITING_MAX: usize = 64;
 
-/// Builds the pages. Every address of the network that it gets leads to this node's API, without TLS. Each page must
-/// take a place in the node's workload.
-pub type Pages = Box<dyn FnOnce(Arc<dyn Network>, Arc<Workload>) -> axum::Router + Send + Sync>;
+/// Builds the pages. Each page must take a place in the node's workload.
+pub type Pages = Box<dyn FnOnce(Inside, Arc<Workload>) -> axum::Router + Send + Sync>;
 
 /// Returns the layer that serves the pages, and the connections that they open to the API.
 pub(super) fn start(
@@ -41,17 +40,29 @@ pub(super) fn start(
     workload: &Arc<Workload>,
 ) -> (PagesLayer, impl Stream<Item = Connection> + use<>) {
     let (opened, connections) = mpsc::channel(WAITING_MAX);
-    let router = pages.map(|pages| pages(Arc::new(Inside(opened)), Arc::clone(workload)));
-    (PagesLayer(router), ReceiverStream::new(connections).map(Connection::of_page))
+    let router = pages.map(|pages| pages(Inside { opened, person: None }, Arc::clone(workload)));
+    (PagesLayer(router), ReceiverStream::new(connections))
 }
 
-struct Inside(mpsc::Sender<Box<dyn Io>>);
+/// A network in which every address leads to this node's API, without TLS.
+pub struct Inside {
+    opened: mpsc::Sender<Connection>,
+    person: Option<Arc<Person>>,
+}
+
+impl Inside {
+    /// The network for one visitor. The calls of a person need no token.
+    pub fn for_visitor(&self, person: Option<Arc<Person>>) -> Arc<dyn Network> {
+        Arc::new(Self { opened: self.opened.clone(), person })
+    }
+}
 
 #[tonic::async_trait]
 impl Network for Inside {
     async fn connect(&self, _: &str) -> io::Result<Box<dyn Io>> {
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
-        self.0.send(Box::new(server)).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        let connection = Connection::of_page(Box::new(server), self.person.clone());
+        self.opened.send(connection).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(Box::new(client))
     }
 

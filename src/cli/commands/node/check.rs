@@ -8,7 +8,10 @@ use serde::Serialize;
 
 use super::{certificate_source, membership::join};
 use crate::shared::look;
-use andante_server::config::{Config, ConfigError, Explained, Loaded};
+use andante_server::{
+    access::SignOn,
+    config::{Config, ConfigError, Explained, Loaded},
+};
 
 /// A configuration, checked and explained.
 #[derive(Debug, Serialize)]
@@ -42,6 +45,7 @@ pub(super) fn check_files(config: &Config) -> anyhow::Result<()> {
     if config.tls_on() {
         certificate_source(config).check()?;
     }
+    config.sign_on().map(SignOn::open).transpose()?;
     join(config).map(drop)
 }
 

@@ -37,7 +37,7 @@ use crate::{
     shared::{failure::Failure, output::Output, threads::Threads},
 };
 use andante_server::{
-    access::{CertificateSource, ServerTls},
+    access::{CertificateSource, ServerTls, SignOn},
     config::{self, Config, Explained, Loaded, LogFormat},
     handlers::{self, Listeners, ServeConfig},
     node::{Node, NodeConfig},
@@ -189,7 +189,8 @@ async fn serve(
         needs_token: auth,
         has_tls: tls.is_some(),
         host_names: config.certificate_names(),
-        root: Root::new(&config.console_path),
+        root: config.console_url.as_deref().map(Root::new).unwrap_or_default(),
+        sign_on: config.sign_on().map(SignOn::open).transpose()?,
     };
     // A browser cannot open an address such as 0.0.0.0.
     let host = if grpc.ip().is_unspecified() { format!("localhost:{}", grpc.port()) } else { grpc.to_string() };
