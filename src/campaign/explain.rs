@@ -1,17 +1,22 @@
 //! Why a campaign does not deliver as planned.
 //!
 //! Cells count the [`Losses`] of their candidates. The pacer keeps the recent ones in a [`Funnel`], and compares what
-//! passes it with what the plan needs. The result is a [`Diagnosis`].
+//! passes it with what the plan needs. The result is a [`Diagnosis`]. The [`Hindrances`] add up how long each reason has
+//! blocked. A [`projection`] says where the delivery will end, and [`attention`] whether somebody should look at it.
 
+pub mod attention;
 mod diagnosis;
 mod funnel;
+mod hindrances;
 mod pace;
+pub mod projection;
 
 use std::ops::{Index, IndexMut};
 
 pub use diagnosis::Diagnosis;
 pub(crate) use diagnosis::Money;
 pub use funnel::Funnel;
+pub use hindrances::Hindrances;
 pub use pace::Pace;
 
 /// A campaign without candidates for this long has no traffic.

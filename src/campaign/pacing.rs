@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::{
     book::{self, CampaignState, LateReserve},
-    explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
+    explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS},
     opt_in::Uptake,
     proto::{Campaign, Control, Counters, Spec},
     score::Weights,
@@ -261,6 +261,7 @@ pub struct Pacer {
     /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
     gaps: Ratio,
     funnel: Funnel,
+    hindrances: Hindrances,
     /// Only an opt-in uses it.
     uptake: Uptake,
     /// When there were opportunities last; 0: never.
@@ -300,6 +301,7 @@ impl Pacer {
             flow: Ratio::default(),
             gaps: Ratio::default(),
             funnel: Funnel::default(),
+            hindrances: Hindrances::default(),
             uptake: Uptake::default(),
             last_seen_ms: 0,
             last: LastStep::default(),
@@ -562,20 +564,27 @@ impl Pacer {
     pub fn diagnose(&self, counters: &Counters) -> Diagnosis {
         let LastStep { now_ms, settled_micros, holds, .. } = self.last;
         let Settings { budget_micros, start_ms, plan_from_ms, .. } = self.settings;
-        let escrow_ms = self.settings.escrow_ms(self.life_ms()).max(1);
         let money = Money {
             budget: self.plays(budget_micros as f64).floor(),
             planned: self.plays(self.planned_micros(now_ms) as f64),
             billed: self.plays(settled_micros as f64),
-            issued: self.plays(holds.issued_micros as f64),
             pending: self.plays(holds.pending_micros()),
             expected: self.plays(holds.expected_micros(self.share.mean())),
             billable_share: self.share.mean(),
-            holds_left: self.settings.flight_left_ms(now_ms) as f64 / escrow_ms as f64,
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };
         let diagnose = if self.settings.is_opt_in { Diagnosis::of_opt_in } else { Diagnosis::new };
         diagnose(self.funnel, &money, counters, now_ms)
+    }
+
+    /// Counts the time since the previous diagnosis for what blocks the campaign now, but no time before the campaign's
+    /// latest change. Returns the sums so far.
+    pub fn count_hindrance(&mut self, diagnosis: &Diagnosis, updated_ms: u64) -> Hindrances {
+        if !self.settings.is_opt_in && self.last.now_ms >= self.settings.start_ms {
+            let now_ms = self.last.now_ms.min(self.settings.end_ms);
+            self.hindrances.observe(diagnosis, self.settings.start_ms.max(updated_ms), now_ms);
+        }
+        self.hindrances
     }
 
     /// The state from which the campaign's next actor continues.
@@ -586,6 +595,11 @@ impl Pacer {
     /// A checkpoint as programs of feature level 2 understand it.
     pub fn spell_out(control: Control) -> Control {
         Control { estimates: estimates::spell_out(&control.estimates), ..control }
+    }
+
+    /// A checkpoint as programs before feature level 5 write it.
+    pub fn without_hindrances(control: Control) -> Control {
+        Control { estimates: estimates::without_hindrances(control.estimates), ..control }
     }
 
     /// Continues from a checkpoint. Estimates that can't be read are learned anew.

@@ -66,6 +66,7 @@
 //!     that omit listeners. An outcome's seal needs no check of its own, because only a token of version 3 has one. The
 //!     directory holds access tokens with the role `privacy`, and the listener keys of a backup.
 //!   - The track register, and the bars that enforce it in campaigns ([`REGISTER`]).
+//!   - Hindrances in checkpoints, and lists with attention, totals and further orders ([`ATTENTION`]).
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
 //!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
@@ -206,6 +207,9 @@ pub const PRIVACY: u32 = 5;
 /// From this level on the book keeps the track register, and the tracks that a campaign must not promote.
 pub const REGISTER: u32 = 5;
 
+/// Checkpoints say what has blocked a campaign. Lists know which campaigns need attention, and have totals and orders.
+pub const ATTENTION: u32 = 5;
+
 /// From this level on unused surfaces give way to new ones, and every node reads all settings with access tokens.
 pub const ROOM: u32 = 5;
 
@@ -310,8 +314,10 @@ fn plan_flags(level: u32) -> (bool, bool) {
 /// Pacing states in a cluster of this level.
 pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) -> Vec<Checkpoint> {
     let as_known = |checkpoint: Checkpoint| match checkpoint.control {
-        Some(control) if level < SHORT_ESTIMATES => {
-            Checkpoint { control: Some(Pacer::spell_out(control)), ..checkpoint }
+        Some(control) if level < ATTENTION => {
+            let control = Pacer::without_hindrances(control);
+            let control = if level < SHORT_ESTIMATES { Pacer::spell_out(control) } else { control };
+            Checkpoint { control: Some(control), ..checkpoint }
         }
         _ => checkpoint,
     };

@@ -1,7 +1,7 @@
 //! The spending plan that a campaign's settings imply. The change log stores it, and pacing spreads it over time.
 
 use crate::{
-    book::day::DAY_MS,
+    book::{CampaignState, day::DAY_MS},
     proto::{Campaign, Plan, State},
 };
 
@@ -19,11 +19,22 @@ impl Plan {
 impl Campaign {
     /// The time that its plan has reached at `now_ms`. The plan stands still while the campaign is not active.
     pub fn plan_time_ms(&self, now_ms: u64) -> u64 {
-        match (self.state(), self.plan_stopped_ms) {
-            (State::Active, _) => now_ms,
-            (_, 0) => self.updated_ms,
-            (_, stopped_ms) => stopped_ms,
-        }
+        time_ms(self.state(), self.plan_stopped_ms, self.updated_ms, now_ms)
+    }
+}
+
+impl CampaignState {
+    /// See [`Campaign::plan_time_ms`].
+    pub fn plan_time_ms(&self, now_ms: u64) -> u64 {
+        time_ms(self.state, self.plan_stopped_ms, self.updated_ms, now_ms)
+    }
+}
+
+fn time_ms(state: State, stopped_ms: u64, updated_ms: u64, now_ms: u64) -> u64 {
+    match (state, stopped_ms) {
+        (State::Active, _) => now_ms,
+        (_, 0) => updated_ms,
+        (_, stopped_ms) => stopped_ms,
     }
 }
 

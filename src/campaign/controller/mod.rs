@@ -27,7 +27,7 @@ use std::sync::Arc;
 use crate::{
     book::CampaignState,
     day::{DAY_MS, Today},
-    explain::{Diagnosis, LostReason},
+    explain::{Diagnosis, Hindrances, LostReason},
     pacing::{Pacer, Settings, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder},
     quality::{self, Qualities},
@@ -167,6 +167,8 @@ pub struct PacingStatus {
     pub stranded_micros: u64,
     /// What blocks the campaign.
     pub diagnosis: Diagnosis,
+    /// What has blocked it so far.
+    pub hindrances: Hindrances,
     /// The time of the step that computed this status.
     pub at_ms: u64,
 }
@@ -200,7 +202,7 @@ pub struct Controller {
     last_preview_ms: u64,
     is_first_step: bool,
     last_checkpoint_ms: u64,
-    /// Opportunities since the last checkpoint.
+    /// Opportunities since the last checkpoint, and the lost candidates of steps that had none.
     unsaved: u64,
 }
 
@@ -245,7 +247,8 @@ impl Controller {
         let traffic = self.learn_traffic(time, campaign, seen);
         let qualities = self.learn_qualities(now_ms, campaign);
         let weights = self.pace(time, campaign, seen.allowance, traffic);
-        let has_traffic = traffic.opportunities > 0;
+        let has_traffic = saved_candidates(&traffic) > 0;
+        let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
         let idle_at_ms =
             self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
@@ -266,7 +269,7 @@ impl Controller {
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
             wake_ms: usable.map_or(idle_at_ms, |allowance| wake_ms(campaign, time.today, allowance.issue_until_ms + 1)),
             idle: now_ms >= idle_at_ms && usable.is_none(),
-            status: (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms)),
+            status,
             traffic,
         }
     }
@@ -286,8 +289,8 @@ impl Controller {
         let now_ms = time.now_ms;
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
+        self.unsaved += saved_candidates(&traffic);
         if traffic.opportunities > 0 {
-            self.unsaved += traffic.opportunities;
             self.last_traffic_ms = now_ms;
         }
         if traffic.previews > 0 {
@@ -430,13 +433,15 @@ impl Controller {
         Checkpoint { campaign: self.campaign, incarnation: self.incarnation, control: Some(control) }
     }
 
-    fn status(&self, now_ms: u64) -> PacingStatus {
+    fn status(&mut self, now_ms: u64, campaign: &CampaignState) -> PacingStatus {
+        let diagnosis = self.pacer.diagnose(&self.counters);
         PacingStatus {
             mu: self.pacer.mu(),
             billable_share: self.pacer.billable_share(),
             claimed_share: self.pacer.claimed_share(),
             stranded_micros: self.pacer.stranded_micros(),
-            diagnosis: self.pacer.diagnose(&self.counters),
+            diagnosis,
+            hindrances: self.pacer.count_hindrance(&diagnosis, campaign.updated_ms),
             at_ms: now_ms,
         }
     }
@@ -448,6 +453,15 @@ fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 
     let is_midnight = campaign.spec.daily_cap_micros > 0 && today.is_some_and(|today| today.day.ends_ms == ends_ms);
     let spread_ms = if is_midnight { MIDNIGHT_SPREAD_MS.min(campaign.spec.hold_ms / 2) } else { 1 };
     ends_ms + (campaign.key >> 32) % spread_ms
+}
+
+/// The candidates of a step that are a reason for a checkpoint. A campaign that loses all of them before they become
+/// opportunities needs checkpoints too, because they keep its hindrances.
+fn saved_candidates(traffic: &StepInput) -> u64 {
+    match traffic.opportunities {
+        0 => traffic.lost[LostReason::RelevanceFloor] + traffic.lost[LostReason::Organic],
+        opportunities => opportunities,
+    }
 }
 
 /// The skipped tokens whose money is still reserved.

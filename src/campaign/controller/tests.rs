@@ -130,7 +130,7 @@ fn a_quiet_opt_in_has_no_plan_and_one_small_allowance_an_hour_on_its_leader() {
     assert_eq!((grant.n, grant.issue_until_ms, &decision.guidance.refused[..]), (8, START_MS + HOUR_MS, &[2][..]));
     assert_eq!((decision.weights.throttle, decision.guidance.token_throttle), (Throttle::OPEN, Throttle::OPEN));
     let status = decision.status.expect("it is due");
-    assert_eq!((status.mu, status.diagnosis.explanation, status.diagnosis.projected_plays), (0.0, None, 0.0));
+    assert_eq!((status.mu, status.diagnosis.explanation, status.hindrances), (0.0, None, Hindrances::default()));
     assert_eq!(stage.controller.pacer.planned_micros(START_MS + 400 * DAY_MS), 0);
 }
 
@@ -249,6 +249,20 @@ fn checkpoints_come_early_at_first_and_then_by_the_amount_of_traffic() {
     assert_eq!(stage.controller.final_checkpoint(END_MS), None, "nothing new was learned");
     stage.step(START_MS + second_ms + CHECKPOINT_MAX_MS + 1, &empty_cell(1));
     assert!(stage.controller.final_checkpoint(END_MS).is_some());
+}
+
+#[test]
+fn a_campaign_that_loses_every_candidate_stores_why() {
+    let mut stage = Stage::new(1_000_000, START_MS);
+    let mut seen = empty_cell(0);
+    seen.traffic.lost[LostReason::RelevanceFloor] = 50;
+    for second in 1..=5 {
+        stage.step(START_MS + second * 1_000, &seen);
+    }
+    let control = stage.controller.final_checkpoint(END_MS).and_then(|checkpoint| checkpoint.control);
+    let main = |control: &Control| Hindrances::default().or_newer(Some(control))?.main(START_MS, START_MS + 5_000);
+    let control = control.expect("has one");
+    assert_eq!((main(&control), main(&Pacer::without_hindrances(control))), (Some(LostReason::RelevanceFloor), None));
 }
 
 #[test]

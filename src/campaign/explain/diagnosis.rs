@@ -1,4 +1,4 @@
-//! Finds what blocks a running campaign, and projects its delivery.
+//! Finds what blocks a running campaign.
 //!
 //! Pacing makes up for losses by lowering its threshold. A loss therefore blocks only if the candidates that remain
 //! cannot pay for the plan any more.
@@ -51,14 +51,10 @@ pub(crate) struct Money {
     pub(crate) budget: f64,
     pub(crate) planned: f64,
     pub(crate) billed: f64,
-    /// The tokens that were issued from open allowances.
-    pub(crate) issued: f64,
-    /// Those that are neither billed nor released, and those of them that are expected to bill.
+    /// The issued tokens that are neither billed nor released, and those of them that are expected to bill.
     pub(crate) pending: f64,
     pub(crate) expected: f64,
     pub(crate) billable_share: f64,
-    /// How often the money of a token that is never released can still return within the flight.
-    pub(crate) holds_left: f64,
     /// The time since the flight began or the campaign was last changed.
     pub(crate) running_ms: u64,
 }
@@ -78,20 +74,18 @@ pub struct Diagnosis {
     pub funnel: Funnel,
     /// Why the campaign is behind its plan. It is `None` if the campaign is on plan.
     pub explanation: Option<LostReason>,
-    /// The plays that are expected to be billed by the end of the flight, if nothing changes.
-    pub projected_plays: f64,
+    /// The billed plays, and the placements that wait for their outcomes and are expected to bill.
+    pub delivered_plays: f64,
     /// One bit for each reason that blocks.
     blocking: u32,
 }
 
 impl Diagnosis {
     pub(crate) fn new(funnel: Funnel, money: &Money, counters: &Counters, now_ms: u64) -> Self {
-        let mut diagnosis = Self { funnel, ..Self::default() };
-        let unbilled = main_unbilled(counters);
-        let mut reach = 0.0;
+        let mut diagnosis = Self { funnel, delivered_plays: money.billed, ..Self::default() };
         match funnel.silence(now_ms) {
             Some(reason) => diagnosis.block(reason),
-            None => reach = diagnosis.judge_traffic(money, unbilled),
+            None => diagnosis.judge_traffic(money, main_unbilled(counters)),
         }
         if let Some(reason) = without_billings(money, counters) {
             diagnosis.block(reason);
@@ -102,8 +96,7 @@ impl Diagnosis {
         if money.budget - money.billed - money.pending < 1.0 && stranded >= 0.5 {
             diagnosis.block(LostReason::NothingFree);
         }
-        let left = (money.budget - money.billed - money.expected).max(0.0);
-        diagnosis.projected_plays = money.billed + money.expected + (left * reach.min(1.0)).min(spendable(money));
+        diagnosis.delivered_plays += money.expected;
         diagnosis.explanation = diagnosis.explain(money);
         diagnosis
     }
@@ -127,8 +120,8 @@ impl Diagnosis {
         Self { explanation: diagnosis.first(), ..diagnosis }
     }
 
-    /// Finds the stages that block. Returns the share of the needed plays that the traffic can provide.
-    fn judge_traffic(&mut self, money: &Money, unbilled: LostReason) -> f64 {
+    /// Finds the stages that block.
+    fn judge_traffic(&mut self, money: &Money, unbilled: LostReason) {
         let funnel = self.funnel;
         let (candidates, needed) = (funnel.candidates(), funnel.needed());
         let placeable = candidates * funnel.placeable_share(money.is_behind());
@@ -158,7 +151,6 @@ impl Diagnosis {
                 self.block(reason);
             }
         }
-        reach
     }
 
     fn explain(&self, money: &Money) -> Option<LostReason> {
@@ -216,17 +208,6 @@ fn main_unbilled(counters: &Counters) -> LostReason {
     }
 }
 
-/// The plays that the unbilled budget can still pay for, if the money of stranded tokens returns only after the hold time.
-fn spendable(money: &Money) -> f64 {
-    let stranded = money.pending - money.expected;
-    let free = (money.budget - money.billed - money.pending).max(0.0);
-    let stranded_share = stranded / money.issued.max(1.0);
-    // Money that is released is used again at once. Of the rest, this share is stranded in each round.
-    let stuck = stranded_share / (stranded_share + money.billable_share);
-    let spent_in = |rounds: f64| 1.0 - stuck.powf(rounds);
-    free * spent_in(money.holds_left.floor() + 1.0) + stranded * spent_in(money.holds_left.floor())
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -241,11 +222,9 @@ mod tests {
         budget: 10_000.0,
         planned: 5_000.0,
         billed: 1_000.0,
-        issued: 0.0,
         pending: 0.0,
         expected: 0.0,
         billable_share: 0.8,
-        holds_left: 10.0,
         running_ms: 3_600_000,
     };
 
@@ -312,7 +291,7 @@ mod tests {
         ] {
             for money in [BEHIND, ON_PLAN] {
                 let diagnosis = diagnose(funnel_needing(SMALL_PER_MS, counts, lost), money);
-                assert_eq!((diagnosis.first(), diagnosis.projected_plays), (Some(expected), money.billed));
+                assert_eq!(diagnosis.first(), Some(expected));
             }
         }
     }
@@ -335,7 +314,7 @@ mod tests {
     #[test]
     fn placements_that_never_bill_are_explained_by_their_outcomes() {
         let none = Counters::default();
-        let money = Money { billed: 0.0, issued: 9_000.0, pending: 9_000.0, expected: 4_900.0, ..BEHIND };
+        let money = Money { billed: 0.0, pending: 9_000.0, expected: 4_900.0, ..BEHIND };
         for (counters, running_ms, expected) in [
             (none, 60_000, AwaitsOutcomes),
             (none, 600_000, NotReported),
@@ -351,16 +330,11 @@ mod tests {
     }
 
     #[test]
-    fn the_projection_follows_the_traffic_and_the_stranded_money() {
-        let projected = |funnel, money| diagnose(funnel, money).projected_plays;
+    fn awaited_plays_count_as_delivered_and_stranded_money_blocks() {
         let ample = funnel(100, 13, 13, &[]);
-        assert_eq!((projected(ample, BEHIND), projected(Funnel::default(), BEHIND)), (10_000.0, 1_000.0));
-        assert!((projected(funnel(5, 5, 5, &[]), BEHIND) - 4_600.0).abs() < 50.0);
-        // Half of the tokens are stranded until after the flight.
-        let held = Money { issued: 2_000.0, pending: 1_000.0, billable_share: 0.5, holds_left: 0.2, ..BEHIND };
-        assert_eq!(projected(ample, held), 5_000.0);
-        let diagnosis = diagnose(ample, Money { pending: 9_000.0, issued: 10_000.0, ..held });
-        assert_eq!((diagnosis.explanation, diagnosis.projected_plays), (Some(NothingFree), 1_000.0));
+        assert_eq!(diagnose(ample, Money { pending: 500.0, expected: 400.0, ..BEHIND }).delivered_plays, 1_400.0);
+        let diagnosis = diagnose(ample, Money { pending: 9_000.0, billable_share: 0.5, ..BEHIND });
+        assert_eq!((diagnosis.explanation, diagnosis.delivered_plays), (Some(NothingFree), 1_000.0));
     }
 
     #[test]
@@ -378,11 +352,11 @@ mod tests {
             (billed, pending, expected_share) in (1.0..4_700.0f64, 0.0..5_000.0f64, 0.0..1.0f64),
         ) {
             let lost: Vec<_> = Losses::new(lost).each().collect();
-            let money = Money { billed, issued: pending, pending, expected: pending * expected_share, ..BEHIND };
+            let money = Money { billed, pending, expected: pending * expected_share, ..BEHIND };
             let diagnosis = diagnose(funnel(opportunities, offered, claimed, &lost), money);
             prop_assert!(diagnosis.explanation.is_some());
             prop_assert!(diagnosis.first().is_none_or(|first| diagnosis.explanation == Some(first)));
-            prop_assert!((billed..=money.budget + 1e-6).contains(&diagnosis.projected_plays));
+            prop_assert!((billed..=money.budget + 1e-6).contains(&diagnosis.delivered_plays));
         }
     }
 }

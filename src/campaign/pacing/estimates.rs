@@ -7,6 +7,7 @@ use super::{
     ratios::{self, Bin, Ratios},
 };
 use crate::{
+    explain::Hindrances,
     opt_in::Uptake,
     proto::PacingEstimates,
     traffic::{HOURS, Parts, Ratio, SeenHour, Traffic},
@@ -28,7 +29,7 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
     let traffic = pacer.traffic.parts();
     let (billed, known) = pacer.share.counts();
     let ratios = pacer.ratios.parts();
-    PacingEstimates {
+    let estimates = PacingEstimates {
         version: VERSION,
         opportunities: pacer.means.count,
         value_sum: pacer.means.value_sum,
@@ -57,8 +58,15 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         floor_due: pacer.uptake.due,
         floor_deficit: pacer.uptake.deficit,
         ..PacingEstimates::default()
+    };
+    pacer.hindrances.store(estimates).encode_to_vec()
+}
+
+pub(super) fn without_hindrances(bytes: Vec<u8>) -> Vec<u8> {
+    match PacingEstimates::decode(bytes.as_slice()) {
+        Ok(stored) if stored.hindered_until_ms > 0 => Hindrances::default().store(stored).encode_to_vec(),
+        _ => bytes,
     }
-    .encode_to_vec()
 }
 
 /// The same for programs that only know the version before: they would learn anew.
@@ -118,6 +126,7 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     if sound(&[takes, due, deficit.abs()].map(f64::from)) {
         pacer.uptake = Uptake { takes, due, deficit, at_ms: stored.last_seen_ms };
     }
+    pacer.hindrances = Hindrances::restore(&stored);
     pacer.share = BillableShare::restore(pacer.settings.expected_billable_share, stored.billed, stored.known);
     let level = Ratio { count: stored.level_count, mass: stored.level_mass_ms };
     let parts = Parts { level, hours: hours(&stored).unwrap_or_default() };

@@ -86,6 +86,7 @@ enum Command {
     #[command(after_help = "Examples:
   andante campaign list
   andante campaign list --owner northlight --sort behind
+  andante campaign list --needs-attention
   andante campaign list --track nl-01 --state running")]
     List(list::Args),
     /// Show who changed a campaign, when, and from what to what.

@@ -3,12 +3,13 @@
 mod checks;
 mod opt_in;
 
+use std::sync::Arc;
+
 use andante_api::v1::{self, CampaignPhase, CheckResult};
 use andante_campaign::{
     book::CampaignState,
-    day::DAY_MS,
-    explain::NO_TRAFFIC_MS,
-    proto::{Bar, Spec},
+    explain::{NO_TRAFFIC_MS, projection::Delivery},
+    proto::{self, Bar, Spec},
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
@@ -18,6 +19,7 @@ use tokio::time::{Duration, Instant, sleep};
 use super::{
     Campaigns, Read, ReadError,
     explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
+    projection,
     reads::part_of,
 };
 use crate::{
@@ -41,21 +43,29 @@ impl Campaigns {
         checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
     }
 
-    /// The checklist of a campaign. It is `None` only if no campaign has this name.
+    /// The checklist of a campaign. It is `None` only if no campaign has its name any more.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub(crate) async fn checklist(
         &self,
-        name: &str,
+        campaign: &Arc<proto::Campaign>,
         deadline: Instant,
     ) -> Result<Option<v1::ExplainCampaignResponse>, ReadError> {
+        let name = campaign.spec.as_ref().map_or("", |spec| &spec.name);
         self.refresh_status(name, deadline).await;
         let remote = |response: peer::v1::ReadCampaignsResponse| {
-            v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()
+            let checklist = v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()?;
+            Some((checklist, response.recent_delivery.map(projection::from_wire)))
         };
         let read = Read::Checklist(name.to_owned());
-        Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote)).await
+        let found = Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote));
+        let Some((mut checklist, delivery)) = found.await? else { return Ok(None) };
+        if let Some(delivery) = delivery {
+            let offered = Box::pin(self.offered_plays(std::slice::from_ref(campaign), deadline)).await.pop().flatten();
+            projection::add_projection(&mut checklist, campaign, delivery, offered);
+        }
+        Ok(Some(checklist))
     }
 
     /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
@@ -72,8 +82,9 @@ impl Campaigns {
         }
     }
 
-    /// The checklist from the local replica. Only the leader knows the campaign's traffic.
-    pub(super) fn checklist_here(&self, name: &str) -> Option<v1::ExplainCampaignResponse> {
+    /// The checklist from the local replica. Only the leader knows the campaign's traffic. A scheduled or running
+    /// campaign also has the delivery from which it is projected.
+    pub(super) fn checklist_here(&self, name: &str) -> Option<(v1::ExplainCampaignResponse, Option<Delivery>)> {
         let pacing = self.pacing_here(name)?;
         let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shard_of(name))?);
         let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
@@ -96,7 +107,7 @@ impl Campaigns {
             pacing: &pacing,
             is_leader,
             today,
-            tracks_allowed: tracks_allowed.clone(),
+            tracks_allowed,
             trouble,
             diagnosis,
             off_target: cell.off_target(now_ms),
@@ -108,7 +119,7 @@ impl Campaigns {
         if campaign.spec.opt_in.is_some() {
             let checks = opt_in::adapted(checks, &facts, why_unlimited(&campaign.spec, &settings).is_none());
             let weights = if has_actor { cell.view().weights } else { shard.pacer(&campaign).weights() };
-            return Some(v1::ExplainCampaignResponse {
+            let checklist = v1::ExplainCampaignResponse {
                 blocked_by: first_block(&checks),
                 checks,
                 explanation: pacing.view.explanation,
@@ -117,30 +128,29 @@ impl Campaigns {
                 counts_plays: true,
                 floor_factor: Some(weights.floor_factor.into()),
                 ..v1::ExplainCampaignResponse::default()
-            });
+            };
+            return Some((checklist, None));
         }
-        let projected_micros = diagnosis
-            .map_or(0, |diagnosis| (diagnosis.projected_plays * campaign.spec.price_micros as f64).round() as u64);
-        let cap_micros = campaign.spec.daily_cap_micros;
-        let is_blocked = tracks_allowed.result() == CheckResult::Blocks;
-        let projected_micros = if is_blocked { 0 } else { projected_micros };
-        let within_caps_micros = today.filter(|_| cap_micros > 0).map_or(u64::MAX, |today| {
-            let later_days = campaign.spec.end_ms.saturating_sub(today.day.ends_ms).div_ceil(DAY_MS);
-            (settled_micros + cap_micros.saturating_sub(today.settled_micros))
-                .saturating_add(cap_micros.saturating_mul(later_days))
-        });
-        Some(v1::ExplainCampaignResponse {
+        let is_open = matches!(phase, CampaignPhase::Scheduled | CampaignPhase::Running);
+        let mut checklist = v1::ExplainCampaignResponse {
             blocked_by: first_block(&checks),
             checks,
             explanation: pacing.view.explanation,
             budget_micros,
             settled_micros,
             planned_micros: pacing.planned_micros,
-            projected_micros: projected_micros.min(budget_micros).min(within_caps_micros).max(settled_micros),
+            projected_micros: settled_micros,
             tracks,
             counts_plays: campaign.spec.counts_plays,
+            shortfall: self.shortfall(&campaign, shard, now_ms),
             ..v1::ExplainCampaignResponse::default()
-        })
+        };
+        let delivery = is_open.then(|| self.delivery(&campaign, shard, now_ms));
+        if let Some(delivery) = delivery {
+            // A node of an earlier release passes this on without adding the forecast.
+            projection::add_projection(&mut checklist, &pacing.view.campaign, delivery, None);
+        }
+        Some((checklist, delivery))
     }
 }
 

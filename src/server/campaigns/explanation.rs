@@ -95,20 +95,17 @@ pub(super) fn explain(
 }
 
 /// Says so if blocks, bars or a suspension stop the whole campaign.
-pub(super) fn why_blocked(campaign: &proto::Campaign, blocked: &Blocked) -> Option<&'static str> {
-    let spec = campaign.spec.as_ref()?;
+pub(super) fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -> Option<&'static str> {
     if blocked.is_suspended(&spec.owner) {
         return Some("its owner is suspended");
     }
-    let is_barred = |track: &&String| campaign.bars.binary_search_by(|bar| bar.track.cmp(track)).is_ok();
+    let is_barred = |track: &&String| bars.binary_search_by(|bar| bar.track.cmp(track)).is_ok();
     let (for_all, mut tracks) = (blocked.hashes(), spec.tracks.iter().filter(|track| !is_barred(track)).map(track_key));
-    tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(
-        match campaign.bars.len() {
-            0 => "all its tracks are blocked",
-            barred if barred == spec.tracks.len() => "all its tracks are barred",
-            _ => "all its tracks are blocked or barred",
-        },
-    )
+    tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(match bars.len() {
+        0 => "all its tracks are blocked",
+        barred if barred == spec.tracks.len() => "all its tracks are barred",
+        _ => "all its tracks are blocked or barred",
+    })
 }
 
 /// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.

@@ -4,6 +4,7 @@
 //! - `reads` answers linearizable reads. It adds an `explanation` to each campaign.
 //! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
 //! - `checklist` checks every condition for one campaign's delivery.
+//! - `projection` says where a delivery will end, `attention` flags campaigns, and `cause` words why they lag.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `counts` reads what an owner has booked.
@@ -11,9 +12,11 @@
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 
+mod attention;
 mod backup;
 mod bars;
 mod carriers;
+mod cause;
 mod checklist;
 mod counts;
 mod daily_cap;
@@ -21,6 +24,7 @@ mod explanation;
 mod feed;
 mod histories;
 mod list;
+mod projection;
 mod reads;
 mod register;
 mod report;
@@ -54,6 +58,7 @@ pub struct Campaigns {
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     workload: Arc<Workload>,
+    flags: attention::Flags,
 }
 
 impl Campaigns {
@@ -68,7 +73,7 @@ impl Campaigns {
         cluster_settings: SettingsInForce,
         workload: Arc<Workload>,
     ) -> Arc<Self> {
-        Arc::new(Self { topology, settings, cluster_settings, workload })
+        Arc::new(Self { topology, settings, cluster_settings, workload, flags: attention::Flags::default() })
     }
 }
 
@@ -134,6 +139,8 @@ pub struct ListFilter {
     pub phase: Option<CampaignPhase>,
     /// Whether the campaigns that carry opt-ins are listed too.
     pub with_opt_ins: bool,
+    /// Only those that need attention. A scan does not check this. It needs feature level 5.
+    pub needs_attention: bool,
 }
 
 /// Why a read failed.

@@ -16,7 +16,7 @@ use futures::{
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 
-use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List};
+use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List, projection};
 use crate::{
     cell::HolderState,
     peer::{CallError, v1},
@@ -285,7 +285,10 @@ impl Campaigns {
             }
             Read::Checklist(name) => {
                 self.refresh_status(name, deadline).await;
-                response.checklist = self.checklist_here(name).map(|checklist| checklist.encode_to_vec());
+                if let Some((checklist, delivery)) = self.checklist_here(name) {
+                    response.checklist = Some(checklist.encode_to_vec());
+                    response.recent_delivery = delivery.map(projection::to_wire);
+                }
                 Vec::new()
             }
             Read::LowestBudget(name) => {
@@ -317,7 +320,7 @@ impl Campaigns {
                 let part = self.list_here(confirmed.clone(), &list.query).await;
                 let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
                 response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
-                response.total = part.total;
+                (response.total, response.totals) = (part.total, part.totals.encode_to_vec());
                 response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
                 part.entries.into_iter().map(|entry| entry.view).collect()
             }
@@ -402,14 +405,21 @@ impl Campaigns {
         let open_allowances = shard.map_or(0, open);
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let shard = shard.map(|shard| &**shard);
-        let blocked = explanation::why_blocked(&campaign, &self.topology.blocked);
+        let blocked = campaign.spec.as_ref();
+        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.topology.blocked));
         let carrier = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some());
         let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
+        let attention = shard.filter(|_| campaign.state() == proto::State::Active).and_then(|shard| {
+            let stored = shard.book().stored(campaign.key)?;
+            let state = stored.state();
+            let is_same = (state.incarnation, state.revision) == (campaign.incarnation, campaign.revision);
+            is_same.then(|| self.attention(&state, shard, now_ms))?
+        });
         let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });
-        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention: None }
+        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention }
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use andante_api::v1::CampaignPhase;
+use andante_api::v1::{CampaignOrder, CampaignPhase, ListTotals};
 use andante_campaign::{
     book::{CampaignState, StoredCampaign},
     carrier_names::is_carrier_name,
@@ -102,22 +102,72 @@ fn passes_rest(filter: &ListFilter, campaign: &CampaignState, now_ms: u64) -> bo
     filter.phase.is_none_or(|want| want == phase(campaign, now_ms)) && filter.search.as_ref().is_none_or(is_found)
 }
 
-fn phase(campaign: &CampaignState, now_ms: u64) -> CampaignPhase {
+pub(super) fn phase(campaign: &CampaignState, now_ms: u64) -> CampaignPhase {
     let ledger = campaign.ledger;
     phase_of(&campaign.spec, campaign.state, ledger.settled_micros(), ledger.open_micros(), now_ms)
 }
 
-/// A number that grows with the share of its plan that a campaign has delivered. It is highest for a campaign that does
-/// not run, or whose first delivery is not due yet.
-pub(super) fn rank(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> u64 {
-    let CampaignState { plan_from_ms, plan_from_micros, ref spec, .. } = *campaign;
-    if phase(campaign, now_ms) != CampaignPhase::Running {
-        return u64::MAX;
+/// The place of a campaign in an order. In the order by plan, a campaign that does not run, or whose first delivery is not
+/// due yet, comes last in both directions.
+pub(super) fn rank(
+    campaign: &CampaignState,
+    shard: &Shard,
+    order: CampaignOrder,
+    descending: bool,
+    now_ms: u64,
+) -> u64 {
+    let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
+    let value = match order {
+        CampaignOrder::Name => return 0,
+        CampaignOrder::Start => spec.start_ms,
+        CampaignOrder::End => spec.end_ms,
+        CampaignOrder::Budget if spec.opt_in.is_some() => 0,
+        CampaignOrder::Budget => spec.budget_micros,
+        CampaignOrder::Spent => settled_micros,
+        CampaignOrder::Streams => campaign.counters.streams,
+        CampaignOrder::Behind | CampaignOrder::Unspecified => {
+            let is_running = phase(campaign, now_ms) == CampaignPhase::Running;
+            let planned_micros = if is_running { planned_micros(campaign, shard, now_ms) } else { 0 };
+            if planned_micros < spec.price_micros.max(1) {
+                return u64::MAX;
+            }
+            // The bits of floats without a sign have the same order as their values.
+            (settled_micros as f64 / planned_micros as f64).to_bits()
+        }
+    };
+    if descending { (u64::MAX - 1).saturating_sub(value) } else { value }
+}
+
+fn planned_micros(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> u64 {
+    Settings::from(campaign).planned_micros(&shard.week(&campaign.spec.markets), campaign.plan_time_ms(now_ms))
+}
+
+/// What one campaign adds to the totals of a list.
+pub(super) fn totals(campaign: &CampaignState, shard: &Shard, needs_attention: bool, now_ms: u64) -> ListTotals {
+    let (spec, counters) = (&campaign.spec, &campaign.counters);
+    let in_money = |micros: u64| if spec.counts_plays { 0 } else { micros };
+    ListTotals {
+        needing_attention: needs_attention.into(),
+        budget_micros: in_money(spec.budget_micros),
+        settled_micros: in_money(campaign.ledger.settled_micros()),
+        planned_micros: in_money(planned_micros(campaign, shard, now_ms)),
+        goal_plays: if spec.counts_plays && spec.opt_in.is_none() { spec.budget_micros } else { 0 },
+        billed: counters.billed,
+        streams: counters.streams,
+        saves: counters.saves,
     }
-    let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(&**spec) };
-    match settings.planned_micros(&shard.week(&spec.markets), now_ms) {
-        planned_micros if planned_micros < spec.price_micros.max(1) => u64::MAX,
-        // The bits of floats without a sign have the same order as their values.
-        planned_micros => (campaign.ledger.settled_micros() as f64 / planned_micros as f64).to_bits(),
+}
+
+pub(super) fn sum(one: ListTotals, other: ListTotals) -> ListTotals {
+    let add = |field: fn(&ListTotals) -> u64| field(&one).saturating_add(field(&other));
+    ListTotals {
+        needing_attention: add(|totals| totals.needing_attention),
+        budget_micros: add(|totals| totals.budget_micros),
+        settled_micros: add(|totals| totals.settled_micros),
+        planned_micros: add(|totals| totals.planned_micros),
+        goal_plays: add(|totals| totals.goal_plays),
+        billed: add(|totals| totals.billed),
+        streams: add(|totals| totals.streams),
+        saves: add(|totals| totals.saves),
     }
 }

@@ -132,11 +132,25 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             if !request.search.is_empty() {
                 api.require_level(feature::HISTORY, "searches for campaigns")?;
             }
-            let can_rank = api.node.router().feature_level() >= feature::HISTORY;
-            let is_ranked = can_rank && request.order() == v1::CampaignOrder::Behind;
-            let (after, behind_at_ms) = page::start(request, is_ranked.then(|| api.node.agreed_ms()))?;
+            if request.needs_attention {
+                api.require_level(feature::ATTENTION, "lists of campaigns that need attention")?;
+            }
+            let (level, now_ms) = (api.node.router().feature_level(), api.node.agreed_ms());
+            let can_sort = level >= feature::ATTENTION;
+            let order = match request.order() {
+                v1::CampaignOrder::Behind if level >= feature::HISTORY => v1::CampaignOrder::Behind,
+                order if can_sort && order != v1::CampaignOrder::Unspecified => order,
+                _ => v1::CampaignOrder::Name,
+            };
+            let (descending, with_totals) = (can_sort && request.descending, can_sort && request.with_totals);
+            let is_ranked = order != v1::CampaignOrder::Name || descending;
+            let (after, ranked_ms) = page::start(request, is_ranked.then_some(now_ms))?;
+            // A list that began by name stays by name.
+            let (order, descending) = ranked_ms.map_or((v1::CampaignOrder::Name, false), |_| (order, descending));
             let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
-            let query = ListQuery { filter, after, limit, behind_at_ms, may_miss_shards };
+            let ranked_at_ms = ranked_ms.or(with_totals.then_some(now_ms));
+            let query =
+                ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, may_miss_shards };
             let listed = api.node.campaigns().list(&query, deadline).await?;
             let mut campaigns = Vec::with_capacity(listed.views.len());
             for view in listed.views {
@@ -145,14 +159,14 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
                 let is_wanted = |shown: &v1::Campaign| query.filter.phase.is_none_or(|want| want == shown.phase());
                 campaigns.extend(Some(shown(api, &view)).filter(is_wanted));
             }
-            let order = if behind_at_ms.is_some() { v1::CampaignOrder::Behind } else { v1::CampaignOrder::Name };
             Ok(v1::ListCampaignsResponse {
                 campaigns,
-                next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, behind_at_ms)),
+                next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, ranked_ms)),
                 order: order.into(),
-                total: behind_at_ms.map(|_| listed.total),
+                total: ranked_at_ms.map(|_| listed.total),
                 missing_shards: listed.missing.iter().map(|shard| shard.0).collect(),
-                ..Default::default()
+                totals: with_totals.then_some(listed.totals),
+                descending,
             })
         })
         .await
@@ -249,8 +263,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             // The owner is checked first, so that no checklist is computed for another owner's campaign.
             let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
             let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
-            let checklist = match version {
-                Some(_) => api.node.campaigns().checklist(name, deadline).await?,
+            let checklist = match &found.campaign {
+                Some(view) => api.node.campaigns().checklist(&view.campaign, deadline).await?,
                 None => None,
             };
             // The campaign may have been deleted or given to another owner meanwhile.
@@ -421,6 +435,7 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
         owners,
         any_spelling: false,
         with_opt_ins: request.with_opt_ins,
+        needs_attention: request.needs_attention,
         track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
         search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
         phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),

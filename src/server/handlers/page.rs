@@ -6,7 +6,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::error::ApiError;
 use crate::campaigns::Position;
 use andante_api::v1;
-use andante_campaign::{limits::TIME_MAX_MS, spec::is_name};
+use andante_campaign::{
+    limits::{NAME_BYTES_MAX, TIME_MAX_MS},
+    spec::is_name,
+};
 
 /// The first byte of a token of a list by name. The filter's hash and the last name follow.
 const BY_NAME: u8 = 1;
@@ -14,22 +17,22 @@ const BY_NAME: u8 = 1;
 const RANKED: u8 = 2;
 
 /// The token for the page after the campaign `last`.
-pub(crate) fn next(request: &v1::ListCampaignsRequest, last: &Position, behind_at_ms: Option<u64>) -> String {
-    let mut bytes = vec![if behind_at_ms.is_some() { RANKED } else { BY_NAME }];
+pub(crate) fn next(request: &v1::ListCampaignsRequest, last: &Position, ranked_at_ms: Option<u64>) -> String {
+    let mut bytes = vec![if ranked_at_ms.is_some() { RANKED } else { BY_NAME }];
     bytes.extend(filter_hash(request).to_le_bytes());
-    bytes.extend(behind_at_ms.into_iter().flat_map(|at_ms| [at_ms, last.rank]).flat_map(u64::to_le_bytes));
+    bytes.extend(ranked_at_ms.into_iter().flat_map(|at_ms| [at_ms, last.rank]).flat_map(u64::to_le_bytes));
     bytes.extend(last.name.as_bytes());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The position after which the requested page begins, and the time at which its list is ranked. `behind_at_ms` is
+/// The position after which the requested page begins, and the time at which its list is ranked. `ranked_at_ms` is
 /// that time for a list that begins now. A list that began by name stays by name.
 pub(crate) fn start(
     request: &v1::ListCampaignsRequest,
-    behind_at_ms: Option<u64>,
+    ranked_at_ms: Option<u64>,
 ) -> Result<(Position, Option<u64>), ApiError> {
     if request.page_token.is_empty() {
-        return Ok((Position::default(), behind_at_ms));
+        return Ok((Position::default(), ranked_at_ms));
     }
     let bad = |why: &str| ApiError::invalid("page_token", format!("{why}. Start again from the first page"));
     let bytes = URL_SAFE_NO_PAD.decode(&request.page_token).unwrap_or_default();
@@ -37,7 +40,7 @@ pub(crate) fn start(
     if hash != filter_hash(request) {
         return Err(bad("belongs to a list with another filter"));
     }
-    if ranked_ms.is_some() && behind_at_ms.is_none() {
+    if ranked_ms.is_some() && ranked_at_ms.is_none() {
         return Err(bad("belongs to a list with another order"));
     }
     Ok((after, ranked_ms))
@@ -52,7 +55,8 @@ fn read(token: &[u8]) -> Option<(u64, Position, Option<u64>)> {
         RANKED => (Some(number().filter(|at_ms| *at_ms <= TIME_MAX_MS)?), number()?),
         _ => return None,
     };
-    let name = std::str::from_utf8(rest).ok().filter(|name| is_name(name))?.to_owned();
+    let is_mirrored = |name: &str| name.ends_with(Position::MIRRORED_END) && name.len() <= NAME_BYTES_MAX + 1;
+    let name = std::str::from_utf8(rest).ok().filter(|name| is_name(name) || is_mirrored(name))?.to_owned();
     Some((hash, Position { rank, name }, ranked_ms))
 }
 
@@ -63,7 +67,10 @@ fn filter_hash(request: &v1::ListCampaignsRequest) -> u64 {
     // upgrade. The phase is left out for the same reason.
     let track = if track_id.is_empty() { String::new() } else { format!(":{track_id}") };
     let search = if search.is_empty() { String::new() } else { format!("\n{search}") };
-    xxh3_64(format!("{}:{owner}:{}:{label}:{state}{track}{search}", owner.len(), label.len()).as_bytes())
+    let v1::ListCampaignsRequest { order, descending, needs_attention, .. } = *request;
+    let is_newer = order > i32::from(v1::CampaignOrder::Behind) || descending || needs_attention;
+    let newer = if is_newer { format!("\n{order}:{descending}:{needs_attention}") } else { String::new() };
+    xxh3_64(format!("{}:{owner}:{}:{label}:{state}{track}{search}{newer}", owner.len(), label.len()).as_bytes())
 }
 
 #[cfg(test)]

@@ -186,6 +186,8 @@ metrics! {
         "Actors that were recently active. The other actors are parked and use less memory";
     pub actors_quarantined: Gauge = "quarantined", "actors",
         "Campaigns that hand out no tokens because their actor failed too often";
+    attention: GaugeBy<&'static str> = "attention", "campaigns",
+        "Campaigns that need attention in the shards that this node leads, by kind: `blocked`, `behind` or `falls_short`";
     pub actor_restarts: Counter = "actor", "restarts",
         "Restarts of campaign actors after a failure";
     pub cells: Gauge = "published", "cells",
@@ -399,6 +401,14 @@ impl Metrics {
     /// Shows how full a table is. Takes a lock: for ticks, not for requests.
     pub(crate) fn set_table_fill(&self, table: &'static str, share: f64) {
         self.table_fill.get_or_create(&[("table", table)]).set(share);
+    }
+
+    /// Shows how many campaigns need attention of each kind.
+    pub(crate) fn set_attention(&self, count: impl Fn(v1::AttentionKind) -> usize) {
+        use v1::AttentionKind::{Behind, Blocked, FallsShort};
+        for (kind, name) in [(Blocked, "blocked"), (Behind, "behind"), (FallsShort, "falls_short")] {
+            self.attention.get_or_create(&[("kind", name)]).set(gauge_value(count(kind) as u64));
+        }
     }
 
     /// Shows a shard's money. Takes a lock: for ticks, not for requests.

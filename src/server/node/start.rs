@@ -149,6 +149,7 @@ impl Node {
         self.tasks.extend([
             self.week_recorder.clone().start(),
             self.campaigns.enforce_register(),
+            self.campaigns.watch_attention(self.metrics.clone()),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
             sampler::start(Sampled {
                 host: self.host.clone(),

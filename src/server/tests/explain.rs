@@ -132,5 +132,7 @@ async fn each_reason_for_poor_delivery_is_named_first() {
     let [track] = &explained[10].tracks[..] else { panic!("{:?}", explained[10].tracks) };
     assert!(track.held_back && track.skip_share == 1.0 && track.quality < 1.0, "{track:?}");
     assert!(explained[0].projected_micros < explained[0].budget_micros / 10);
+    let projected = [0, 1, 2].map(|case| explained[case].projection.as_ref().map(|projection| projection.known));
+    assert!(matches!(projected, [Some(true), None, Some(_)]), "running, paused and scheduled: {projected:?}");
     assert_eq!(why(explain("nobody").await).0, Code::NotFound);
 }

@@ -7,7 +7,7 @@ use andante_api::v1::{
 use andante_server::{campaigns::ListQuery, feature::HISTORY, settings::Settings};
 use andante_testkit::{
     served::{fields, spec, why},
-    trio::{NODES, Trio, streamed},
+    trio::{NODES, PATIENCE, Trio, streamed},
 };
 use tokio::time::{Duration, Instant};
 use tonic::{Code, transport::Channel};
@@ -42,6 +42,13 @@ async fn list(client: &mut Client, mut request: ListCampaignsRequest) -> (String
         }
         request.page_token = page.next_page_token;
     }
+}
+
+/// The campaigns that need this kind of attention, by the metrics of all nodes.
+fn counted(trio: &Trio, kind: &str) -> u64 {
+    let series = format!("andante_attention_campaigns{{kind=\"{kind}\"}} ");
+    let of = |text: String| text.lines().find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok());
+    (0..NODES).filter_map(|node| of(trio.node(node).metrics().encode())).sum()
 }
 
 fn behind() -> ListCampaignsRequest {
@@ -81,6 +88,46 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
         let (names, last) = list(client, by_name).await;
         assert_eq!((&*names, last.order(), last.total), (expected, CampaignOrder::Name, None), "{search:?}");
     }
+    for (order, descending, expected) in [
+        (CampaignOrder::Name, true, "c7 c6 c5 c4 c3 c2 c1 c0"),
+        (CampaignOrder::Name, false, "c0 c1 c2 c3 c4 c5 c6 c7"),
+        (CampaignOrder::Behind, true, "c2 c4 c3 c5 c6 c7 c0 c1"),
+        (CampaignOrder::Spent, false, "c0 c1 c3 c5 c6 c7 c4 c2"),
+        (CampaignOrder::Streams, true, "c2 c4 c0 c1 c3 c5 c6 c7"),
+    ] {
+        let request = ListCampaignsRequest { order: order.into(), descending, with_totals: true, ..Default::default() };
+        let (names, last) = list(client, request).await;
+        assert_eq!((&*names, last.order(), last.descending, last.total), (expected, order, descending, Some(8)));
+        let (totals, usual) = (last.totals.expect("has them"), spec("any"));
+        assert_eq!((totals.budget_micros, totals.settled_micros), (8 * usual.budget_micros, 5 * usual.price_micros));
+        assert_eq!((totals.streams, totals.needing_attention), (5, 6));
+    }
+
+    // A campaign that has not started needs attention once it is blocked, and a paused one never does.
+    for track_id in ["c0", "c1"].into_iter().flat_map(|name| spec(name).track_ids) {
+        let block = v1::BlockTrackRequest { track_id, reason: "disputed".into(), ..Default::default() };
+        client.block_track(block).await.expect("blocks");
+    }
+    let (began, troubled) = (Instant::now(), ListCampaignsRequest { needs_attention: true, ..Default::default() });
+    // Each leader counts its own campaigns, so the sum over all nodes has each of them once.
+    while ["blocked", "behind"].map(|kind| counted(&trio, kind)) != [1, 6] {
+        assert!(began.elapsed() < PATIENCE, "the metric has not caught up");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let (names, last) = list(client, troubled).await;
+    assert_eq!(names, "c0 c2 c3 c4 c5 c6 c7");
+    let attention = last.campaigns[0].attention.as_ref().expect("has it");
+    assert_eq!(attention.kind(), v1::AttentionKind::Behind);
+    assert!(attention.reason.starts_with("It has delivered 0 % of its plan so far."), "{attention:?}");
+
+    client.end_campaign(v1::EndCampaignRequest { name: "c3".into(), ..Default::default() }).await.expect("ends");
+    let ended = client.explain_campaign(v1::ExplainCampaignRequest { name: "c3".into() }).await.expect("explains");
+    let v1::ExplainCampaignResponse { projection, shortfall, .. } = ended.into_inner();
+    assert_eq!(
+        (projection, shortfall.map(|why| why.condition())),
+        (None, Some(v1::DeliveryCondition::TracksRequested))
+    );
+
     let bad = ListCampaignsRequest { search: "x".repeat(301), phase: 99, order: 99, ..Default::default() };
     assert_eq!(fields(client.list_campaigns(bad).await), ["search", "phase", "order"]);
 
@@ -102,6 +149,11 @@ async fn a_cluster_that_may_have_older_nodes_lists_by_name_and_refuses_a_search(
     create(client).await;
     let (names, last) = list(client, ListCampaignsRequest { phase: CampaignPhase::Running.into(), ..behind() }).await;
     assert_eq!((&*names, last.order(), last.total), ("c2 c3 c4 c5 c6 c7", CampaignOrder::Name, None));
+    let newer = ListCampaignsRequest { descending: true, with_totals: true, ..Default::default() };
+    let (names, last) = list(client, ListCampaignsRequest { order: CampaignOrder::End.into(), ..newer }).await;
+    assert_eq!((&names[..5], last.order(), last.descending, last.totals), ("c0 c1", CampaignOrder::Name, false, None));
+    let troubled = ListCampaignsRequest { needs_attention: true, ..Default::default() };
+    assert_eq!(why(client.list_campaigns(troubled).await).0, Code::FailedPrecondition);
     let search = ListCampaignsRequest { search: "c".into(), ..Default::default() };
     assert_eq!(why(client.list_campaigns(search).await).0, Code::FailedPrecondition);
 }

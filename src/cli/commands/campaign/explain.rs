@@ -1,6 +1,8 @@
 //! `andante campaign explain`.
 
-use andante_api::v1::{CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, TrackQuality};
+use andante_api::v1::{
+    CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
+};
 use andante_campaign::explain::Pace;
 
 use crate::shared::{
@@ -33,7 +35,18 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let ids = ids.collect();
     let titles = Titles::read(&client, ids).await;
     shown.tracks.iter_mut().for_each(|track| track.track_id = titles.show(&track.track_id));
-    output.result(&explained, |_| describe(&shown, pace))
+    output.result(&to_json(&explained)?, |_| describe(&shown, pace))
+}
+
+/// The response, with null for a projection that is not known.
+fn to_json(explained: &ExplainCampaignResponse) -> serde_json::Result<serde_json::Value> {
+    let mut json = serde_json::to_value(explained)?;
+    if explained.projection.as_ref().is_some_and(|projection| !projection.known) {
+        for path in ["/projected_micros", "/projection/low_micros", "/projection/high_micros"] {
+            json.pointer_mut(path).into_iter().for_each(|amount| *amount = serde_json::Value::Null);
+        }
+    }
+    Ok(json)
 }
 
 fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
@@ -62,12 +75,25 @@ fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     } else {
         let plan = if pace == Some(Pace::Ahead) { "which is ahead of the plan of" } else { "and the plan is at" };
         lines.push(format!("settled    {}, {plan} {}", amount(settled_micros), amount(planned_micros)));
+        let budget = plays(budget_micros).unwrap_or_else(|| money(budget_micros));
         let share = percent::<0>(projected_micros as f64 / budget_micros.max(1) as f64);
-        lines.push(format!(
-            "projected  {} of {} ({share}), if nothing changes",
-            amount(projected_micros),
-            plays(budget_micros).unwrap_or_else(|| money(budget_micros))
-        ));
+        let projected = format!("projected  {} of {budget} ({share}), if nothing changes", amount(projected_micros));
+        match &explained.projection {
+            Some(Projection { known: true, low_micros, high_micros, basis }) => {
+                let interval = format!("Probably {} to {}. ", amount(*low_micros), amount(*high_micros));
+                let interval = if low_micros < high_micros { &*interval } else { "" };
+                lines.extend([projected, format!("           {interval}{}", in_line(basis))]);
+            }
+            Some(unknown) => lines.push(format!("projected  not known yet. {}", in_line(&unknown.basis))),
+            // A node of an earlier release projects only a running campaign.
+            None if pace.is_some() => lines.push(projected),
+            None => {}
+        }
+    }
+    if let Some(Shortfall { reason, advice, .. }) = &explained.shortfall {
+        lines.push(format!("fell short {}", in_line(reason)));
+        lines.extend((!advice.is_empty()).then(|| format!("advice     {}", in_line(advice))));
+        return lines.join("\n");
     }
     match explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
         Some(first) => {
@@ -103,6 +129,30 @@ mod tests {
     use andante_api::v1::{DeliveryCheck, DeliveryCondition};
 
     use super::*;
+
+    #[test]
+    fn an_unknown_projection_is_never_a_number_and_a_finished_campaign_has_none() {
+        let projection = Projection { low_micros: 3, high_micros: 6, basis: "Why.".into(), known: false };
+        let unknown = ExplainCampaignResponse {
+            budget_micros: 10,
+            projected_micros: 4,
+            counts_plays: true,
+            projection: Some(projection.clone()),
+            ..Default::default()
+        };
+        let projection = Some(Projection { known: true, ..projection });
+        let known = ExplainCampaignResponse { projection, ..unknown.clone() };
+        let shortfall = Some(Shortfall { reason: "It was paused.".into(), ..Default::default() });
+        let finished = ExplainCampaignResponse { projection: None, shortfall, ..unknown.clone() };
+        for (explained, json, text) in [
+            (unknown, None, "projected  not known yet. Why.\n"),
+            (known, Some(4), "(40 %), if nothing changes\n           Probably 3 plays to 6 plays. Why.\n"),
+            (finished, Some(4), "the plan is at 0 plays\nfell short It was paused."),
+        ] {
+            assert_eq!(to_json(&explained).expect("writes")["projected_micros"].as_u64(), json);
+            assert!(describe(&explained, None).contains(text), "{}", describe(&explained, None));
+        }
+    }
 
     #[test]
     fn the_first_condition_that_blocks_is_repeated_with_its_advice() {

@@ -7,13 +7,18 @@ use serde::Serialize;
 
 use super::standing;
 use crate::shared::{
-    campaign::list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
+    campaign::{
+        list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
+        older,
+    },
     connect::Common,
+    failure::{Failure, REFUSED},
     look::{self, in_line},
     output::Output,
     time,
 };
 use andante_api::v1::{Campaign, CampaignOrder};
+use andante_server::feature;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -22,9 +27,15 @@ pub(super) struct Args {
     /// Also list the campaigns that carry opt-ins.
     #[arg(long)]
     with_opt_ins: bool,
+    /// List only the campaigns that are blocked, far behind their plan or expected to fall short, each with the reason.
+    #[arg(long)]
+    needs_attention: bool,
     /// The order of the list.
     #[arg(long, value_enum, ignore_case = true, default_value = "name")]
     sort: Order,
+    /// Begin with the highest values.
+    #[arg(long)]
+    descending: bool,
     /// The largest number of campaigns to list.
     #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: usize,
@@ -38,26 +49,55 @@ enum Order {
     Name,
     /// The running campaigns that have delivered the smallest share of their plan come first, each with the reason.
     Behind,
+    /// By the start of the flight.
+    Start,
+    /// By the end of the flight.
+    End,
+    /// By the budget.
+    Budget,
+    /// By the billed money.
+    Spent,
+    /// By the number of streams.
+    Streams,
+}
+
+impl From<Order> for CampaignOrder {
+    fn from(order: Order) -> Self {
+        match order {
+            Order::Name => Self::Name,
+            Order::Behind => Self::Behind,
+            Order::Start => Self::Start,
+            Order::End => Self::End,
+            Order::Budget => Self::Budget,
+            Order::Spent => Self::Spent,
+            Order::Streams => Self::Streams,
+        }
+    }
 }
 
 /// Runs it.
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
-    let mut pages = Pages::new(&client, Filter { with_opt_ins: args.with_opt_ins, ..args.filter });
+    let Args { with_opt_ins, needs_attention, descending, .. } = args;
+    let is_newer = needs_attention || descending || !matches!(args.sort, Order::Name | Order::Behind);
+    // An older cluster would ignore these options.
+    if is_newer && older::level(&client).await? < feature::ATTENTION {
+        let why = "--needs-attention, --descending and this --sort need a cluster of feature level 5";
+        return Err(Failure::new(REFUSED, format!("{why}. {}", feature::FINISH_UPGRADE)).into());
+    }
+    let mut pages = Pages::new(&client, Filter { with_opt_ins, ..args.filter });
+    (pages.order, pages.descending, pages.needs_attention) = (args.sort.into(), descending, needs_attention);
     let mut campaigns = Vec::new();
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
-    let (kept, is_sorted) = (args.limit.saturating_add(1), args.sort == Order::Behind);
-    if is_sorted {
-        pages.order = CampaignOrder::Behind;
-    }
+    let (kept, is_sorted) = (args.limit.saturating_add(1), args.sort == Order::Behind && !descending);
     let mut ranked = HashSet::new();
     // A cluster below feature level 4 cannot rank, so all its campaigns are read and sorted here.
     while (campaigns.len() < kept || is_sorted && pages.order != CampaignOrder::Behind)
         && let Some(mut page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
     {
         bar.inc(page.len() as u64);
-        if pages.order == CampaignOrder::Behind {
+        if pages.order != CampaignOrder::Name {
             // A campaign that delivers between two pages may be on both.
             page.retain(|campaign| ranked.insert(campaign.spec.as_ref().map(|spec| spec.name.clone())));
         }
@@ -81,7 +121,10 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         campaigns: Vec<Campaign>,
         more: bool,
     }
-    output.result(&Listed { campaigns, more }, |listed| table(&listed.campaigns, is_sorted))
+    output.result(&Listed { campaigns, more }, |listed| match listed.campaigns.is_empty() {
+        true if needs_attention => "no campaign needs attention".to_owned(),
+        _ => table(&listed.campaigns, needs_attention || args.sort == Order::Behind),
+    })
 }
 
 fn table(campaigns: &[Campaign], explains: bool) -> String {
@@ -108,7 +151,9 @@ fn table(campaigns: &[Campaign], explains: bool) -> String {
             look::against_plan(delivered, if planned < spec.price_micros { 0 } else { planned }, pace(campaign)),
             if is_money { amount(ledger.open_micros) } else { String::new() },
             ledger.billed.to_string(),
-            if explains {
+            if let Some(attention) = campaign.attention.as_ref().filter(|_| explains) {
+                in_line(&attention.reason).into_owned()
+            } else if explains {
                 in_line(&explanation(&campaign.explanation, pace(campaign))).into_owned()
             } else if is_opt_in {
                 String::new()

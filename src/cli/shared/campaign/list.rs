@@ -109,13 +109,24 @@ pub(crate) struct Pages<'a> {
     filter: Filter,
     /// The order to ask for. After the first page it is the one that the cluster uses.
     pub(crate) order: CampaignOrder,
+    /// Like `order`, for whether the highest values come first.
+    pub(crate) descending: bool,
+    /// Whether only the campaigns that need attention are read.
+    pub(crate) needs_attention: bool,
     /// `None`: the last page was read.
     page_token: Option<String>,
 }
 
 impl<'a> Pages<'a> {
     pub(crate) fn new(client: &'a Client, filter: Filter) -> Self {
-        Self { client, filter, order: CampaignOrder::Name, page_token: Some(String::new()) }
+        Self {
+            client,
+            filter,
+            order: CampaignOrder::Name,
+            descending: false,
+            needs_attention: false,
+            page_token: Some(String::new()),
+        }
     }
 
     /// The next campaigns, about as many as asked for. There may be none, because servers cut large pages and older
@@ -124,10 +135,17 @@ impl<'a> Pages<'a> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
         let may_be_short = self.filter.phases().next().is_some() || self.filter.search.is_some();
         let count = if may_be_short { PAGE_SIZE } else { u32::try_from(count).unwrap_or(PAGE_SIZE) };
-        let (page_size, order) = (count.clamp(1, PAGE_SIZE), self.order.into());
-        let request = v1::ListCampaignsRequest { page_size, page_token, order, ..self.filter.request() };
+        let (page_size, order, descending) = (count.clamp(1, PAGE_SIZE), self.order.into(), self.descending);
+        let request = v1::ListCampaignsRequest {
+            page_size,
+            page_token,
+            order,
+            descending,
+            needs_attention: self.needs_attention,
+            ..self.filter.request()
+        };
         let page = self.client.list_campaigns(request).await?;
-        self.order = page.order();
+        (self.order, self.descending) = (page.order(), page.descending);
         self.page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
         Ok(Some(page.campaigns.into_iter().filter(|campaign| self.filter.admits(campaign)).collect()))
     }

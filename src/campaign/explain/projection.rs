@@ -1,0 +1,273 @@
+//! Projects a campaign's delivery to the end of its flight, from the forecast and from what it has delivered.
+//!
+//! Pacing takes no more than the plan needs. The delivery of a campaign that keeps pace therefore says only that there is
+//! enough, and it is projected to deliver everything. A campaign that lags takes all it can get, so its rate is what the
+//! traffic offers. That rate replaces the forecast as the plays accumulate.
+//!
+//! Amounts are plays. Lengths of time are weighted by the usual traffic of each hour of the week.
+
+use std::ops::Range;
+
+use crate::{
+    day::DAY_MS,
+    limits::HISTORY_HOURS,
+    traffic::{HOUR_MS, Shape},
+};
+
+/// An 80 % interval reaches this many standard deviations to each side.
+const DEVIATIONS: f64 = 1.28;
+/// The relative error of a rate that is known exactly, because popularity changes.
+const DRIFT: f64 = 0.1;
+/// A forecast is worth as much as this many observed plays, depending on the width of its interval.
+const FORECAST_PLAYS: (f64, f64) = (4.0, 16.0);
+/// This many plays say enough by themselves.
+const PLAYS_ENOUGH: f64 = 10.0;
+/// Fewer plays say enough if the plan has wanted this many, and an hour or this share of the flight has been observed.
+const WANTED_ENOUGH: f64 = 5.0;
+const FLIGHT_SHARE_ENOUGH: f64 = 0.05;
+/// A campaign keeps pace at this share of the rate that the rest of its budget needs.
+const PACE_KEPT: f64 = 0.95;
+/// From this share on it catches up, if nothing limits it and the forecast does not disagree.
+const PACE_RECOVERABLE: f64 = 0.8;
+/// The weight of the time before the latest day.
+const EARLIER_WEIGHT: f64 = 0.5;
+/// The delivery before an edit or a clear change of the traffic counts like this many plays.
+const OUTDATED_PLAYS: f64 = 3.0;
+
+/// What a scheduled or running campaign has delivered and still has to deliver.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Delivery {
+    /// The most plays that the budget and the daily cap allow in all.
+    pub most: f64,
+    /// The billed plays.
+    pub billed: f64,
+    /// The placements that wait for their outcomes and are expected to bill.
+    pub awaited: f64,
+    /// The plays that the plan wants by now.
+    pub planned: f64,
+    /// The plays of the observed time. See [`Observed::weighted`].
+    pub recent: f64,
+    /// The observed time, weighted alike.
+    pub recent_ms: f64,
+    /// The part of the flight that is over.
+    pub elapsed_ms: f64,
+    /// The rest of the flight.
+    pub left_ms: f64,
+    /// Whether a stage lets too few candidates pass now, or nothing is known about that.
+    pub is_limited: bool,
+    /// Whether the campaign cannot deliver at all now.
+    pub is_stopped: bool,
+}
+
+/// A number of plays with its 80 % interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Estimate {
+    /// The lower end.
+    pub low: f64,
+    /// The expected number.
+    pub expected: f64,
+    /// The upper end.
+    pub high: f64,
+}
+
+/// What a projection rests on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Basis {
+    /// The campaign cannot deliver.
+    Stopped,
+    /// The campaign delivers as fast as it needs to.
+    Pace,
+    /// The forecast weighs most.
+    Forecast,
+    /// The campaign's own delivery weighs most.
+    Delivery,
+}
+
+impl Estimate {
+    fn exactly(plays: f64) -> Self {
+        Self { low: plays, expected: plays, high: plays }
+    }
+
+    fn with(self, other: Self, combine: impl Fn(f64, f64) -> f64) -> Self {
+        let (low, high) = (combine(self.low, other.low), combine(self.high, other.high));
+        Self { low, expected: combine(self.expected, other.expected), high }
+    }
+
+    /// The number of observed plays that would be as certain.
+    fn worth(self) -> f64 {
+        let deviation = ((self.high + 1.0) / (self.low + 1.0)).ln() / (2.0 * DEVIATIONS);
+        deviation.powi(-2).clamp(FORECAST_PLAYS.0, FORECAST_PLAYS.1)
+    }
+}
+
+impl Delivery {
+    /// The plays at the end of the flight. `forecast` has those that the traffic offers from now on. The result is `None`
+    /// if there is no forecast and the campaign has not run long enough.
+    pub fn project(&self, forecast: Option<Estimate>) -> Option<(Estimate, Basis)> {
+        let done = self.billed + self.awaited;
+        let left = (self.most - done).max(0.0);
+        let (more, basis) = match self.is_stopped {
+            true => (Estimate::default(), Basis::Stopped),
+            false if left < 1.0 => (Estimate::exactly(left), Basis::Pace),
+            false => self.further_plays(left, forecast)?,
+        };
+        let most = Estimate::exactly(self.most.max(self.billed));
+        Some((more.with(most, |more, most| (done + more).min(most)), basis))
+    }
+
+    fn further_plays(&self, left: f64, forecast: Option<Estimate>) -> Option<(Estimate, Basis)> {
+        let Self { recent, recent_ms, left_ms, .. } = *self;
+        if recent_ms <= 0.0 || left_ms <= 0.0 {
+            return forecast.map(|forecast| (forecast, Basis::Forecast));
+        }
+        let (own, wanted) = (self.at_own_rate(), left * recent_ms / left_ms);
+        let is_long = self.elapsed_ms >= (FLIGHT_SHARE_ENOUGH * (self.elapsed_ms + left_ms)).min(HOUR_MS as f64);
+        let says_enough = recent >= PLAYS_ENOUGH || forecast.is_none() && is_long && wanted >= WANTED_ENOUGH;
+        let pace = (recent + 0.5 * recent.sqrt()) / wanted;
+        let recovers =
+            !self.is_limited && forecast.map_or(pace >= PACE_RECOVERABLE, |offered| offered.expected >= left);
+        if says_enough && (pace >= PACE_KEPT || recovers && pace >= PACE_RECOVERABLE / 2.0) {
+            let low = own.low.max(forecast.map_or(0.0, |forecast| forecast.low)).min(left);
+            return Some((Estimate { low, ..Estimate::exactly(left) }, Basis::Pace));
+        }
+        let Some(forecast) = forecast else { return says_enough.then_some((own, Basis::Delivery)) };
+        // Plays that were forecast and did not come say as much as those that came.
+        let evidence = recent.max(forecast.expected * recent_ms / left_ms);
+        let weight = evidence / (evidence + forecast.worth());
+        let basis = if weight < 0.5 { Basis::Forecast } else { Basis::Delivery };
+        Some((own.with(forecast, |own, forecast| weight * own + (1.0 - weight) * forecast), basis))
+    }
+
+    /// The plays of the rest of the flight at the observed rate.
+    fn at_own_rate(&self) -> Estimate {
+        let scale = self.left_ms / self.recent_ms;
+        let expected = self.recent * scale;
+        let variance = 1.0 / (self.recent + 1.0) + 1.0 / (expected + 1.0) + DRIFT * DRIFT;
+        let spread = (DEVIATIONS * variance.sqrt()).exp();
+        Estimate { low: expected / spread, expected, high: (expected * spread).max(scale) }
+    }
+}
+
+/// The time since a campaign's plan began, with its plays.
+#[derive(Clone, Debug)]
+pub struct Observed<'a> {
+    /// It ends now.
+    pub time: Range<u64>,
+    /// The billed plays of that time.
+    pub billed: f64,
+    /// The plays that are still awaited.
+    pub awaited: f64,
+    /// The plays that the plan has wanted in that time.
+    pub planned: f64,
+    /// The billed plays of the latest hours, which are counted from 1970.
+    pub hours: &'a [(u32, f64)],
+    /// When a setting last changed that decides where the campaign may promote.
+    pub edited_ms: u64,
+}
+
+impl Observed<'_> {
+    /// The plays and their time. What came before the latest day weighs less. It weighs almost nothing if it came before an
+    /// edit, or if the latest day clearly differs.
+    pub fn weighted(&self, week: &Shape) -> (f64, f64) {
+        let Range { start: from_ms, end: now_ms } = self.time;
+        let is_edited = self.edited_ms > from_ms && self.edited_ms + (HISTORY_HOURS - 1) * HOUR_MS > now_ms;
+        let hour = if is_edited { self.edited_ms.div_ceil(HOUR_MS) } else { now_ms.saturating_sub(DAY_MS) / HOUR_MS };
+        let split_ms = (hour * HOUR_MS).min(now_ms);
+        if split_ms <= from_ms {
+            return (self.billed + self.awaited, week.mass(from_ms, now_ms));
+        }
+        let (early_ms, late_ms) = (week.mass(from_ms, split_ms), week.mass(split_ms, now_ms));
+        let of_late = self.hours.iter().filter(|(number, _)| u64::from(*number) >= hour);
+        let late = of_late.map(|(_, plays)| plays).sum::<f64>() + if late_ms > 0.0 { self.awaited } else { 0.0 };
+        let early = (self.billed + self.awaited - late).max(0.0);
+        let as_before = early * late_ms / early_ms.max(1.0);
+        let (fewer, more) = (late.min(as_before), late.max(as_before));
+        let differs = fewer < 0.5 * more && more - fewer > 4.0 * more.sqrt();
+        let outdated = OUTDATED_PLAYS / early.max(self.planned).max(OUTDATED_PLAYS);
+        let weight = if is_edited || differs { outdated } else { EARLIER_WEIGHT };
+        (late + weight * early, late_ms + weight * early_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const FLIGHT_MS: f64 = 28.0 * DAY_MS as f64;
+
+    /// A limited campaign of 1,000 plays that has billed these at this share of its flight.
+    fn at(share: f64, billed: f64) -> Delivery {
+        let (elapsed_ms, left_ms) = (share * FLIGHT_MS, (1.0 - share) * FLIGHT_MS);
+        let (most, recent, recent_ms, is_limited) = (1_000.0, billed, elapsed_ms, true);
+        Delivery { most, billed, recent, recent_ms, elapsed_ms, left_ms, is_limited, ..Delivery::default() }
+    }
+
+    fn offers(plays: f64) -> Option<Estimate> {
+        Some(Estimate { low: 0.8 * plays, expected: plays, high: 1.25 * plays })
+    }
+
+    #[test]
+    fn the_own_delivery_replaces_the_forecast_as_it_accumulates() {
+        let free = |delivery| Delivery { is_limited: false, ..delivery };
+        let awaiting = Delivery { billed: 150.0, awaited: 100.0, ..at(0.25, 250.0) };
+        for (case, delivery, forecast, expected) in [
+            ("scheduled", at(0.0, 0.0), offers(600.0), Some((600, Basis::Forecast))),
+            ("scheduled, with plenty", at(0.0, 0.0), offers(9_000.0), Some((1_000, Basis::Forecast))),
+            ("scheduled, without a forecast", at(0.0, 0.0), None, None),
+            ("just begun, without a forecast", at(0.001, 0.0), None, None),
+            ("just begun", at(0.001, 0.0), offers(600.0), Some((578, Basis::Forecast))),
+            ("the forecast was too high", at(0.5, 150.0), offers(300.0), Some((308, Basis::Delivery))),
+            ("the forecast was far too low", at(0.5, 300.0), offers(1.0), Some((585, Basis::Delivery))),
+            ("on plan against the forecast", at(0.25, 245.0), offers(300.0), Some((1_000, Basis::Pace))),
+            ("on plan with awaited plays", awaiting, None, Some((1_000, Basis::Pace))),
+            ("lagging", at(0.25, 210.0), None, Some((840, Basis::Delivery))),
+            ("catching up", free(at(0.25, 210.0)), None, Some((1_000, Basis::Pace))),
+            ("after an outage", free(at(0.25, 150.0)), offers(5_000.0), Some((1_000, Basis::Pace))),
+            ("no play in a week", at(0.25, 0.0), None, Some((0, Basis::Delivery))),
+            ("blocked", Delivery { is_stopped: true, ..awaiting }, offers(600.0), Some((250, Basis::Stopped))),
+        ] {
+            let projected = delivery.project(forecast).map(|(plays, basis)| (plays.expected.round() as u64, basis));
+            assert_eq!(projected, expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_latest_day_decides_after_an_edit_or_a_collapse() {
+        let (from_ms, now_ms) = (100 * DAY_MS, 110 * DAY_MS);
+        for (last_day, edited_ms, expected) in
+            [(100.0, 0, 100.0), (90.0, 0, 98.0), (10.0, 0, 12.0), (150.0, now_ms - DAY_MS, 149.0)]
+        {
+            let (hours, billed) = (&[(109 * 24 + 5, last_day)][..], 900.0 + last_day);
+            let observed = Observed { time: from_ms..now_ms, billed, awaited: 0.0, planned: 1_000.0, hours, edited_ms };
+            let (plays, ms) = observed.weighted(&Shape::flat());
+            assert_eq!((plays / ms * DAY_MS as f64).round(), expected, "{last_day} plays");
+        }
+    }
+
+    #[test]
+    fn a_quiet_weekend_does_not_lower_the_projection() {
+        let week = Shape::from_weights(&std::array::from_fn(|hour| if hour < 5 * 24 { 1.0 } else { 0.25 }));
+        // 3 January 1970 was a Saturday. A working day brings 400 plays.
+        let (time, end_ms) = (2 * DAY_MS..4 * DAY_MS, 9 * DAY_MS);
+        let (left_ms, hours) = (week.mass(time.end, end_ms), &[(3 * 24, 100.0)][..]);
+        let observed = Observed { time, billed: 200.0, awaited: 0.0, planned: 900.0, hours, edited_ms: 0 };
+        let (recent, recent_ms) = observed.weighted(&week);
+        let delivery = Delivery { most: 9_900.0, recent, recent_ms, left_ms, ..at(0.1, 200.0) };
+        assert_eq!(delivery.project(None).map(|(plays, _)| plays.expected.round()), Some(2_200.0));
+    }
+
+    proptest! {
+        #[test]
+        fn a_projection_lies_between_the_billed_plays_and_the_budget(
+            (share, billed, awaited, is_limited) in (0.0..=1.0f64, 0.0..=1_000.0f64, 0.0..300.0f64, any::<bool>()),
+            offered in prop::option::of(0.0..1e6f64),
+        ) {
+            let delivery = Delivery { awaited, is_limited, ..at(share, billed) };
+            if let Some((Estimate { low, expected, high }, _)) = delivery.project(offered.and_then(offers)) {
+                prop_assert!([billed, low, expected, high, 1_000.0].is_sorted(), "{low} {expected} {high}");
+            }
+        }
+    }
+}

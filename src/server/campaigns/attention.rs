@@ -1,0 +1,214 @@
+//! Finds the campaigns that need attention.
+//!
+//! A read judges a campaign from its present state, so an edit shows at once. Each leader also goes through its campaigns
+//! in the background. It remembers which ones are flagged, because a flag outlasts its threshold, and it projects those
+//! that may fall short. The flags are not stored, so a new leader finds them again.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
+
+use andante_api::v1::{Attention, AttentionKind, CampaignPhase};
+use andante_campaign::{
+    book::CampaignState,
+    explain::{
+        attention::{can_judge, is_short},
+        projection::Basis,
+    },
+    pacing::Settings,
+};
+use andante_cluster::ShardId;
+use andante_files::value::percent;
+use parking_lot::RwLock;
+use tokio::{
+    task::JoinHandle,
+    time::{Duration, Instant, sleep},
+};
+
+use super::{
+    Campaigns, ListFilter,
+    cause::{describe, main_hindrance, whole},
+    explanation::why_blocked,
+    projection::{Progress, most_plays, plays},
+    scan::{Scan, phase},
+};
+use crate::{
+    cell::HolderState,
+    feature,
+    metrics::Metrics,
+    shard::{Role, Shard},
+    work::{Job, Tenant, checkpoint},
+};
+
+/// The pause between two looks at which shards this node leads.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The time between two rounds through a shard grows with the cluster's campaigns, to 110 s for 100,000.
+const ROUND_EVERY: Duration = Duration::from_secs(10);
+const ROUND_EVERY_PER_CAMPAIGN: Duration = Duration::from_millis(1);
+/// A round projects the campaigns of a shard up to these limits. The next round continues after them.
+const PROJECTED_MAX: usize = 500;
+const PROJECTED_TRACKS_MAX: usize = 20_000;
+const FORECAST_WAIT: Duration = Duration::from_secs(4);
+/// A running campaign that has delivered this share of its plan is not projected.
+const ON_PLAN_SHARE: f64 = 0.98;
+
+/// Why a campaign needs attention.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Trouble {
+    Blocked(&'static str),
+    Quarantined,
+    /// It has delivered this share of its plan.
+    Behind(f64),
+    /// Its daily cap allows this share of its budget.
+    LowCap(f64),
+    /// This revision of it is projected to deliver this share of its budget.
+    Short(u64, f64),
+}
+
+/// The flagged campaigns of the shards that this node leads, by key and incarnation.
+#[derive(Debug, Default)]
+pub(super) struct Flags(RwLock<BTreeMap<ShardId, BTreeMap<(u64, u32), Trouble>>>);
+
+impl Trouble {
+    fn kind(self) -> AttentionKind {
+        match self {
+            Self::Blocked(_) | Self::Quarantined => AttentionKind::Blocked,
+            Self::Behind(_) => AttentionKind::Behind,
+            Self::LowCap(_) | Self::Short(..) => AttentionKind::FallsShort,
+        }
+    }
+}
+
+impl Flags {
+    fn get(&self, shard: ShardId, campaign: &CampaignState) -> Option<Trouble> {
+        self.0.read().get(&shard)?.get(&(campaign.key, campaign.incarnation)).copied()
+    }
+
+    fn count(&self, kind: AttentionKind) -> usize {
+        self.0.read().values().flat_map(BTreeMap::values).filter(|trouble| trouble.kind() == kind).count()
+    }
+}
+
+/// Whether a campaign can need attention at all.
+fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
+    matches!(phase(campaign, now_ms), CampaignPhase::Scheduled | CampaignPhase::Running)
+        && campaign.spec.opt_in.is_none()
+}
+
+fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
+    let from_ms = Settings::from(campaign).plan_starts_ms();
+    now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
+}
+
+impl Campaigns {
+    /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
+    pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
+        if !is_watched(campaign, now_ms) {
+            return None;
+        }
+        if let Some(why) = why_blocked(&campaign.spec, &campaign.bars, &self.topology.blocked) {
+            return Some(Trouble::Blocked(why));
+        }
+        if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
+            return Some(Trouble::Quarantined);
+        }
+        let flag = self.flags.get(shard.id, campaign);
+        let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
+        let (delivered, was_behind) = (billed + awaited - before, matches!(flag, Some(Trouble::Behind(_))));
+        if is_short(delivered, planned - before, was_behind)
+            && has_run_enough(campaign, was_behind || delivered < 1.0, now_ms)
+        {
+            return Some(Trouble::Behind(billed / planned));
+        }
+        let (most, budget) = (most_plays(campaign, shard, now_ms), plays(campaign, campaign.spec.budget_micros));
+        if is_short(most, budget, matches!(flag, Some(Trouble::LowCap(_)))) {
+            return Some(Trouble::LowCap(most / budget));
+        }
+        flag.filter(|flag| matches!(flag, Trouble::Short(revision, _) if *revision == campaign.revision))
+    }
+
+    /// The same in words, if the cluster's feature level has them.
+    pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
+        let trouble = self.trouble(campaign, shard, now_ms).filter(|_| self.feature_level() >= feature::ATTENTION)?;
+        let (whole, share) = (whole(campaign), percent::<0>);
+        let cause = || {
+            let reason = main_hindrance(campaign, shard, now_ms).filter(|_| now_ms > campaign.spec.start_ms);
+            reason.map_or_else(String::new, |reason| format!(" The main cause is {}.", describe(reason).1))
+        };
+        let reason = match trouble {
+            Trouble::Blocked(why) => format!("It cannot deliver, because {why}."),
+            Trouble::Quarantined => "It has stopped after a failure. Pause and resume it to restart it.".to_owned(),
+            Trouble::Behind(part) => format!("It has delivered {} of its plan so far.{}", share(part), cause()),
+            Trouble::LowCap(part) => format!("Its daily cap allows only {} of its {whole}.", share(part)),
+            Trouble::Short(_, part) => format!("It is expected to deliver {} of its {whole}.{}", share(part), cause()),
+        };
+        Some(Attention { kind: trouble.kind().into(), reason })
+    }
+
+    /// Starts the task that keeps the flags and their metric up to date.
+    pub(crate) fn watch_attention(self: &Arc<Self>, metrics: Arc<Metrics>) -> JoinHandle<()> {
+        let (campaigns, job) = (self.clone(), Job::new(self.workload.clone(), Tenant::OPERATOR, true));
+        tokio::spawn(async move {
+            // For each shard, when its next round is due and the name after which that round projects.
+            let mut rounds: BTreeMap<ShardId, (Instant, String)> = BTreeMap::new();
+            let mut has_changed = true;
+            loop {
+                if std::mem::take(&mut has_changed) {
+                    metrics.set_attention(|kind| campaigns.flags.count(kind));
+                }
+                sleep(PAUSE).await;
+                let topology = &campaigns.topology;
+                for shard in topology.shards.iter() {
+                    if shard.role() != Role::Leading || campaigns.feature_level() < feature::ATTENTION {
+                        rounds.remove(&shard.id);
+                        has_changed |= campaigns.flags.0.write().remove(&shard.id).is_some();
+                        continue;
+                    }
+                    let (due, after) = rounds.entry(shard.id).or_insert_with(|| (Instant::now(), String::new()));
+                    if Instant::now() >= *due {
+                        job.run(pin!(campaigns.flag(shard, after))).await;
+                        let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
+                        (*due, has_changed) = (Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count, true);
+                    }
+                }
+            }
+        })
+    }
+
+    /// Goes through the campaigns of a shard. It projects those after the name `after`, and moves that name on.
+    async fn flag(&self, shard: &Shard, after: &mut String) {
+        let (filter, now_ms) = (ListFilter::default(), self.topology.clock.now_ms());
+        let mut scan = Scan::new(vec![shard], &filter, "");
+        let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
+        while let Some(campaign) = scan.next(now_ms).await {
+            let trouble = self.trouble(&campaign, shard, now_ms);
+            flags.extend(trouble.map(|trouble| ((campaign.key, campaign.incarnation), trouble)));
+            let may_lag = || {
+                let Progress { billed, awaited, planned, .. } = Progress::of(&campaign, shard, now_ms);
+                billed + awaited < ON_PLAN_SHARE * planned || !has_run_enough(&campaign, false, now_ms)
+            };
+            let is_doubtful = trouble
+                .map_or_else(|| is_watched(&campaign, now_ms) && may_lag(), |it| matches!(it, Trouble::Short(..)));
+            if is_doubtful && campaign.spec.name > *after {
+                is_cut |= doubtful.len() >= PROJECTED_MAX || tracks >= PROJECTED_TRACKS_MAX;
+                if !is_cut {
+                    tracks += campaign.spec.tracks.len();
+                    doubtful.push(campaign);
+                }
+            }
+        }
+        *after = doubtful.last().filter(|_| is_cut).map(|last| last.spec.name.clone()).unwrap_or_default();
+        let records: Vec<_> = doubtful.iter().map(|campaign| Arc::new(campaign.to_proto())).collect();
+        let offered = self.offered_plays(&records, Instant::now() + FORECAST_WAIT).await;
+        for (campaign, offered) in doubtful.into_iter().zip(offered) {
+            checkpoint().await;
+            // Without a projection, as while a node does not answer, the flag stays as it is.
+            let Some((projected, basis)) = self.delivery(&campaign, shard, now_ms).project(offered) else { continue };
+            let (id, budget) = ((campaign.key, campaign.incarnation), plays(&campaign, campaign.spec.budget_micros));
+            let was_short = flags.remove(&id).is_some();
+            let is_credible = was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
+            if is_credible && is_short(projected.expected.midpoint(projected.high), budget, was_short) {
+                flags.insert(id, Trouble::Short(campaign.revision, projected.expected / budget));
+            }
+        }
+        self.flags.0.write().insert(shard.id, flags);
+    }
+}
