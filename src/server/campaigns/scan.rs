@@ -13,6 +13,7 @@ use andante_campaign::{
     carrier_names::is_carrier_name,
     pacing::Settings,
 };
+use andante_files::value::fold;
 
 use super::{ListFilter, explanation::phase_of};
 use crate::{shard::Shard, work::checkpoint};
@@ -25,6 +26,8 @@ pub(super) struct Scan<'a> {
     filter: &'a ListFilter,
     /// The owners whose campaigns are read. If it is empty, all are.
     owners: Vec<String>,
+    /// The filter's search without case and accents.
+    search: Option<String>,
     /// What was read of each shard and not looked at yet. An owner's name may have only a history left.
     read: Vec<VecDeque<(Arc<str>, Option<StoredCampaign>)>>,
     /// The first of these names, with the shard's position.
@@ -38,8 +41,8 @@ impl<'a> Scan<'a> {
             let is_spelling = |owner: &&str| filter.owners.iter().any(|normal| *normal == crate::owners::normal(owner));
             owners.extend(shard.book().unusual_owners().filter(is_spelling).map(str::to_owned));
         }
-        let mut scan =
-            Self { read: vec![VecDeque::new(); shards.len()], shards, filter, owners, firsts: BinaryHeap::new() };
+        let (search, read) = (filter.search.as_deref().map(fold), vec![VecDeque::new(); shards.len()]);
+        let mut scan = Self { read, shards, filter, owners, search, firsts: BinaryHeap::new() };
         (0..scan.shards.len()).for_each(|at| scan.advance(at, after));
         scan
     }
@@ -58,7 +61,7 @@ impl<'a> Scan<'a> {
                 campaign.filter(|campaign| !is_hidden(campaign) && passes_head(self.filter, campaign))
             {
                 let campaign = campaign.state();
-                if passes_rest(self.filter, &campaign, now_ms) {
+                if passes_rest(self.filter, self.search.as_deref(), &campaign, now_ms) {
                     return Some(campaign);
                 }
             }
@@ -92,14 +95,13 @@ fn passes_head(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
     passes_head && filter.track.as_ref().is_none_or(|track| campaign.has_track(track))
 }
 
-fn passes_rest(filter: &ListFilter, campaign: &CampaignState, now_ms: u64) -> bool {
+fn passes_rest(filter: &ListFilter, search: Option<&str>, campaign: &CampaignState, now_ms: u64) -> bool {
     let spec = &campaign.spec;
-    let is_found = |search: &String| {
-        // A name has no capital letters.
-        spec.name.contains(search)
-            || [&spec.display_name, &spec.owner].iter().any(|text| text.to_lowercase().contains(search))
+    let is_found = |search: &str| {
+        // A name has no capital letters and no accents.
+        spec.name.contains(search) || [&spec.display_name, &spec.owner].iter().any(|text| fold(text).contains(search))
     };
-    filter.phase.is_none_or(|want| want == phase(campaign, now_ms)) && filter.search.as_ref().is_none_or(is_found)
+    filter.phase.is_none_or(|want| want == phase(campaign, now_ms)) && search.is_none_or(is_found)
 }
 
 pub(super) fn phase(campaign: &CampaignState, now_ms: u64) -> CampaignPhase {

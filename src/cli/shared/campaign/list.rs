@@ -4,6 +4,7 @@ use crate::shared::typed;
 use andante_api::v1::{self, Campaign, CampaignOrder, CampaignPhase, CampaignState};
 use andante_campaign::explain::Pace;
 use andante_client::Client;
+use andante_files::value::fold;
 
 /// Campaigns read per page.
 pub(crate) const PAGE_SIZE: u32 = 500;
@@ -11,7 +12,7 @@ pub(crate) const PAGE_SIZE: u32 = 500;
 /// Which campaigns.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct Filter {
-    /// Include only campaigns whose name, display name or owner contains this text, in any case.
+    /// Include only campaigns whose name, display name or owner contains this text. Case and accents do not matter.
     #[arg(long, value_name = "TEXT", value_parser = typed::filter)]
     pub(crate) search: Option<String>,
     /// Include only the campaigns of this owner.
@@ -95,7 +96,7 @@ impl Filter {
         let Some(spec) = &campaign.spec else { return false };
         let is_found = |search: &String| {
             let texts = [&spec.name, &spec.display_name, &spec.owner];
-            texts.iter().any(|text| text.to_lowercase().contains(&search.to_lowercase()))
+            texts.iter().any(|text| fold(text).contains(&fold(search)))
         };
         self.track.iter().all(|track| spec.track_ids.contains(track))
             && self.search.iter().all(is_found)
