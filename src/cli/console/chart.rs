@@ -206,9 +206,9 @@ impl Meter {
         Self { filled: percent(part, whole), expected: None, mark: None }
     }
 
-    pub(super) fn projection(delivered: u64, planned: u64, projected: u64, budget: u64) -> Self {
-        let [filled, mark, expected] = [delivered, planned, projected].map(|amount| percent(amount, budget));
-        Self { filled, expected: Some(expected), mark: Some(mark) }
+    pub(super) fn progress(delivered: u64, planned: Option<u64>, projected: Option<u64>, budget: u64) -> Self {
+        let [mark, expected] = [planned, projected].map(|amount| amount.map(|amount| percent(amount, budget)));
+        Self { filled: percent(delivered, budget), expected, mark }
     }
 }
 

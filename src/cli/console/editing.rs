@@ -21,7 +21,7 @@ mod forecast;
 mod form;
 mod inputs;
 mod opt_in;
-mod places;
+pub(super) mod places;
 mod review;
 mod terms;
 mod tracks;

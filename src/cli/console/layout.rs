@@ -12,7 +12,11 @@ use serde::Serialize;
 /// The parts of the console, as the navigation lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
+    Overview,
     Campaigns,
+    Catalogue,
+    Statements,
+    Terms,
     Owners,
     Trial,
     Cluster,
@@ -20,13 +24,33 @@ pub(super) enum Section {
 }
 
 /// Each section with its title, its path and the role that it needs.
-pub(super) const SECTIONS: [(Section, &str, &str, Role); 5] = [
+pub(super) const SECTIONS: [(Section, &str, &str, Role); 9] = [
+    (Section::Overview, "Overview", "/overview", Role::Reader),
     (Section::Campaigns, "Campaigns", "/campaigns", Role::Reader),
+    (Section::Catalogue, "Catalogue", "/catalogue", Role::Reader),
+    (Section::Statements, "Statements", "/owner/statements", Role::Reader),
+    (Section::Terms, "Terms", "/owner/terms", Role::Reader),
     (Section::Owners, "Owners", "/owners", Role::Reader),
     (Section::Trial, "Try a request", "/try", Role::Score),
     (Section::Cluster, "Cluster", "/cluster", Role::Operator),
     (Section::Operations, "Operations", "/operations", Role::Operator),
 ];
+
+/// Whether the visitor's token is bound to owners. Pages spare such a visitor the words of the service's engineers.
+pub(super) fn is_label(info: &GetServerInfoResponse) -> bool {
+    !info.owners.is_empty()
+}
+
+impl Section {
+    /// A visitor with a single owner gets that owner's pages in place of the list of owners.
+    fn suits(self, info: &GetServerInfoResponse) -> bool {
+        match self {
+            Self::Statements | Self::Terms => info.owners.len() == 1,
+            Self::Owners => info.owners.len() != 1,
+            _ => true,
+        }
+    }
+}
 
 struct Tab {
     title: &'static str,
@@ -44,6 +68,7 @@ pub(super) struct Layout<'a> {
     pub(super) json_link: Option<String>,
     info: Option<&'a GetServerInfoResponse>,
     pub(super) is_live: bool,
+    is_label: bool,
 }
 
 impl<'a> Layout<'a> {
@@ -54,10 +79,12 @@ impl<'a> Layout<'a> {
         info: Option<&'a GetServerInfoResponse>,
         current: Option<Section>,
     ) -> Self {
-        let is_offered = |role: Role| info.is_some_and(|info| info.roles.contains(&role.into()));
-        let offered = SECTIONS.into_iter().filter(|(.., role)| is_offered(*role));
+        let offered = SECTIONS.into_iter().filter(|(section, .., role)| {
+            info.is_some_and(|info| info.roles.contains(&i32::from(*role)) && section.suits(info))
+        });
         let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
-        Self { title, content: render(page), tabs: tabs.collect(), json_link: None, info, is_live: false }
+        let (tabs, is_label) = (tabs.collect(), info.is_some_and(is_label));
+        Self { title, content: render(page), tabs, json_link: None, info, is_live: false, is_label }
     }
 
     /// The name of a visitor who has signed on at a proxy. Only the proxy can end that session.

@@ -6,6 +6,7 @@ use andante_api::v1::ListCampaignsRequest;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    layout::is_label,
     problem::{Problem, UPGRADE_FIRST},
     text::sentence,
     visit::Visit,
@@ -17,20 +18,29 @@ const CHECK_AFTER: Duration = Duration::from_secs(2);
 
 /// The parts of a page that could not be read, grouped by the reason.
 #[derive(Default)]
-pub(super) struct Missing(Vec<(String, Vec<&'static str>)>);
+pub(super) struct Missing {
+    reasons: Vec<(String, Vec<&'static str>)>,
+    is_label: bool,
+}
 
 impl Missing {
+    /// Gives a label the reasons in plain words.
+    pub(super) fn of(visit: &Visit) -> Self {
+        Self { reasons: Vec::new(), is_label: is_label(&visit.info) }
+    }
+
     /// Returns the part, or remembers why it is missing. `part` names it in lower case, such as `the lift`.
     pub(super) fn note<T>(&mut self, part: &'static str, read: Result<T, Problem>) -> Option<T> {
         let problem = match read {
             Ok(value) => return Some(value),
             Err(problem) => problem,
         };
-        let reason = if problem.needs_upgrade() { UPGRADE_FIRST.to_owned() } else { problem.text() };
-        match self.0.iter_mut().find(|(other, _)| *other == reason) {
+        let is_upgrade = problem.needs_upgrade() && !self.is_label;
+        let reason = if is_upgrade { UPGRADE_FIRST.to_owned() } else { problem.text_for(self.is_label) };
+        match self.reasons.iter_mut().find(|(other, _)| *other == reason) {
             Some((_, parts)) if parts.contains(&part) => {}
             Some((_, parts)) => parts.push(part),
-            None => self.0.push((reason, vec![part])),
+            None => self.reasons.push((reason, vec![part])),
         }
         None
     }
@@ -51,7 +61,7 @@ impl Missing {
     pub(super) fn into_messages(self) -> Vec<String> {
         let message =
             |(reason, parts): (String, Vec<&str>)| sentence(&format!("{} could not be read. {reason}", listed(&parts)));
-        self.0.into_iter().map(message).collect()
+        self.reasons.into_iter().map(message).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use axum::{
 
 use super::{
     fields::link,
-    layout::{Layout, json},
+    layout::{Layout, is_label, json},
     text::sentence,
 };
 use crate::shared::{
@@ -32,6 +32,8 @@ pub(super) struct Problem {
 struct Page<'a> {
     title: &'a str,
     text: String,
+    /// The exact failure, if `text` only sums it up.
+    detail: Option<String>,
     may_retry: bool,
 }
 
@@ -59,6 +61,20 @@ impl Problem {
         }
     }
 
+    /// Like [`Problem::text`]. A label cannot act on the details of an outage, so it gets only the gist.
+    pub(super) fn text_for(&self, is_label: bool) -> String {
+        let gist = match self.status {
+            _ if !is_label => return self.text(),
+            StatusCode::NOT_IMPLEMENTED => "The service is being upgraded. Try again later.",
+            _ if self.failure.exit == UNKNOWN_FATE => {
+                "A part of the service did not answer, so the change may or may not have been saved."
+            }
+            StatusCode::SERVICE_UNAVAILABLE => "A part of the service did not answer. Try again in a moment.",
+            _ => return self.text(),
+        };
+        gist.to_owned()
+    }
+
     /// Builds the response. `address` is that of the request, if a link can repeat it. A visitor without a valid token
     /// is sent to the login, and from there back to that address.
     pub(super) fn show(
@@ -70,6 +86,7 @@ impl Problem {
         if wants_json {
             return (self.status, json(&self.failure.to_json())).into_response();
         }
+        let is_label = visitor.is_some_and(is_label);
         let title = match self.status {
             StatusCode::UNAUTHORIZED => {
                 return Redirect::to(&link("/login", &[("next", address.unwrap_or("/"))])).into_response();
@@ -77,10 +94,13 @@ impl Problem {
             StatusCode::NOT_FOUND => "Not found",
             StatusCode::FORBIDDEN => "Not allowed",
             StatusCode::NOT_IMPLEMENTED => "Not available yet",
+            status if status.is_server_error() && is_label => "The service could not answer",
             status if status.is_server_error() => "The cluster could not answer",
             _ => "This request was refused",
         };
-        let page = Page { title, text: self.text(), may_retry: address.is_some() && self.status.is_server_error() };
+        let text = self.text_for(is_label);
+        let detail = Some(self.text()).filter(|detail| *detail != text);
+        let page = Page { title, text, detail, may_retry: address.is_some() && self.status.is_server_error() };
         (self.status, Layout::new(title, &page, visitor, None)).into_response()
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub(crate) mod changes;
+pub(crate) mod exported;
 pub(crate) mod file;
 pub(crate) mod import;
 pub(crate) mod list;

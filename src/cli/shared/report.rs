@@ -40,7 +40,7 @@ pub(crate) struct AmountDue {
     /// It is `None` if the currency has no name.
     due_minor_units: Option<i64>,
     /// The same amount as text, such as `12.35`.
-    amount_due: Option<String>,
+    pub(crate) amount_due: Option<String>,
 }
 
 impl AmountDue {

@@ -50,6 +50,11 @@ impl Titles {
         Self::read(client, campaign.spec.as_ref().map(|spec| spec.track_ids.clone()).unwrap_or_default()).await
     }
 
+    /// The title and the artist of a track. Each is empty if it is not known.
+    pub(crate) fn names(&self, id: &str) -> (&str, &str) {
+        self.0.get(id).map(|track| (&*track.title, &*track.artist)).unwrap_or_default()
+    }
+
     /// The track as `nl-01 (Midnight Sun by Asta Lind)`, or only its id.
     pub(crate) fn show(&self, id: &str) -> String {
         match self.0.get(id).map(|track| (&*track.title, &*track.artist)) {

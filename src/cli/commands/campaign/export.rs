@@ -9,15 +9,12 @@ use anyhow::Context as _;
 
 use crate::shared::{
     campaign::{
+        exported as lines,
         list::{Filter, Pages},
-        sheet::{
-            self, TITLES,
-            cell::{self, MARK},
-        },
     },
     connect::Common,
     export::{self, Format},
-    look::{bar, counted, first_of},
+    look::{bar, counted},
     output::Output,
     titles::{self, Titles},
 };
@@ -25,8 +22,6 @@ use andante_api::v1::Campaign;
 
 /// Campaigns read per page.
 const PAGE_SIZE: usize = 500;
-/// The tracks of a campaign whose titles a table shows. Even the longest ones then fit into a spreadsheet's cell.
-const TITLES_MAX: usize = 30;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -54,14 +49,11 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     write_start(&mut exported, format, has_titles)?;
     while let Some(page) = pages.next(PAGE_SIZE).await? {
         bar.inc(page.len() as u64);
-        let titled =
-            page.iter().filter(|_| has_titles).flat_map(|campaign| track_ids(campaign).iter().take(TITLES_MAX));
-        let ids = titled.cloned().collect();
-        let titles = Titles::read(&client, ids).await;
+        let titles = if has_titles { Some(lines::titles(&client, &page).await) } else { None };
         for campaign in page {
             // The plan advances all the time, and two exports of an unchanged campaign should be equal.
             let campaign = Campaign { planned_micros: None, planned_plays: 0, ..campaign };
-            write_one(&mut exported, format, &campaign, count == 0, has_titles.then_some(&titles))?;
+            write_one(&mut exported, format, &campaign, count == 0, titles.as_ref())?;
             count += 1;
         }
     }
@@ -74,8 +66,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 
 fn write_start(to: &mut impl Write, format: Format, has_titles: bool) -> io::Result<()> {
     match format.dialect() {
-        Some(dialect) if has_titles => writeln!(to, "{MARK}{}{}{TITLES}", sheet::header(dialect), dialect.separator),
-        Some(dialect) => writeln!(to, "{MARK}{}", sheet::header(dialect)),
+        Some(dialect) => to.write_all(lines::header(dialect, has_titles).as_bytes()),
         None => write!(to, "["),
     }
 }
@@ -87,23 +78,14 @@ fn write_one(
     is_first: bool,
     titles: Option<&Titles>,
 ) -> anyhow::Result<()> {
-    match (format.dialect(), titles) {
-        (Some(dialect), Some(titles)) => {
-            let tracks: Vec<String> = track_ids(campaign).iter().map(|id| titles.show(id)).collect();
-            let titles = cell::line(vec![cell::write(&first_of(&tracks, TITLES_MAX))], dialect);
-            writeln!(to, "{}{}{titles}", sheet::row(campaign, dialect), dialect.separator)?;
-        }
-        (Some(dialect), None) => writeln!(to, "{}", sheet::row(campaign, dialect))?,
-        (None, _) => {
+    match format.dialect() {
+        Some(dialect) => to.write_all(lines::row(campaign, dialect, titles).as_bytes())?,
+        None => {
             write!(to, "{}", if is_first { "\n" } else { ",\n" })?;
             serde_json::to_writer(to, campaign)?;
         }
     }
     Ok(())
-}
-
-fn track_ids(campaign: &Campaign) -> &[String] {
-    campaign.spec.as_ref().map_or(&[], |spec| &spec.track_ids)
 }
 
 #[cfg(test)]

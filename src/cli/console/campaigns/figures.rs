@@ -1,41 +1,75 @@
-//! The key figures of a campaign and of an audience in words.
+//! The key figures at the top of a page. A figure that is an estimate says so.
 
-use andante_api::v1::{BillableKind, Campaign, CampaignSpec};
+use andante_api::v1::{Audience, BillableKind, Campaign, CampaignSpec, GetLiftResponse};
 
 use crate::{
     console::{chart::Unit, text::count},
     shared::{
-        audience::share,
+        audience,
         campaign::list::progress,
         look::{counted, of_plan},
-        report::Report,
     },
 };
 
-/// Each key figure with its title and a remark.
-pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> Vec<(&'static str, String, String)> {
-    let (ledger, (delivered, planned)) = (campaign.ledger.unwrap_or_default(), progress(campaign));
-    let of_budget = format!("of {}", unit.show(spec.budget_micros.max(spec.goal_plays)));
-    let pace = if planned < spec.price_micros.max(1) {
-        "No delivery is due yet".to_owned()
-    } else {
-        format!("{} of it is reached", of_plan(delivered, planned))
+/// A title, a value and a remark.
+pub(super) type Figure = (&'static str, String, String);
+
+const UNKNOWN: &str = "Not known";
+
+/// A text in which no line can break between a number and its percent sign.
+pub(super) fn unbroken(text: &str) -> String {
+    text.replace(" %", "\u{a0}%")
+}
+
+/// A part as a percentage of a whole, such as `97 %`.
+pub(super) fn share(part: u64, whole: u64) -> String {
+    unbroken(&of_plan(part, whole))
+}
+
+/// Streams, listeners and saves.
+pub(super) fn reach([streams, skips, saves]: [u64; 3], audience: Option<Audience>) -> Vec<Figure> {
+    let listeners = audience.map_or((UNKNOWN.to_owned(), String::new()), |audience| {
+        let partial = if audience.is_partial { ", without earlier plays" } else { "" };
+        let new = Some(audience.estimated_new_listeners).filter(|new| *new > 0);
+        let new = new.map(|new| format!("; {} of them new", count(new))).unwrap_or_default();
+        (count(audience.estimated_listeners), format!("estimated{partial}{new}"))
+    });
+    let savers = audience.filter(|audience| audience.estimated_savers > 0);
+    let savers = savers.map(|savers| format!("by an estimated {} of listeners", unbroken(&audience::share(&savers))));
+    let skipped = format!("and {} skip{}", count(skips), if skips == 1 { "" } else { "s" });
+    vec![
+        ("Streams", count(streams), skipped),
+        ("Listeners", listeners.0, listeners.1),
+        ("Saves", count(saves), savers.unwrap_or_default()),
+    ]
+}
+
+/// The streams that promotion has added. `lift` is `None` if it could not be read.
+pub(super) fn lift(title: &'static str, lift: Option<&GetLiftResponse>) -> Figure {
+    let Some(lift) = lift else { return (title, UNKNOWN.into(), String::new()) };
+    let has_streams = [lift.promoted, lift.held_out].iter().flatten().any(|group| group.streams > 0);
+    let Some(estimate) = lift.estimate.as_ref().filter(|_| has_streams) else {
+        let is_measured = lift.campaigns + lift.campaigns_left_out > 0;
+        let why = if is_measured { "there are too few plays to tell" } else { "nothing has been measured yet" };
+        return (title, UNKNOWN.into(), why.into());
     };
-    let mut figures = vec![
-        (unit.verb(), unit.show(delivered), of_budget),
-        ("Plan so far", unit.show_about(planned), pace),
-        ("Streams", count(ledger.streams), String::new()),
-        ("Skips", count(ledger.skips), String::new()),
-        ("Saves", count(ledger.saves), String::new()),
-    ];
+    let signed = |number: f64| format!("{}{}", if number < 0.0 { "−" } else { "+" }, count(number.abs() as u64));
+    // The range is rounded outwards, so that it never excludes 0 by rounding alone.
+    let (low, high) = (estimate.additional_streams_low.floor(), estimate.additional_streams_high.ceil());
+    let remark = format!("estimated extra streams; likely {} to {}", signed(low), signed(high));
+    (title, signed(estimate.additional_streams.round()), remark)
+}
+
+/// What a campaign has delivered, and any credit for it.
+pub(super) fn delivery(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> Vec<Figure> {
+    let (ledger, (delivered, _)) = (campaign.ledger.unwrap_or_default(), progress(campaign));
+    let of_budget = match campaign.opt_in_artist {
+        Some(_) => "as an opt-in".to_owned(),
+        None => format!("of {}", unit.show(spec.budget_micros.max(spec.goal_plays))),
+    };
+    let mut figures = vec![(unit.verb(), unit.show(delivered), of_budget)];
     if spec.billable() == BillableKind::Impression {
-        figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
-    }
-    if campaign.opt_in_artist.is_some() {
-        figures.remove(1);
-        figures[0].2 = "as an opt-in".into();
-    } else if spec.goal_plays == 0 {
-        figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
+        figures.push(("Impressions", count(ledger.impressions), String::new()));
     }
     if ledger.credited_micros > 0 {
         figures.push(("Credited", unit.show(ledger.credited_micros), counted(ledger.reversed, "reversed play")));
@@ -43,14 +77,30 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
     figures
 }
 
-/// The figures of a report's audience, each with its title and a remark.
-pub(super) fn audience(report: Option<&Report>) -> Vec<(&'static str, String, String)> {
-    let Some(audience) = report.and_then(|report| report.summary.audience) else { return Vec::new() };
-    let estimate = if audience.is_partial { "estimated, without earlier plays" } else { "estimated" };
-    let savers = format!("{estimate}; {} saved", count(audience.estimated_savers));
-    vec![
-        ("Listeners", count(audience.estimated_listeners), estimate.to_owned()),
-        ("New listeners", count(audience.estimated_new_listeners), estimate.to_owned()),
-        ("Share who saved", share(&audience), savers),
-    ]
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::{LiftEstimate, LiftGroup};
+
+    use super::*;
+
+    #[test]
+    fn a_lift_is_an_estimate_with_its_range_and_never_a_false_zero() {
+        let estimate = LiftEstimate {
+            additional_streams: 1_200.4,
+            additional_streams_low: -0.2,
+            additional_streams_high: 2_400.1,
+            ..Default::default()
+        };
+        let measured = |streams| GetLiftResponse {
+            campaigns: 1,
+            promoted: Some(LiftGroup { placements: 5_000, streams }),
+            estimate: Some(estimate),
+            ..Default::default()
+        };
+        let (_, value, remark) = lift("Lift", Some(&measured(3_000)));
+        assert_eq!((&*value, &*remark), ("+1,200", "estimated extra streams; likely −1 to +2,401"));
+        for unknown in [None, Some(&GetLiftResponse::default()), Some(&measured(0))] {
+            assert_eq!(lift("Lift", unknown).1, UNKNOWN);
+        }
+    }
 }

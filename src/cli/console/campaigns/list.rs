@@ -1,16 +1,17 @@
 //! The list of campaigns.
 
-use andante_api::v1::{Campaign, CampaignOrder, ListCampaignsRequest, ListCampaignsResponse, Role};
+use andante_api::v1::{CampaignOrder, ListCampaignsRequest, Role};
 use askama::Template;
 use axum::http::StatusCode;
 use clap::ValueEnum as _;
-use serde::Serialize;
 
-use super::row::Row;
+use super::{
+    figures::Figure,
+    listed::{COLUMNS, Listed, Table},
+};
 use crate::{
     console::{
         fields::Fields,
-        missing::silent_shards,
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
@@ -27,72 +28,44 @@ const PAGE_SIZE: u32 = 50;
 const LIVE_CAMPAIGNS_MAX: u64 = 500;
 /// The fields of the query that narrow the list. The command has an option of the same name for each.
 const FILTERS: [&str; 5] = ["search", "state", "owner", "label", "track"];
+const DEFAULT_ORDER: &str = "behind";
+const ATTENTION: &str = "attention";
 /// The choices of the filter by state, each with its title.
-const STATES: [(&str, &str); 9] = [
+const STATES: [(&str, &str); 10] = [
     ("", "All"),
+    (ATTENTION, "Needs attention"),
     ("running", "Running"),
     ("scheduled", "Scheduled"),
     ("paused", "Paused"),
-    ("exhausted", "Exhausted"),
+    ("exhausted", "Fully delivered"),
     ("finished", "Finished"),
     ("ended", "Ended"),
     ("deleting", "Being deleted"),
     ("active", "Not paused or ended"),
 ];
 
-/// A page of campaigns, with the JSON keys of `andante campaign list`.
-#[derive(Default, Serialize)]
-pub(super) struct Listed {
-    campaigns: Vec<Campaign>,
-    pub(super) more: bool,
-    /// The value of the field `page` that gives the next page.
-    next_page: String,
-    pub(super) total: Option<u64>,
-    missing_shards: Vec<u32>,
-    /// A cluster that is being upgraded sorts by name, whatever the request asks for.
-    #[serde(skip)]
-    is_by_name: bool,
-}
-
-impl Listed {
-    /// Reads one page. Shards that do not answer are left out.
-    pub(super) async fn read(visit: &Visit, request: ListCampaignsRequest) -> Result<Self, Problem> {
-        let request = ListCampaignsRequest { allow_missing_shards: true, ..request };
-        let response = visit.client.list_campaigns(request).await?;
-        let is_by_name = response.order() == CampaignOrder::Name;
-        let ListCampaignsResponse { campaigns, next_page_token: next_page, total, missing_shards, .. } = response;
-        Ok(Self { campaigns, more: !next_page.is_empty(), next_page, total, missing_shards, is_by_name })
-    }
-
-    pub(super) fn rows(&self, currency: &str) -> Vec<Row> {
-        self.campaigns.iter().map(|campaign| Row::new(campaign, currency)).collect()
-    }
-
-    /// A sentence about the shards that did not answer, if there are any.
-    pub(super) fn missing(&self) -> Option<String> {
-        let shards = &self.missing_shards;
-        let pronoun = if shards.len() == 1 { "its" } else { "their" };
-        (!shards.is_empty())
-            .then(|| format!("{}, so {pronoun} campaigns are missing from the list.", silent_shards(shards)))
-    }
-}
-
 #[derive(Template)]
 #[template(path = "campaigns/list.html")]
 struct Page<'a> {
     query: &'a Fields,
     may_edit: bool,
+    has_owners: bool,
     is_filtered: bool,
     /// Whether one of the filters that are hidden at first is set.
     has_more_filters: bool,
-    is_by_name: bool,
+    /// The value, the title and whether it is chosen.
+    orders: Vec<(String, &'static str, bool)>,
     /// Whether the cluster has sorted by name although the visitor asked for another order.
     is_order_ignored: bool,
     /// Why the filters were refused.
     error: Option<String>,
     missing: Vec<String>,
-    rows: Vec<Row>,
-    total: Option<u64>,
+    figures: Vec<Figure>,
+    table: Table,
+    /// The address of the file with commas, and of the one with semicolons.
+    exports: [String; 2],
+    /// The addresses that pause and resume campaigns.
+    switches: [String; 2],
     first_link: Option<String>,
     next_link: Option<String>,
     command: String,
@@ -113,27 +86,38 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Err(problem) => return Err(problem),
     };
     let given = || FILTERS.into_iter().filter(|name| !query.get(name).is_empty());
-    let (is_first, is_by_name) = (query.get("page").is_empty(), query.get("order") == "name");
-    let options = given().map(|name| format!("--{name}={}", query.get(name)));
-    let order = (!is_by_name).then(|| "--sort=behind".to_owned());
+    let filters = Fields(given().map(|name| (name.to_owned(), query.get(name).to_owned())).collect());
+    let (is_first, may_edit) = (query.get("page").is_empty(), visit.may(Role::Campaign));
+    let asked = order(query).ok();
+    let orders = COLUMNS.iter().flat_map(|column| {
+        [false, true].map(|falls| {
+            let value = format!("{}{}", if falls { "-" } else { "" }, column.key);
+            (value, column.orders[usize::from(falls)], asked == Some((column.order, falls)))
+        })
+    });
+    let mut table = listed.table(&visit, "").sortable(query, listed.sorted);
+    table.is_selectable = may_edit;
     let page = Page {
         query,
-        may_edit: visit.may(Role::Campaign),
+        may_edit,
+        has_owners: visit.info.owners.len() != 1,
         is_filtered: given().next().is_some(),
         has_more_filters: given().any(|name| !matches!(name, "search" | "state")),
-        is_by_name,
-        is_order_ignored: listed.is_by_name && !is_by_name,
+        orders: orders.collect(),
+        is_order_ignored: asked != Some(listed.sorted),
         error: error.as_ref().map(Problem::text),
-        missing: Vec::from_iter(listed.missing()),
-        rows: listed.rows(&visit.info.currency),
-        total: listed.total.filter(|_| listed.missing_shards.is_empty()),
+        missing: Vec::from_iter(listed.missing(&visit)),
+        figures: listed.figures("Campaigns", &visit.info.currency),
+        table,
+        exports: ["", "semicolon"].map(|dialect| filters.with("dialect", dialect).link("/campaigns/export")),
+        switches: ["/campaigns/pause", "/campaigns/resume"].map(|path| filters.link(path)),
         first_link: (!is_first).then(|| query.with("page", "").link("/campaigns")),
         next_link: listed.more.then(|| query.with("page", &listed.next_page).link("/campaigns")),
-        command: text::command(["campaign", "list"].map(String::from).into_iter().chain(options).chain(order)),
+        command: command(&filters, asked),
     };
     // The total tells the size of the cluster only if the visitor sees all of its campaigns.
     let sees_all = !page.is_filtered && visit.info.owners.is_empty();
-    let is_live = is_first && sees_all && listed.total.is_some_and(|total| total <= LIVE_CAMPAIGNS_MAX);
+    let is_live = is_first && sees_all && listed.total().is_some_and(|total| total <= LIVE_CAMPAIGNS_MAX);
     let show = if is_live { Visit::show_live } else { Visit::show };
     let mut response = show(&visit, Section::Campaigns, "Campaigns", &page, &listed);
     if let Some(problem) = error {
@@ -142,27 +126,48 @@ pub(super) async fn show(visit: Visit) -> Answer {
     Ok(response)
 }
 
-fn request(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
+/// The command that lists the same campaigns.
+fn command(filters: &Fields, order: Option<(CampaignOrder, bool)>) -> String {
+    let options = filters.0.iter().map(|(name, value)| match (name.as_str(), value.as_str()) {
+        ("state", ATTENTION) => "--needs-attention".to_owned(),
+        _ => format!("--{name}={value}"),
+    });
+    let order = (order == Some((CampaignOrder::Behind, false))).then(|| "--sort=behind".to_owned());
+    text::command(["campaign", "list"].map(String::from).into_iter().chain(options).chain(order))
+}
+
+fn refusal(name: &str, why: &str) -> Failure {
+    Failure::usage(format!("the {name} is invalid: {why}"))
+}
+
+/// The order that a query asks for, and whether the highest values come first.
+fn order(query: &Fields) -> Result<(CampaignOrder, bool), Failure> {
+    let typed = Some(query.get("order")).filter(|typed| !typed.is_empty()).unwrap_or(DEFAULT_ORDER);
+    let key = typed.strip_prefix('-').unwrap_or(typed);
+    let column = COLUMNS.iter().find(|column| column.key == key);
+    column.map(|column| (column.order, key != typed)).ok_or_else(|| refusal("order", "choose one from the list"))
+}
+
+/// A request with only the filters of a query.
+pub(super) fn filters(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
     let given = |name| Some(query.get(name)).filter(|typed| !typed.is_empty());
     let text = |name| typed::filter(query.get(name)).ok();
-    let refuse = |name: &str, why: String| Failure::usage(format!("the {name} is invalid: {why}"));
-    let state = given("state").map(|typed| State::from_str(typed, true));
+    let state = given("state").filter(|typed| *typed != ATTENTION).map(|typed| State::from_str(typed, true));
     let filter = Filter {
         search: text("search"),
         owner: text("owner"),
         track: text("track"),
-        label: given("label").map(typed::label_filter).transpose().map_err(|why| refuse("label", why))?,
-        state: state.transpose().map_err(|_| refuse("state", "choose one from the list".into()))?,
-        phase: None,
-        with_opt_ins: false,
+        label: given("label").map(typed::label_filter).transpose().map_err(|why| refusal("tag", &why))?,
+        state: state.transpose().map_err(|_| refusal("state", "choose one from the list"))?,
+        ..Filter::default()
     };
-    let order = match query.get("order") {
-        "" | "behind" => CampaignOrder::Behind,
-        "name" => CampaignOrder::Name,
-        _ => return Err(refuse("order", "it must be behind or name".into())),
-    };
-    let page_token = query.get("page").to_owned();
-    Ok(ListCampaignsRequest { page_size: PAGE_SIZE, page_token, order: order.into(), ..filter.request() })
+    Ok(ListCampaignsRequest { needs_attention: query.get("state") == ATTENTION, ..filter.request() })
+}
+
+fn request(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
+    let ((order, descending), page_token) = (order(query)?, query.get("page").to_owned());
+    let (page_size, order) = (PAGE_SIZE, order.into());
+    Ok(ListCampaignsRequest { page_size, page_token, order, descending, with_totals: true, ..filters(query)? })
 }
 
 #[cfg(test)]
@@ -171,13 +176,19 @@ mod tests {
 
     #[test]
     fn every_offered_state_is_one_that_the_command_knows() {
-        let offered = STATES[1..].iter().map(|(value, _)| request(&Fields::parse(format!("state={value}").as_bytes())));
+        let offered = STATES[2..].iter().map(|(value, _)| request(&Fields::parse(format!("state={value}").as_bytes())));
         assert_eq!(offered.flatten().count(), State::value_variants().len());
     }
 
     #[test]
+    fn a_minus_sign_reverses_an_order() {
+        let asked = request(&Fields::parse(b"order=-streams&state=attention")).unwrap();
+        assert_eq!((asked.order(), asked.descending, asked.needs_attention), (CampaignOrder::Streams, true, true));
+    }
+
+    #[test]
     fn a_bad_filter_is_refused_with_its_name() {
-        for (query, name) in [("state=asleep", "state"), ("order=size", "order"), ("label=a,b", "label")] {
+        for (query, name) in [("state=asleep", "state"), ("order=size", "order"), ("label=a,b", "tag")] {
             let refused = request(&Fields::parse(query.as_bytes())).unwrap_err().to_string();
             assert!(refused.starts_with(&format!("the {name} is invalid")), "{refused}");
         }

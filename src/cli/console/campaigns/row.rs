@@ -3,16 +3,17 @@
 use andante_api::v1::{Campaign, CampaignPhase};
 use andante_campaign::explain::{LostReason, Pace};
 
+use super::{
+    dates,
+    figures::{share, unbroken},
+};
 use crate::{
     console::{
         chart::{Meter, Unit},
         fields::link,
         text,
     },
-    shared::{
-        campaign::list::{counts_plays, pace, progress},
-        look::of_plan,
-    },
+    shared::campaign::list::{counts_plays, pace, progress},
 };
 
 pub(super) struct Row {
@@ -24,12 +25,19 @@ pub(super) struct Row {
     pub(super) owner_link: String,
     pub(super) state: &'static str,
     pub(super) tone: &'static str,
-    /// Why a running campaign does not deliver as planned.
+    /// Why the campaign needs attention, in plain words.
+    pub(super) attention: String,
+    /// Why a running campaign does not deliver as planned, in the server's words.
     pub(super) reason: String,
     /// The share of the plan as a bar and as text, once a delivery is due.
     pub(super) pace: Option<(Meter, String)>,
     pub(super) delivered: String,
     pub(super) budget: String,
+    pub(super) streams: String,
+    pub(super) first_day: String,
+    pub(super) last_day: String,
+    /// Whether the campaign can still be paused or resumed.
+    pub(super) is_open: bool,
 }
 
 impl Row {
@@ -39,6 +47,7 @@ impl Row {
         let pace = pace(campaign);
         let (state, tone) = match pace {
             Some(Pace::Behind) => ("Behind plan", "warn"),
+            _ if campaign.attention.is_some() => ("Needs attention", "warn"),
             Some(Pace::Ahead) => ("Ahead of plan", "info"),
             Some(Pace::OnPlan) | None => standing(campaign.phase()),
         };
@@ -52,10 +61,15 @@ impl Row {
             owner_link: link("/owner", &[("name", &spec.owner)]),
             state,
             tone,
+            attention: campaign.attention.as_ref().map(|attention| unbroken(&attention.reason)).unwrap_or_default(),
             reason: if needs_reason { text::sentence(&campaign.explanation) } else { String::new() },
-            pace: (planned >= price).then(|| (Meter::against_plan(delivered, planned), of_plan(delivered, planned))),
+            pace: (planned >= price).then(|| (Meter::against_plan(delivered, planned), share(delivered, planned))),
             delivered: unit.show(delivered),
             budget: unit.show(spec.budget_micros.max(spec.goal_plays)),
+            streams: text::count(campaign.ledger.unwrap_or_default().streams),
+            first_day: dates::day(spec.start_ms, &spec.time_zone),
+            last_day: dates::last_day(spec.end_ms, &spec.time_zone),
+            is_open: is_open(campaign.phase()),
             name: spec.name,
             owner: spec.owner,
         }
@@ -66,13 +80,19 @@ pub(super) fn unit<'a>(campaign: &Campaign, currency: &'a str) -> Unit<'a> {
     if counts_plays(campaign) { Unit::Plays } else { Unit::Money(currency) }
 }
 
+/// Whether a campaign in this phase still has time to deliver.
+pub(super) fn is_open(phase: CampaignPhase) -> bool {
+    use CampaignPhase::{Exhausted, Paused, Running, Scheduled};
+    matches!(phase, Scheduled | Running | Paused | Exhausted)
+}
+
 /// What the pages call a phase, and the tone of its badge.
 pub(super) fn standing(phase: CampaignPhase) -> (&'static str, &'static str) {
     match phase {
         CampaignPhase::Running => ("Running", "ok"),
         CampaignPhase::Scheduled => ("Scheduled", "info"),
         CampaignPhase::Paused => ("Paused", ""),
-        CampaignPhase::Exhausted => ("Exhausted", ""),
+        CampaignPhase::Exhausted => ("Fully delivered", ""),
         CampaignPhase::Finished => ("Finished", ""),
         CampaignPhase::Ended => ("Ended", ""),
         CampaignPhase::Deleting => ("Being deleted", "bad"),

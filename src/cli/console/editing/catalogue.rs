@@ -88,7 +88,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     if view.owner.is_empty() {
         let owners = visit.info.owners.iter().map(|own| (own.clone(), link("/catalogue", &[("owner", own)])));
         let page = OwnerChoice { owners: owners.collect() };
-        return Ok(visit.show(Section::Campaigns, "Catalogue", &page, &json!({"owners": visit.info.owners})));
+        return Ok(visit.show(Section::Catalogue, "Catalogue", &page, &json!({"owners": visit.info.owners})));
     }
     let selection = visit.client.get_selection(GetSelectionRequest { owner: view.owner.clone() }).await?;
     let selection = selection.selection.unwrap_or_default();
@@ -121,7 +121,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         listing,
         view,
     };
-    Ok(visit.show(Section::Campaigns, "Catalogue", &page, &data))
+    Ok(visit.show(Section::Catalogue, "Catalogue", &page, &data))
 }
 
 fn figures(selection: &Selection) -> Vec<[String; 3]> {

@@ -89,7 +89,7 @@ pub(super) async fn ask(visit: Visit) -> Answer {
     };
     let obstacle = selection.as_ref().and_then(obstacle).unwrap_or_default();
     let page = Page { may_change: visit.may(Role::Campaign), obstacle, ..page(&sent, Errors::default()) };
-    Ok(visit.show(Section::Campaigns, TITLE, &page, &serde_json::json!({"selection": selection})))
+    Ok(visit.show(Section::Catalogue, TITLE, &page, &serde_json::json!({"selection": selection})))
 }
 
 pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
@@ -119,7 +119,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
         return Err(errors.into_failure().into());
     }
     let answer = outcome.as_ref().map(|outcome| outcome.answer.clone());
-    Ok(visit.show(Section::Campaigns, TITLE, &Page { outcome, ..page(&sent, errors) }, &answer))
+    Ok(visit.show(Section::Catalogue, TITLE, &Page { outcome, ..page(&sent, errors) }, &answer))
 }
 
 fn page(sent: &Sent, errors: Errors) -> Page<'_> {

@@ -31,7 +31,7 @@ pub(super) fn countries() -> impl Iterator<Item = (&'static str, &'static str)> 
 }
 
 /// The name of a market. An unknown code stays as it is.
-pub(super) fn country(code: &str) -> String {
+pub(crate) fn country(code: &str) -> String {
     countries().find(|(other, _)| other.eq_ignore_ascii_case(code)).map_or(code, |(_, name)| name).to_owned()
 }
 

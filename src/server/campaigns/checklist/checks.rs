@@ -161,7 +161,7 @@ pub(super) fn of_blocked_tracks(
         return check(Condition::TracksAllowed, true, finding, "Ask the operator to reinstate the owner.");
     }
     let blocked = blocks.len();
-    let finding = blocks.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
+    let finding = blocks.first().map_or(words::NO_TRACK_IS_BLOCKED.to_owned(), |first| {
         let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
         let verb = if blocked == 1 { "is" } else { "are" };
         if first.owner.is_empty() && !is_operator {

@@ -127,7 +127,7 @@ async fn proceed(mut visit: Visit, fields: Fields, is_confirmed: bool) -> Answer
         difference,
         is_unchanged: answer.as_ref().is_some_and(|answer| answer.is_unchanged),
     };
-    Ok(visit.show(Section::Campaigns, &page.title, &page, &answer))
+    Ok(visit.show(Section::Catalogue, &page.title, &page, &answer))
 }
 
 /// The change has no inputs, so the names of the API's fields would mean nothing here.
