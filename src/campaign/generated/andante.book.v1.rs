@@ -2569,4 +2569,7 @@ pub struct PacingEstimates {
     /// For each of them, how long it has blocked, in milliseconds. Feature level 5.
     #[prost(float, repeated, tag = "31")]
     pub hindered_ms: ::prost::alloc::vec::Vec<f32>,
+    /// The time up to which they were counted, in UTC milliseconds. Feature level 5.
+    #[prost(uint64, tag = "32")]
+    pub hindered_until_ms: u64,
 }
