@@ -42,7 +42,7 @@ fn cluster_settings() -> String {
             Kind::Currency => "an ISO 4217 code".to_owned(),
         };
         let default = setting.get(&ClusterSettings::default());
-        format!("| `{}` | {default} | {range} | {} |\n", setting.name, setting.meaning)
+        format!("| `{}` | {default} | {range} | {}. |\n", setting.name, setting.meaning)
     });
     rows.fold("| setting | default | range | meaning |\n|---|---|---|---|\n".to_owned(), |table, row| table + &row)
 }

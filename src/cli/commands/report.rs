@@ -101,7 +101,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let report = Report::new(group_by, answer?);
     if has_filter && report.rows.is_empty() {
         output
-            .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner, the campaign or the label");
+            .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner, the campaign or the tag");
     }
     let report = if args.statement { report.into_statement() } else { report };
     let dialect = match args.format {

@@ -45,12 +45,13 @@ const DESCRIPTIVE: [&str; 12] = [
     "po_number",
     "purchase_order",
 ];
-/// What record companies call the columns of settings.
-const TRADE_NAMES: [(&str, &[&str]); 6] = [
+/// What record companies and the options call the columns of settings.
+const TRADE_NAMES: [(&str, &[&str]); 7] = [
     ("track_ids", &["isrc", "isrcs", "isrc_code", "isrc_codes"]),
     ("markets", &["territory", "territories"]),
     ("price_micros", &["cost_per_stream", "price_per_stream", "cps"]),
     ("owner", &["advertiser", "record_label"]),
+    ("labels", &["tags", "tag"]),
     ("start_ms", &["flight_start", "first_day"]),
     ("end_ms", &["flight_end", "last_day"]),
 ];
