@@ -1,6 +1,7 @@
 //! The web console on real nodes. `safety` checks what it refuses, and `cluster` how it depends on the cluster.
 //! `tests/system/browser.rs` drives its pages in Chromium.
 
+mod booking;
 mod cluster;
 mod http;
 mod safety;

@@ -48,3 +48,12 @@ fn every_page_and_action_works_in_a_browser() {
     ]);
     succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
 }
+
+#[test]
+fn a_label_books_and_opts_in_with_only_its_token() {
+    let Some(mut tests) = browser_tests("a_label_books_and_opts_in_with_only_its_token", "booking") else { return };
+    let node = Guarded::start();
+    tests.env("CONSOLE_NODES", node.cluster.members[0].grpc.to_string());
+    tests.env("ANDANTE_CA", node.cluster.dir().join("ca.pem")).env("ANDANTE_TOKEN", &node.operator);
+    succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
+}

@@ -176,6 +176,11 @@ function enliven(form) {
     event.preventDefault();
   });
 
+  // The browser's Back button then restores what was typed, and the lists and the forecast follow.
+  for (const input of form.querySelectorAll("[autocomplete]:not(#name, #owner, #find)")) input.removeAttribute("autocomplete");
+  addEventListener("pageshow", () => {
+    if (performance.getEntriesByType("navigation")[0]?.type === "back_forward") [search, updateForecast].forEach(soon);
+  });
   document.getElementById("update-forecast").hidden = true;
   const [zones, own] = [document.getElementById("time-zone"), Intl.DateTimeFormat().resolvedOptions().timeZone];
   const isUnchosen = form.hasAttribute("data-fresh") && zones.value === "UTC";

@@ -149,7 +149,9 @@ fn actions(view: &View, selection: &Selection, offers: Offers, has_register: boo
         (offers.may_change && has_tracks, "Withdraw everything", view.change_link(false, Subject::All)),
         (offers.may_add, "Opt in from a file", link("/opt-ins", &[("owner", &view.owner)])),
     ];
-    all.into_iter().filter(|(is_offered, ..)| *is_offered).map(|(_, title, link)| (title, link)).collect()
+    // Beside one artist or the results of a search, "everything" would be misunderstood.
+    let is_whole = view.search.is_empty() && view.artist.is_none();
+    all.into_iter().filter(|(is_offered, ..)| *is_offered && is_whole).map(|(_, title, link)| (title, link)).collect()
 }
 
 fn suggestions(

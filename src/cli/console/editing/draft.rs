@@ -34,8 +34,11 @@ use crate::{
 
 /// The name of the hidden input with the campaign as it was.
 const BASE: &str = "base";
-/// The inputs that are not settings: the search for tracks, and the older track for the forecast.
-const AIDS: [&str; 2] = ["find", "like"];
+/// The hidden input with the credit that the owner had left when the form was shown, in micros. It only limits the budget
+/// that the forecast offers, and spares each forecast a report.
+pub(super) const CREDIT: &str = "credit-left";
+/// The inputs that are not settings. The first two are the search for tracks, and the older track for the forecast.
+const AIDS: [&str; 3] = ["find", "like", CREDIT];
 /// The settings for which an owner's terms allow only one value.
 pub(super) const SET_BY_TERMS: [&str; 4] = ["billable", "min_stream_ms", "hold_ms", "late_window_ms"];
 /// The days of the flight that an empty form suggests.
@@ -121,6 +124,12 @@ impl Draft {
             draft.typed = draft.typed.with("price", "");
         }
         Ok(draft)
+    }
+
+    /// The largest budget that the owner's credit allows, if it has a limit.
+    pub(super) fn affordable_micros(&self) -> Option<u64> {
+        let left_micros: u64 = self.typed.get(CREDIT).parse().ok()?;
+        Some(left_micros.saturating_add(self.base_spec().map_or(0, |spec| spec.budget_micros)))
     }
 
     /// The tracks in the text area. It is `None` if its text is not a valid list.

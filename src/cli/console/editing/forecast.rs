@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{
-    Forecast, ForecastCampaignsRequest, ForecastCampaignsResponse, ForecastLimit, ForecastLoss, ForecastOptInResponse,
-    PlannedOptIn,
+    CampaignSpec, Forecast, ForecastCampaignsRequest, ForecastCampaignsResponse, ForecastLimit, ForecastLoss,
+    ForecastOptInResponse, PlannedOptIn,
 };
 use andante_files::value::money_text;
 use askama::Template;
@@ -73,7 +73,7 @@ impl Panel {
         let (like_track_id, like_note) = older_track(visit, &spec.owner, draft.typed.get("like")).await;
         request.like_track_id = like_track_id;
         let mut panel = match within(WAIT, visit.client.forecast_campaigns(Arc::from([request]))).await {
-            Ok(answer) => Self::of_campaign(answer, spec.price_micros, spec.goal_plays > 0, &visit.info.currency),
+            Ok(answer) => Self::of_campaign(answer, &spec, draft.affordable_micros(), &visit.info.currency),
             Err(problem) => Self::failed(&problem),
         };
         let gaps = panel.answer.as_ref().and_then(|answer| answer.forecasts.first()?.gaps.clone());
@@ -98,9 +98,14 @@ impl Panel {
         panel
     }
 
-    fn of_campaign(answer: ForecastCampaignsResponse, price_micros: u64, has_goal: bool, currency: &str) -> Self {
+    fn of_campaign(
+        answer: ForecastCampaignsResponse,
+        spec: &CampaignSpec,
+        affordable: Option<u64>,
+        currency: &str,
+    ) -> Self {
         let forecast = answer.forecasts.first().cloned().unwrap_or_default();
-        let (tone, verdict) = verdict(&forecast, if has_goal { "goal" } else { "budget" });
+        let (tone, verdict) = verdict(&forecast, if spec.goal_plays > 0 { "goal" } else { "budget" });
         let mut panel = Self { verdict, tone, ..Self::default() };
         panel.warnings = Message::all(&forecast.gaps.clone().unwrap_or_default().warnings);
         panel.basis = basis(answer.basis.as_ref()).join(" ");
@@ -108,13 +113,14 @@ impl Panel {
             panel.notes.push(text::sentence(&forecast.explanation));
         }
         if is_known(forecast.limit()) {
-            panel.add_figures(&forecast, price_micros, has_goal, currency);
+            panel.add_figures(&forecast, spec, affordable, currency);
         }
         panel.notes.extend(loss(&answer.loss.clone().unwrap_or_default()));
         Self { answer: Some(answer), ..panel }
     }
 
-    fn add_figures(&mut self, forecast: &Forecast, price_micros: u64, has_goal: bool, currency: &str) {
+    fn add_figures(&mut self, forecast: &Forecast, spec: &CampaignSpec, affordable: Option<u64>, currency: &str) {
+        let (price_micros, has_goal) = (spec.price_micros, spec.goal_plays > 0);
         let mut hint = likely(forecast.low_plays, forecast.high_plays, forecast.goal_plays);
         if forecast.delivered_plays > 0 {
             hint += &format!(", including {} so far", text::count(forecast.delivered_plays));
@@ -129,11 +135,17 @@ impl Panel {
         // A budget must pay for one more play than the campaign has delivered.
         let least = (forecast.delivered_plays + 1).saturating_mul(unit);
         let amount = Some(rounded_down(amount)).filter(|rounded| *rounded >= least).unwrap_or(amount);
+        let (amount, hint) = match affordable {
+            Some(micros) if micros < amount && !has_goal => {
+                (micros, "that your credit allows. More could be delivered")
+            }
+            _ => (amount, "that is likely to be delivered"),
+        };
         let (typed, shown) = match has_goal {
             true => (amount.to_string(), counted(amount, "play")),
             false => (money_text(amount), text::money(amount, currency)),
         };
-        self.figures.push([format!("Largest {noun}"), shown, "that is likely to be delivered".to_owned()]);
+        self.figures.push([format!("Largest {noun}"), shown, hint.to_owned()]);
         if amount >= least && amount / unit != forecast.goal_plays {
             self.offer = Some((format!("{input}={typed}"), format!("Use this {noun}")));
         }
@@ -282,7 +294,7 @@ mod tests {
     use super::*;
 
     /// The panel of a campaign that pays 0.02 for a play, and that can safely get 1,234 plays.
-    fn panel(limit: ForecastLimit, goal_plays: u64, delivered_plays: u64) -> Panel {
+    fn panel(limit: ForecastLimit, goal_plays: u64, delivered_plays: u64, affordable: Option<u64>) -> Panel {
         let forecast = Forecast {
             limit: limit.into(),
             expected_plays: goal_plays.min(1_500),
@@ -293,7 +305,7 @@ mod tests {
             ..Forecast::default()
         };
         let answer = ForecastCampaignsResponse { forecasts: vec![forecast], ..Default::default() };
-        Panel::of_campaign(answer, 20_000, false, "EUR")
+        Panel::of_campaign(answer, &CampaignSpec { price_micros: 20_000, ..Default::default() }, affordable, "EUR")
     }
 
     #[test]
@@ -307,10 +319,11 @@ mod tests {
             (ForecastLimit::NotRunning, 3_000, 1_234, "Only about", None),
             (ForecastLimit::TooLittleTraffic, 3_000, 0, "There is too little", None),
         ] {
-            let panel = panel(limit, goal, delivered);
+            let panel = panel(limit, goal, delivered, None);
             assert!(panel.verdict.starts_with(verdict), "{goal}: {}", panel.verdict);
             assert_eq!(panel.offer.as_ref().map(|offer| offer.0.as_str()), offer, "{goal} {delivered}");
             assert_eq!(panel.figures.is_empty(), limit == ForecastLimit::TooLittleTraffic);
         }
+        assert_eq!(panel(ForecastLimit::Traffic, 3_000, 0, Some(9_500_000)).offer.unwrap().0, "budget=9.50");
     }
 }

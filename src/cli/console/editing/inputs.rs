@@ -17,7 +17,7 @@ use serde_json::json;
 use super::{
     campaign_link,
     control::{Control, Errors, Input},
-    draft::{Context, Draft, SET_BY_TERMS},
+    draft::{CREDIT, Context, Draft, SET_BY_TERMS},
     forecast::Panel,
     places,
     tracks::Picker,
@@ -157,7 +157,14 @@ pub(super) async fn show(visit: &Visit, draft: &Draft, context: Context<'_>, err
         return Err(errors.into_failure().into());
     }
     let (owner, is_whole) = (draft.typed.get("owner"), matches!(wanted, Wanted::Fresh | Wanted::All));
+    let credit = if is_whole && !owner.is_empty() { Box::pin(credit_left_micros(visit, owner)).await } else { None };
+    let mut draft = draft.clone();
+    if is_whole {
+        draft.typed = draft.typed.with(CREDIT, &credit.map(|micros| micros.to_string()).unwrap_or_default());
+    }
+    let draft = &draft;
     let (mut page, list) = page(visit, draft, context.terms, errors);
+    page.hidden.push((CREDIT.to_owned(), draft.typed.get(CREDIT).to_owned()));
     let picker = async {
         match wanted {
             Wanted::Forecast => Picker::default(),
@@ -170,8 +177,7 @@ pub(super) async fn show(visit: &Visit, draft: &Draft, context: Context<'_>, err
             _ => Panel::of_draft(visit, draft, context).await,
         }
     };
-    let credit = async { if is_whole && !owner.is_empty() { credit_left_micros(visit, owner).await } else { None } };
-    let (picker, forecast, credit) = tokio::join!(Box::pin(picker), Box::pin(forecast), Box::pin(credit));
+    let (picker, forecast) = tokio::join!(Box::pin(picker), Box::pin(forecast));
     if let Some((budget, micros)) = page.amounts.iter_mut().find(|control| control.name == "budget").zip(credit) {
         budget.note = format!("You have {} of credit left.", text::money(micros, context.currency));
     }
@@ -224,6 +230,7 @@ fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors)
 
 fn control(setting: &Setting, draft: &Draft, terms: Option<OwnerTerms>, errors: &Errors, currency: &str) -> Control {
     let (value, is_new) = (draft.typed.get(setting.option).to_owned(), draft.base.is_none());
+    let is_expected = matches!(setting.field, "display_name" | "budget_micros" | "price_micros");
     let note = terms.map(|terms| limit(setting, &terms, currency)).unwrap_or_default();
     Control {
         name: setting.option,
@@ -241,7 +248,7 @@ fn control(setting: &Setting, draft: &Draft, terms: Option<OwnerTerms>, errors: 
             }
             _ => Input::Line,
         },
-        is_required: settings::is_required(setting, is_new) || (is_new && setting.field == "display_name"),
+        is_required: settings::is_required(setting, is_new) || (is_new && is_expected),
         value,
         error: errors.of(setting.option),
     }

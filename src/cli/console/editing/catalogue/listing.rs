@@ -222,7 +222,10 @@ fn by_artist(view: &View, tracks: Vec<Track>, selected: Vec<SelectedArtist>, is_
     }
     match &view.artist {
         Some(wanted) => artists.remove(&fold(wanted)).into_iter().collect(),
-        None => artists.into_values().collect(),
+        None => {
+            let unnamed = artists.remove("");
+            artists.into_values().chain(unnamed).collect()
+        }
     }
 }
 
@@ -319,7 +322,7 @@ fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers) 
             stopped if stopped.is_empty() || !track.eligible => doubt(track),
             stopped => format!("Not promoted: {stopped}"),
         },
-        months: months.map(|is_in| if is_in { "Opted in".to_owned() } else { String::new() }),
+        months: months.map(|is_in| if is_in { "Yes".to_owned() } else { String::new() }),
         actions,
     }
 }
@@ -347,11 +350,11 @@ mod tests {
             format!("{}|{}|{}", row.title, row.months.join("|"), verbs.join(" "))
         };
         let expected = [
-            "Tracks without an artist|||",
             "Älv|1 of 2|1 of 2|Withdraw",
             "Bo||1 of 1|Opt Withdraw",
             "Cy|||",
             "Unlisted|2 tracks|2 tracks|Withdraw",
+            "Tracks without an artist|||",
         ];
         assert_eq!(by_artist(&view, tracks, selection, false).iter().map(shown).collect::<Vec<_>>(), expected);
     }

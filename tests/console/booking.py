@@ -1,0 +1,153 @@
+"""A label with only a browser and its token books a campaign that will deliver, copies and ends it, and opts in.
+
+`tests/system/browser.rs` starts a node that needs tokens, and gives the commands the operator's token.
+"""
+
+import csv
+import tempfile
+import unittest
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from checks import MARKUP, Tab
+from commands import NODES, andante
+from harness import PATIENCE_S, chromium
+from playwright.sync_api import Browser, expect
+
+REGISTER = [
+    ("track_id", "title", "artist", "isrc", "owner", "ineligible_reason"),
+    ("fj-1", "Vinterljus", "Mörk Älv", "SEFJ12600001", "fjord", ""),
+    ("fj-2", "Under isen", "Mörk Älv", "SEFJ12600002", "fjord", ""),
+    ("fj-3", "Älvdans", "Mörk Älv", "", "fjord", "a sample is not cleared"),
+    ("fj-4", MARKUP, MARKUP, "", "fjord", ""),
+    ("ot-1", "Mörk natt", "Älvan", "", "other", ""),
+]
+# A forecast needs a few dozen requests.
+REQUESTS = 30
+
+
+def spec(name: str) -> Any:
+    return andante("campaign", "get", name)["campaign"]["spec"]
+
+
+class Label(unittest.TestCase):
+    browser: Browser
+    folder: Path
+    token: str
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        stack = ExitStack()
+        cls.addClassCleanup(stack.close)
+        cls.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        with (cls.folder / "register.csv").open("w", newline="", encoding="utf-8") as file:
+            csv.writer(file).writerows(REGISTER)
+        andante("track", "import", file.name)
+        andante("cluster", "settings", "--set=listener_cost_limit=0.2")
+        andante("owner", "set-terms", "fjord", "--set=min-price=0.02", "--set=max-opt-in-tracks=10")
+        andante("campaign", "create", "rival", "--owner=other", "--track=ot-1", "--budget=5", "--price=1", "--end=+2d")
+        cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["secret"]
+        candidates = "--candidate=a:1,b:0.9,c:0.8,fj-1:0.78,fj-2:0.75,ot-1:0.7"
+        for listener in range(REQUESTS):
+            andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3", "--offers")
+        cls.browser = stack.enter_context(chromium())
+        expect.set_options(timeout=PATIENCE_S * 1000)
+
+    def log_in(self, target: str, *, scripts: bool = True) -> Tab:
+        tab = Tab(self.browser, f"https://{NODES[0]}", scripts=scripts)
+        self.addCleanup(tab.context.close)
+        self.addCleanup(lambda: self.assertFalse(tab.faults, "\n" + "\n".join(tab.faults)))
+        tab.page.goto(target)
+        tab.enter({"token": self.token})
+        tab.press("Log in")
+        return tab
+
+    def check(self, tab: Tab, *expected: str) -> None:
+        text = tab.text()
+        for words in expected:
+            self.assertIn(words, text)
+        self.assertNotRegex(text, r"andante [a-z]|[a-z]_[a-z]|Älvan", "a command, a field or another label's track")
+        tab.check()
+
+    def test_the_forecast_follows_the_form_and_its_budget_is_booked(self) -> None:
+        tab = self.log_in("/campaigns/new")
+        page, forecast = tab.page, tab.page.locator("#forecast")
+        tab.enter({"display-name": "Vinter", "budget": "900000000", "find": "mork alv"})
+        for title in ("Vinterljus", "Under isen"):
+            page.get_by_role("button", name=f"Add {title}").press("Enter")
+        page.select_option("#market", label="Sweden")
+        page.get_by_role("button", name="Add the country").press("Enter")
+        expect(page.locator("#chosen-markets")).to_have_text("Sweden")
+        expect(forecast).to_contain_text("of this budget is expected")
+        self.check(tab, "Chosen: 2 tracks", "Not eligible: a sample is not cleared", "Largest budget")
+
+        tab.enter({"surface": "raido"})
+        expect(forecast).to_contain_text("raido")
+        tab.enter({"surface": ""})
+        page.get_by_role("button", name="Use this budget").press("Enter")
+        expect(page.locator("#budget")).not_to_have_value("900000000")
+        budget = page.input_value("#budget")
+        tab.press("Review")
+        self.check(tab, "Expected plays", "Vinterljus by Mörk Älv", "Sweden", "At once")
+        tab.press("Create the campaign")
+        booked = spec("vinter")
+        self.assertEqual(
+            (booked["track_ids"], booked["markets"], booked["price_micros"], booked["budget_micros"]),
+            (["fj-1", "fj-2"], ["SE"], 20_000, round(float(budget) * 1e6)),
+        )
+
+        tab.press("Edit")
+        tab.enter({"daily-cap": "5"})
+        tab.press("Review")
+        tab.press("Apply the change")
+        self.assertEqual(spec("vinter"), {**booked, "daily_cap_micros": 5_000_000}, "untouched times stay")
+
+        page.goto("/campaign/copy?name=vinter")
+        tab.press("Review")
+        tab.press("Create the campaign")
+        self.assertEqual(spec("vinter-2")["start_ms"], booked["end_ms"])
+        for name in ("vinter", "vinter-2"):
+            page.goto(f"/campaign/end?name={name}")
+            self.assertIn("except for late plays", tab.text())
+            tab.press("End the campaign")
+            self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], "ENDED")
+
+    def test_without_scripts_buttons_do_the_same_and_mistakes_are_named(self) -> None:
+        tab = self.log_in("/campaigns/new", scripts=False)
+        tab.enter({"display-name": "Plain", "find": "vinterljus"})
+        tab.press("Search")
+        tab.press("Add Vinterljus")
+        self.assertIn("Largest budget", tab.text())
+        tab.press("Use this budget")
+        tab.page.get_by_text("Paste ids").press("Enter")
+        tab.enter({"track": "SE-FJ1-26-00002\nfj-l", "surface": "raido"})
+        tab.press("Review")
+        self.assertRegex(tab.text(), r"(?s)Warning:[^\n]*fj-l.*Warning:[^\n]*raido.*Under isen by Mörk Älv")
+
+    def test_a_sheet_has_a_forecast(self) -> None:
+        sheet = self.folder / "plan.csv"
+        sheet.write_text("name,tracks,end,budget\nlarge,fj-1,+3d,900000000\nnew,fj-4,+3d,5\nwrong,fj-2,+900d,5\n")
+        tab = self.log_in("/campaigns/upload")
+        tab.page.set_input_files("[type=file]", sheet)
+        tab.press("Check the file")
+        self.check(tab, "Expected to fall short", "The largest budget", "Too little traffic to tell", "Would fail")
+
+    def test_an_artist_is_opted_in_and_a_track_withdrawn(self) -> None:
+        def selected() -> list[int]:
+            selection = andante("opt-in", "show", "--owner=fjord")["selection"]
+            return [selection[month]["tracks"] for month in ("this_month", "next_month")]
+
+        tab = self.log_in("/catalogue")
+        self.check(tab, MARKUP, "Gain in 30 days", "Not eligible: 1 track")
+        tab.press("Opt in the artist: Mörk Älv")
+        self.check(tab, "This opts in 2 tracks at once.", "Plays gained in 30 days")
+        self.assertEqual(selected(), [0, 0])
+        tab.press("Confirm the opt-in")
+        tab.enter({"search": "mork alv"})
+        tab.press("Search")
+        self.check(tab, "Not eligible: a sample is not cleared")
+        tab.press("Withdraw: Under isen")
+        tab.press("From 1 ")
+        tab.press("Confirm the withdrawal")
+        self.assertEqual(selected(), [2, 1])
