@@ -19,7 +19,7 @@ from harness import Demo, chromium, crawl
 from playwright.sync_api import Browser
 
 CAMPAIGNS = 200
-SETTINGS = {"owner": MARKUP, "track": "nl-01\nnl-02", "end": "+30d", "budget": "500.00", "price": "0.02"}
+SETTINGS = {"owner": MARKUP, "track": "nl-01\nnl-02", "budget": "500.00", "price": "0.02"}
 
 
 def spec(name: str) -> Any:
@@ -92,7 +92,7 @@ class Console(unittest.TestCase):
         tab.page.goto("/campaigns/upload")
         tab.page.set_input_files("[type=file]", sheet)
         tab.press("Check the file")
-        self.assertIn("andante campaign import", tab.text())
+        self.assertIn("andante campaign import", tab.page.text_content(".command") or "")
         self.assertEqual(andante("campaign", "list")["campaigns"], [])
         tab.check()
         tab.press(f"Import {CAMPAIGNS} campaigns")
@@ -104,13 +104,14 @@ class Console(unittest.TestCase):
             tab = self.open(scripts=scripts)
             check = tab.check if scripts else lambda: None
             tab.page.goto("/campaigns/new")
+            tab.page.get_by_text("Advanced settings").press("Enter")
             tab.enter({**SETTINGS, "name": name, "display-name": MARKUP, "budget": MARKUP})
             tab.press("Review")
             self.assertEqual(tab.page.locator("[aria-invalid]").input_value(), MARKUP)
             check()
             tab.enter({"budget": "500.00"})
             tab.press("Review")
-            self.assertIn("andante campaign create", tab.text())
+            self.assertIn("andante campaign create", tab.page.text_content(".command") or "")
             check()
             tab.press("Create the campaign")
             self.assertEqual(tab.page.locator("h1").inner_text(), MARKUP)
@@ -131,6 +132,9 @@ class Console(unittest.TestCase):
             for button, state in (("Pause", "PAUSED"), ("Resume", "ACTIVE")):
                 tab.press(button)
                 self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], state)
+            tab.page.goto(f"/campaign/end?name={name}")
+            tab.press("End the campaign")
+            self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], "ENDED")
 
     def test_4_a_request_is_tried_and_operations_are_previewed(self) -> None:
         tab = self.open()
@@ -196,7 +200,7 @@ class Console(unittest.TestCase):
         for target, expected in (
             ("/campaign?name=polite-avalanche", "Behind plan"),
             ("/campaigns", "Paused"),
-            ("/opt-ins?owner=harbour-archive", "The selection"),
+            ("/catalogue?owner=harbour-archive", "Thimble Volcano"),
             ("/owner?name=copper-kettle-records&period=yesterday..today", "EUR"),
         ):
             tab.page.goto(target)
@@ -217,8 +221,7 @@ class Console(unittest.TestCase):
         sheet = self.folder / "catalogue.csv"
         sheet.write_text(f"Track ID;Artist\nfj-1;{quoted}\nfj-2;{quoted}\n;Nobody\nfj-3;\n")
         tab = self.open()
-        tab.page.goto("/campaigns")
-        tab.press("Opt in tracks")
+        tab.page.goto("/opt-ins")
         tab.page.set_input_files("[type=file]", sheet)
         tab.enter({"owner": "fjord"})
         tab.press("Show the difference")
@@ -237,6 +240,11 @@ class Console(unittest.TestCase):
         self.assertIn("The selection was changed", tab.text())
         tab.check()
         self.assertEqual(selected(), 4, "the bad row keeps the upload from removing a track")
+        tab.press("Go to the catalogue")
+        tab.press("Withdraw the artist")
+        tab.check()
+        tab.press("Confirm the withdrawal")
+        self.assertEqual(selected(), 2)
 
     def test_7_terms_credit_and_suspension(self) -> None:
         tab = self.open()
