@@ -18,6 +18,7 @@
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //!   The decision log has the [`propensity`] of each bid.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
+//! - A [`forecast`] predicts plays from counted requests.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
 pub mod audience;
@@ -26,6 +27,7 @@ pub mod book;
 pub mod carrier_names;
 pub mod controller;
 pub mod explain;
+pub mod forecast;
 pub mod guardrails;
 pub mod lift;
 pub mod limits;

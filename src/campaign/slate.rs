@@ -78,6 +78,11 @@ impl Organic {
         if self.rule.length > 0 { self.rule.length } else { self.slate.len().max(1) }
     }
 
+    /// The position and the relevance of each candidate in the slate, best first.
+    pub fn slate(&self) -> impl Iterator<Item = (u32, f64)> {
+        self.slate.iter().map(|rank| (rank.1, value_of(*rank)))
+    }
+
     /// Whether a candidate is in the slate or within the organic depth.
     #[inline]
     pub fn contains(&self, position: u32, relevance: f64) -> bool {

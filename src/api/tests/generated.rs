@@ -53,7 +53,7 @@ const MODULES: &[Module] = &[
     Module {
         folder: "src/campaign",
         protos: &["src/campaign/proto"],
-        files: &["andante/book/v1/book.proto", "andante/book/v1/pacing.proto"],
+        files: &["andante/book/v1/book.proto", "andante/book/v1/counts.proto", "andante/book/v1/pacing.proto"],
         settings: |builder| builder.btree_map(".").build_client(false).build_server(false),
         descriptors: None,
     },

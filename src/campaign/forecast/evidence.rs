@@ -1,0 +1,325 @@
+//! Pools the counts of all nodes, and estimates rates, shares and their uncertainty from them.
+
+use std::collections::BTreeMap;
+
+use super::{
+    grid::BANDS,
+    row::{ROW_BYTES, Row, WINDOWS},
+};
+use crate::{
+    day::{DAY_MS, HOUR_MS},
+    proto::{CountedRows, CountedSource, CountedTraffic, CountedWindow, RepeatSketch, SurfaceOutcomes},
+    traffic::{Shape, hour_of_week},
+};
+
+/// Traffic is taken as even if the observations and the flight lie much closer together than this. The weekly pattern
+/// jumps from hour to hour, which real traffic does not.
+const PATTERN_MS: f64 = 6.0 * HOUR_MS as f64;
+/// A measured drift is extended to at most this multiple of the time over which it was measured.
+const DRIFT_REACH: f64 = 4.0;
+/// Beyond that, popularity is assumed to change by 15 % in a week.
+const ASSUMED_DRIFT_PER_MS: f64 = 0.15 * 0.15 / (7.0 * DAY_MS as f64);
+/// The relative variance of a day's traffic, if only a moment of it has been observed.
+const MOMENT_VARIANCE: f64 = 0.35 * 0.35;
+/// A track's own change counts if its square exceeds this multiple of what sampling explains.
+const SIGNIFICANT: f64 = 9.0;
+/// A node's recent rate counts in full once it has observed this time.
+const WARM_UP_MS: f64 = 60_000.0;
+/// An assumed share weighs as much as this many observations.
+const SHARE_PRIOR: f64 = 30.0;
+/// The share of offers that a ranker is assumed to claim if it does not say where its slate ends.
+const CLAIMED_WITHOUT_SLATE: f64 = 0.5;
+/// The outcomes of the placements of about this time may still be on their way.
+const REPORTING_MS: f64 = 600_000.0;
+
+/// The counts of a track in one source, from all nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TrackCounts {
+    pub(super) source: u64,
+    pub(super) windows: [f32; WINDOWS],
+    pub(super) bands: [f32; BANDS + 1],
+    pub(super) markets: Vec<(u16, f32)>,
+    /// The weight that is spread over the markets like all requests of the source.
+    pub(super) anywhere: f32,
+}
+
+/// What the nodes have counted.
+#[derive(Default)]
+pub struct Evidence {
+    /// The traffic of each node that has any, without its sources.
+    nodes: Vec<CountedTraffic>,
+    pub(super) sources: BTreeMap<u64, CountedSource>,
+    outcomes: BTreeMap<u32, SurfaceOutcomes>,
+    pub(super) tracks: BTreeMap<u64, Vec<TrackCounts>>,
+}
+
+impl Evidence {
+    /// Adds the sources and the sampled slates of a node.
+    pub fn add_sources(&mut self, traffic: CountedTraffic) {
+        for (key, source) in traffic.sources {
+            let CountedSource { surface, slot, has_slate, has_offers, markets, slates } = source;
+            let new = CountedSource { surface, has_slate, has_offers, ..CountedSource::default() };
+            let pooled = self.sources.entry(key).or_insert(new);
+            pooled.slot = pooled.slot.max(slot);
+            markets.into_iter().for_each(|(market, weight)| *pooled.markets.entry(market).or_default() += weight);
+            pooled.slates.extend(slates);
+        }
+    }
+
+    /// Adds the rest of a node's traffic. It must have the same windows as the rows of that node.
+    pub fn add_windows(&mut self, traffic: CountedTraffic) {
+        traffic.outcomes.iter().for_each(|(slot, counts)| self.outcomes.entry(*slot).or_default().add(1.0, counts));
+        if traffic.windows.len() == WINDOWS {
+            self.nodes.push(CountedTraffic { sources: BTreeMap::new(), ..traffic });
+        }
+    }
+
+    /// Adds the rows of a node that have these positions.
+    pub fn add_rows(&mut self, rows: &CountedRows, first: usize, count: usize) {
+        for (track, bytes) in rows.tracks.iter().zip(rows.rows.as_chunks::<ROW_BYTES>().0).skip(first).take(count) {
+            let (row, sources) = (Row::read(bytes), self.tracks.entry(*track).or_default());
+            let at = sources.iter().position(|counts| counts.source == row.key).unwrap_or_else(|| {
+                sources.reserve_exact(1);
+                sources.push(TrackCounts { source: row.key, ..TrackCounts::default() });
+                sources.len() - 1
+            });
+            let pooled = &mut sources[at];
+            let sums = pooled.windows.iter_mut().chain(&mut pooled.bands);
+            sums.zip(row.windows.iter().chain(&row.bands)).for_each(|(sum, weight)| *sum += weight);
+            // The small entries of a full list are a sample of many markets, so half of each is spread over all.
+            let unsure = row.market_weights.into_iter().fold(f32::INFINITY, f32::min) / 2.0;
+            for (market, weight) in row.markets.into_iter().zip(row.market_weights).filter(|(_, weight)| *weight > 0.0) {
+                pooled.anywhere += unsure;
+                match pooled.markets.iter_mut().find(|(listed, _)| *listed == market) {
+                    Some((_, sum)) => *sum += weight - unsure,
+                    None => pooled.markets.push((market, weight - unsure)),
+                }
+            }
+        }
+    }
+
+    /// The different tracks of the sampled slates, sorted.
+    pub fn sampled_tracks(&self) -> Vec<u64> {
+        let slates = self.sources.values().flat_map(|source| &source.slates);
+        let mut tracks: Vec<u64> = slates.flat_map(|slate| &slate.tracks).copied().collect();
+        tracks.sort_unstable();
+        tracks.dedup();
+        tracks
+    }
+
+    /// The surfaces from which requests have come. One can be named more than once.
+    pub fn surfaces(&self) -> impl Iterator<Item = &str> {
+        self.sources.values().map(|source| source.surface.as_str())
+    }
+
+    /// Whether a request has come from the market with this [code](super::market_code).
+    pub fn has_market(&self, market: u16) -> bool {
+        self.sources.values().any(|source| source.markets.contains_key(&u32::from(market)))
+    }
+
+    /// The longest time that a node has observed.
+    pub fn observed_ms(&self) -> u64 {
+        self.nodes.iter().map(|node| node.observed_ms).max().unwrap_or(0)
+    }
+
+    /// The requests that were counted.
+    pub fn samples(&self) -> u64 {
+        self.nodes.iter().flat_map(|node| &node.windows).map(|window| window.samples).sum()
+    }
+
+    /// Whether enough outcomes have been reported to know which share of the placements bills.
+    pub fn knows_billable_share(&self) -> bool {
+        self.outcomes.values().map(|counts| counts.streams + counts.impressions).sum::<f64>() >= SHARE_PRIOR
+    }
+
+    /// The sketches of listeners and of candidates.
+    pub(super) fn repeats(&self) -> [RepeatSketch; 2] {
+        let mut pooled = [RepeatSketch::empty(), RepeatSketch::empty()];
+        for node in &self.nodes {
+            node.listeners.iter().for_each(|sketch| pooled[0].pool(sketch));
+            node.candidates.iter().for_each(|sketch| pooled[1].pool(sketch));
+        }
+        pooled
+    }
+
+    /// The share of a source's winning bids that become placements, and its relative variance.
+    pub(super) fn claimed_share(&self, source: &CountedSource) -> (f64, f64) {
+        let counts = self.outcomes.get(&source.slot).copied().unwrap_or_default();
+        let share = |prior: f64| ((counts.claims + SHARE_PRIOR * prior) / (counts.offers + SHARE_PRIOR)).min(1.0);
+        match (source.has_offers, source.has_slate) {
+            (false, _) => (1.0, 0.0),
+            (true, true) => (share(1.0), 0.0),
+            // The share depends on the scores, which differ from campaign to campaign.
+            (true, false) => (share(CLAIMED_WITHOUT_SLATE), 0.05 + 0.3 * SHARE_PRIOR / (counts.offers + SHARE_PRIOR)),
+        }
+    }
+
+    /// The share of a source's placements that bill, and the number of placements that this rests on.
+    pub(super) fn billable_share(&self, source: &CountedSource, bills_impressions: bool, prior: f64) -> (f64, f64) {
+        let aged = (1.0 - REPORTING_MS / self.observed_ms().max(1) as f64).max(0.0);
+        let billed_and_known = |counts: &SurfaceOutcomes| {
+            let placed = counts.claims + counts.slots;
+            let reported = counts.streams + counts.impressions + counts.skips + counts.unused;
+            // Some callers report only what bills.
+            let known = reported.max(if counts.skips + counts.unused > 0.0 { placed * aged } else { placed });
+            match bills_impressions {
+                _ if reported <= 0.0 => (0.0, 0.0),
+                true => (reported - counts.unused, known),
+                false => (counts.streams, known - counts.impressions),
+            }
+        };
+        let mut all = SurfaceOutcomes::default();
+        self.outcomes.values().for_each(|counts| all.add(1.0, counts));
+        let here = self.outcomes.get(&source.slot).copied().unwrap_or_default();
+        let blend = |prior: f64, (billed, known): (f64, f64)| (billed + SHARE_PRIOR * prior) / (known + SHARE_PRIOR);
+        (blend(blend(prior, billed_and_known(&all)), billed_and_known(&here)), billed_and_known(&all).1)
+    }
+
+    /// The windows of the whole cluster. `week` is the pattern of all markets.
+    pub(super) fn history(&self, now_ms: u64, week: &Shape) -> History {
+        let rate = |node: &CountedTraffic| {
+            let sum = |of: fn(&CountedWindow) -> f64| node.windows.iter().map(of).sum::<f64>();
+            // A node with a single request has no rate yet.
+            (sum(|window| window.requests) - 1.0).max(0.0) / sum(CountedWindow::observed_ms).max(1.0)
+        };
+        let all_rates = self.nodes.iter().map(rate).sum::<f64>().max(f64::MIN_POSITIVE);
+        let mut windows: [CountedWindow; WINDOWS] = std::array::from_fn(|_| CountedWindow::empty());
+        for node in &self.nodes {
+            let share = rate(node) / all_rates;
+            for (pooled, window) in windows.iter_mut().zip(&node.windows) {
+                // The sample's weights add up to the requests only on average.
+                let counted = (window.weight + 1.0) / (window.requests + 1.0);
+                *pooled = pooled.joined(window, share * counted);
+            }
+        }
+        let observed_ms = self.observed_ms() as f64;
+        let level = |window: &CountedWindow| window.weight / mass(window, week, observed_ms / PATTERN_MS).max(1.0);
+        let (earlier, later) = (&windows[0], windows[1].joined(&windows[2], 1.0));
+        let mut history = History { now_ms, observed_ms, scale: 1.0, ..History::default() };
+        let weights: f64 = self.nodes.iter().map(|node| node.drift_weight).sum();
+        if earlier.weight > 0.0 && later.weight > 0.0 {
+            history.measured_lag_ms = earlier.lag_ms(&later);
+            let change = (level(&later) / level(earlier)).ln();
+            let noise = 1.0 / earlier.requests.max(1.0) + 1.0 / later.requests.max(1.0);
+            history.common_drift_per_ms = (change * change - noise).max(0.0) / history.measured_lag_ms;
+            let sum: f64 = self.nodes.iter().map(|node| node.drift_per_ms * node.drift_weight).sum();
+            history.track_drift_per_ms = (sum / weights.max(1.0)).max(0.0);
+        }
+        // A new node takes over requests that the older ones have counted too. Only the recent rates add up then.
+        let recent = |node: &CountedTraffic| node.recent_requests / node.recent_ms.max(WARM_UP_MS);
+        let all_recent: f64 = self.nodes.iter().map(recent).sum();
+        let new: f64 = self.nodes.iter().filter(|node| (node.observed_ms as f64) < observed_ms / 2.0).map(recent).sum();
+        if observed_ms > PATTERN_MS && new > all_recent / 10.0 {
+            let long_term = level(&earlier.joined(&later, 1.0));
+            history.scale = (all_recent / week.weight(hour_of_week(now_ms)) / long_term).clamp(0.25, 2.0);
+        }
+        History { windows, ..history }
+    }
+}
+
+/// The observed time of a window in milliseconds of an average hour. The pattern applies with a `strength` of up to 1.
+fn mass(window: &CountedWindow, week: &Shape, strength: f64) -> f64 {
+    let weighted = |(hour, ms): (usize, &f64)| ms * (1.0 + strength.min(1.0) * (week.weight(hour) - 1.0));
+    window.hours.iter().enumerate().map(weighted).sum()
+}
+
+/// The windows of the whole cluster, and how fast its traffic changes.
+#[derive(Default)]
+pub(super) struct History {
+    now_ms: u64,
+    observed_ms: f64,
+    windows: [CountedWindow; WINDOWS],
+    /// The factor on all rates.
+    scale: f64,
+    /// The relative variances by which the whole traffic and a track's share of it change in a millisecond.
+    common_drift_per_ms: f64,
+    track_drift_per_ms: f64,
+    measured_lag_ms: f64,
+}
+
+/// A flight, with the windows as its markets see them.
+pub(super) struct Period {
+    /// The lengths of the windows and of the flight, in milliseconds of an average hour.
+    windows: [f64; WINDOWS],
+    flight: f64,
+    /// The time from now to the end of the flight's first third. A random walk varies as much in that time as its mean
+    /// over the flight does.
+    lag_ms: f64,
+}
+
+/// The expected appearances of a track in a flight.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Level {
+    pub(super) count: f64,
+    /// The number of equally weighted samples that would be as exact.
+    pub(super) samples: f64,
+    /// The time for which the traffic drifts between the observations and now.
+    pub(super) lag_ms: f64,
+}
+
+impl History {
+    pub(super) fn period(&self, week: &Shape, start_ms: u64, end_ms: u64) -> Period {
+        let start_ms = start_ms.max(self.now_ms);
+        let length_ms = end_ms.saturating_sub(start_ms) as f64;
+        let strength = ((self.observed_ms + end_ms.saturating_sub(self.now_ms) as f64) / PATTERN_MS).min(1.0);
+        Period {
+            windows: self.windows.each_ref().map(|window| mass(window, week, strength)),
+            flight: self.scale * (length_ms + strength * (week.mass(start_ms, end_ms) - length_ms)),
+            lag_ms: (start_ms - self.now_ms) as f64 + length_ms / 3.0,
+        }
+    }
+
+    /// The requests that are expected in a period.
+    pub(super) fn requests(&self, period: &Period) -> f64 {
+        self.level(self.windows.each_ref().map(|window| window.weight as f32), period).count
+    }
+
+    /// The number of samples behind a track's counts.
+    pub(super) fn samples(&self, counts: [f32; WINDOWS]) -> f64 {
+        self.windows.iter().zip(counts).map(|(window, count)| f64::from(count) / window.sample_weight()).sum()
+    }
+
+    /// Averages the rates of the windows. The faster the traffic changes, the more weight the recent windows get.
+    pub(super) fn level(&self, counts: [f32; WINDOWS], period: &Period) -> Level {
+        let (counts, times) = (counts.map(f64::from), period.windows);
+        let rate = counts.iter().sum::<f64>() / times.iter().sum::<f64>().max(1.0);
+        if rate <= 0.0 {
+            return Level::default();
+        }
+        let age_ms = |at: usize| (self.now_ms as f64 - self.windows[at].center_ms).max(0.0);
+        let lag_ms = |at: usize| (age_ms(at) - self.windows[at].span_ms() / 6.0).max(0.0);
+        let noise = |at: usize| self.windows[at].sample_weight() / (rate * times[at].max(1.0));
+        let weights: [f64; WINDOWS] = std::array::from_fn(|at| {
+            let [later, later_ms] = [counts, times].map(|amounts| amounts[at + 1..].iter().sum::<f64>());
+            let mut variance = noise(at) + (self.common_drift_per_ms + self.track_drift_per_ms) * lag_ms(at);
+            if times[at] >= 1.0 && later_ms >= 1.0 {
+                // A new release or a sudden hit differs from its past by far more than other tracks do.
+                let [before, after] = [counts[at] / times[at], later / later_ms].map(|own| own / rate);
+                let chance = noise(at) * (before.max(1.0) + after.max(1.0) * times[at] / later_ms);
+                variance += ((before - after).powi(2) - SIGNIFICANT * chance).max(0.0);
+            }
+            if times[at] >= 1.0 { 1.0 / variance } else { 0.0 }
+        });
+        let sum = weights.iter().sum::<f64>().max(f64::MIN_POSITIVE);
+        let (mut level, mut variance) = (Level::default(), f64::MIN_POSITIVE);
+        for (at, weight) in weights.map(|weight| weight / sum).into_iter().enumerate() {
+            level.count += weight * counts[at] / times[at].max(1.0) * period.flight;
+            variance += weight * weight * noise(at);
+            // Two windows share the drift that has happened since the later one.
+            level.lag_ms += weight * (weight * lag_ms(at) + 2.0 * weights[..at].iter().sum::<f64>() / sum * age_ms(at));
+        }
+        let samples = level.count / (rate * period.flight * variance).max(f64::MIN_POSITIVE);
+        Level { samples: samples.min(self.samples(counts.map(|count| count as f32))), ..level }
+    }
+
+    /// The relative variances that drift adds to a forecast: that of all tracks together, and that of each one.
+    pub(super) fn drift(&self, period: &Period, lag_ms: f64) -> (f64, f64) {
+        let lag_ms = lag_ms + period.lag_ms;
+        let measured_ms = lag_ms.min(DRIFT_REACH * self.measured_lag_ms);
+        let unseen_day = (1.0 - self.observed_ms / DAY_MS as f64).max(0.0) * (period.lag_ms / PATTERN_MS).min(1.0);
+        (
+            self.common_drift_per_ms * measured_ms + MOMENT_VARIANCE * unseen_day,
+            self.track_drift_per_ms * measured_ms + ASSUMED_DRIFT_PER_MS * (lag_ms - measured_ms),
+        )
+    }
+}

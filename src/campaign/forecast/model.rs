@@ -1,0 +1,272 @@
+//! Turns settled markets into predictions, with their intervals and their limits.
+
+use super::{
+    campaign::{Campaign, Market, Question},
+    evidence::Evidence,
+    grid::TOP,
+    solve::{Scenario, Solution, Solver, Standing},
+    supply::SAMPLES_MIN,
+};
+
+/// With fewer counted requests, the cluster has too little traffic to tell anything.
+const REQUESTS_MIN: u64 = 20;
+/// The requests must also cover this time to have a rate.
+const OBSERVED_MIN_MS: u64 = 10;
+/// The standard deviations on each side of an 80 % interval.
+const INTERVAL_DEVIATIONS: f64 = 1.2816;
+/// The highest standard deviation of a logarithm of plays.
+const DEVIATION_MAX: f64 = 1.2;
+/// The relative errors of the model for any campaign, and of one track's billable share. `tests/bench/forecast.py` shows
+/// whether the intervals hold with them.
+const MODEL_ERROR: f64 = 0.06;
+const TRACK_ERROR: f64 = 0.10;
+/// A campaign's own placements halve the variance of its billable share when they are this many.
+const OWN_PLACEMENTS: f64 = 80.0;
+/// The error in the logarithm of the share that competition, a floor or a frequency cap leaves, relative to it.
+const COMPETITION_ERROR: f64 = 0.12;
+const GUARDRAIL_ERROR: f64 = 0.25;
+/// The relative error of a track that is forecast like another.
+const LIKE_ERROR: f64 = 0.5;
+/// The part of their drift that the tracks of one campaign share.
+const SHARED_DRIFT: f64 = 0.2;
+/// A restriction is named as the limit if it leaves less than this share.
+const LIMITING_SHARE: f64 = 0.6;
+/// Many candidates are far from their slates, so the boost cap must leave even less.
+const LIMITING_REACH: f64 = 0.25;
+/// The share of the bystanders' placements within which their response is exact.
+const RESPONSE_ERROR: f64 = 0.02;
+
+/// An expected amount with its 80 % interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Interval {
+    /// One result in ten is lower.
+    pub low: f64,
+    /// The expected amount.
+    pub expected: f64,
+    /// One result in ten is higher.
+    pub high: f64,
+}
+
+impl Interval {
+    /// The same if no result can exceed an amount.
+    pub fn up_to(self, most: f64) -> Self {
+        Self { low: self.low.min(most), expected: self.expected.min(most), high: self.high.min(most) }
+    }
+}
+
+/// What keeps a campaign from getting more plays. `andante.v1.ForecastLimit` describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Limit {
+    Budget,
+    TooLittleTraffic,
+    Traffic,
+    Markets,
+    Surfaces,
+    BoostCap,
+    RelevanceFloor,
+    FrequencyCap,
+    DailyCap,
+    Rivals,
+    ListenerCost,
+    Blocked,
+    NotRunning,
+}
+
+/// What one track gets in the rest of the flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct TrackPrediction {
+    /// The plays from promotion.
+    pub plays: f64,
+    /// The plays that it gets from the same requests without promotion.
+    pub organic_plays: f64,
+    /// Whether any counted request has had it.
+    pub is_seen: bool,
+    /// Whether enough of them have had it to tell.
+    pub is_known: bool,
+    /// Whether it was forecast like another track.
+    pub is_like: bool,
+}
+
+/// What one campaign gets in the rest of its flight.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Prediction {
+    /// What limits it.
+    pub limit: Limit,
+    /// The plays that it could get without a goal. It is `None` with too little traffic.
+    pub supply: Option<Interval>,
+    /// The largest goal that it is likely to deliver.
+    pub deliverable_plays: f64,
+    /// One entry for each of the tracks that it may promote.
+    pub tracks: Vec<TrackPrediction>,
+}
+
+/// The result of a forecast.
+#[derive(Clone, Debug, Default)]
+pub struct Answer {
+    /// One prediction for each campaign that was asked for.
+    pub predictions: Vec<Prediction>,
+    /// For a booking, the plays that each further campaign loses.
+    pub losses: Vec<f64>,
+    /// For a booking, the plays that the bystanders lose together.
+    pub bystander_loss: f64,
+}
+
+/// Predicts what the asked campaigns of a market get. The evidence must have the rows of all campaigns' tracks.
+pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
+    if market.asked == 0 {
+        return Answer::default();
+    }
+    let (solver, asked) = (Solver::new(evidence, market), &market.campaigns[..market.asked]);
+    let is_booking = market.question == Question::Booking;
+    let has_others = market.campaigns.len() > market.asked || !market.bystanders.is_empty();
+    let without = (is_booking && has_others).then(|| solver.solve(Scenario::Without, None));
+    let with = solver.solve(Scenario::With, without.as_ref());
+    let is_paced = |(campaign, standing): (&Campaign, &Standing)| campaign.goal_plays < standing.plays;
+    let unlimited = (is_booking && asked.iter().zip(&with.standings).any(is_paced))
+        .then(|| solver.solve(Scenario::Unlimited, without.as_ref()));
+
+    let has_traffic = evidence.samples() >= REQUESTS_MIN && evidence.observed_ms() >= OBSERVED_MIN_MS;
+    let prediction = |number: usize| {
+        let mut prediction = predict_one(&solver, &with, number, has_traffic);
+        if let Some(unlimited) = &unlimited {
+            let most = predict_one(&solver, unlimited, number, has_traffic).deliverable_plays;
+            prediction.deliverable_plays = most.max(prediction.deliverable_plays.min(asked[number].goal_plays.floor()));
+        }
+        prediction
+    };
+    let mut answer = Answer { predictions: (0..market.asked).map(prediction).collect(), ..Answer::default() };
+    if let Some(without) = without.filter(|_| has_traffic) {
+        let plays = |solution: &Solution, number: usize| {
+            let campaign = &market.campaigns[number];
+            solution.standings[number].plays.min(campaign.goal_plays).min(campaign.capped_plays)
+        };
+        let loss = |number: usize| match market.campaigns[number].is_replaced {
+            true => 0.0,
+            false => (plays(&without, number) - plays(&with, number)).max(0.0),
+        };
+        answer.losses = (market.asked..market.campaigns.len()).map(loss).collect();
+        let gained: f64 = (0..market.asked).map(|number| plays(&with, number)).sum();
+        answer.bystander_loss = bystander_loss(&solver, &without, &with).min(gained);
+    }
+    answer
+}
+
+fn bystander_loss(solver: &Solver, without: &Solution, with: &Solution) -> f64 {
+    let (market, yields) = (solver.market, &solver.supplies[0].yields);
+    let flights = market.campaigns[..market.asked].iter().map(|campaign| &campaign.bidder);
+    let (start_ms, end_ms) = flights.fold((u64::MAX, 0), |(from, to), one| (from.min(one.start_ms), to.max(one.end_ms)));
+    let requests = solver.history.requests(&solver.history.period(&market.week, start_ms, end_ms));
+    let paced = (without.bystanders[0] * (1.0 - RESPONSE_ERROR) - with.bystanders[0]).max(0.0);
+    let billed: f64 = solver.sources.iter().zip(yields).map(|(all, one)| all.share * one.claimed * one.billable).sum();
+    (paced + (without.bystanders[1] - with.bystanders[1]).max(0.0)) * requests * billed
+}
+
+/// Sums over a campaign's tracks, all in plays.
+#[derive(Default)]
+struct Sums {
+    /// Without competition: at any boost, within the boost cap, and also under the ceilings.
+    all: f64,
+    within_cap: f64,
+    under_ceilings: f64,
+    /// The samples behind the plays under the ceilings, and behind all candidates.
+    samples: f64,
+    all_samples: f64,
+    /// Weighted with the plays under the ceilings.
+    lag_ms: f64,
+    yield_variance: f64,
+    like: f64,
+}
+
+fn ratio(part: f64, whole: f64) -> f64 {
+    if whole > 0.0 { (part / whole).min(1.0) } else { 1.0 }
+}
+
+fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic: bool) -> Prediction {
+    let (campaign, supply) = (&solver.market.campaigns[number], &solver.supplies[number]);
+    let (standing, above_floor) = (&solution.standings[number], solver.replay.above_floor[number]);
+    let new = |&(samples, is_like): &(f64, bool)| TrackPrediction {
+        is_seen: samples > 0.0,
+        is_known: has_traffic && (is_like || samples >= SAMPLES_MIN),
+        is_like,
+        ..TrackPrediction::default()
+    };
+    let mut tracks: Vec<TrackPrediction> = supply.samples.iter().map(new).collect();
+    let is_known = tracks.iter().any(|track| track.is_known)
+        || has_traffic && supply.samples.iter().map(|(samples, _)| samples).sum::<f64>() >= SAMPLES_MIN;
+    let stopped = match campaign.bidder.end_ms <= campaign.bidder.start_ms {
+        true => Some(Limit::NotRunning),
+        false => tracks.is_empty().then_some(Limit::Blocked),
+    };
+    if stopped.is_some() || !is_known {
+        let (limit, supply) = (stopped.unwrap_or(Limit::TooLittleTraffic), stopped.map(|_| Interval::default()));
+        return Prediction { limit, supply, deliverable_plays: 0.0, tracks };
+    }
+
+    let mut sums = Sums::default();
+    for one in &supply.tracks {
+        let (yielded, highest) = (supply.yields[one.source], standing.highest[one.source]);
+        let cap = if solver.sources[one.source].counted.has_slate { campaign.bidder.boost_cap as f32 } else { TOP };
+        let [all, within_cap, reached] = [TOP, cap, highest].map(|boost| f64::from(solver.alone.of(&one.bands, boost)));
+        let billed = yielded.claimed * yielded.billable;
+        sums.all += all * billed;
+        sums.within_cap += within_cap * billed;
+        sums.under_ceilings += reached * billed;
+        sums.samples += reached * f64::from(one.samples_each);
+        sums.all_samples += all * f64::from(one.samples_each);
+        sums.lag_ms += reached * billed * f64::from(one.lag_ms);
+        sums.yield_variance += reached * billed * yielded.variance;
+        sums.like += if tracks[one.track].is_like { reached * billed } else { 0.0 };
+        let won = solution.reaches[one.source].of(&one.bands, highest.min(standing.boost));
+        tracks[one.track].plays += f64::from(won) * billed;
+        tracks[one.track].organic_plays += f64::from(one.organic) * yielded.billable;
+    }
+    let all_tracks = tracks.iter().map(|track| track.plays).sum::<f64>().max(f64::MIN_POSITIVE);
+    let concentration: f64 = tracks.iter().map(|track| (track.plays / all_tracks).powi(2)).sum();
+    let expected = standing.plays.min(campaign.goal_plays).min(campaign.capped_plays);
+    tracks.iter_mut().for_each(|track| track.plays = track.plays / all_tracks * expected);
+
+    let guarded = above_floor * standing.within_frequency;
+    let left_by_others = ratio(standing.plays, sums.under_ceilings * guarded);
+    let under_ceilings = ratio(sums.under_ceilings, sums.within_cap);
+    let mean = |sum: f64| sum / sums.under_ceilings.max(f64::MIN_POSITIVE);
+    let (common_drift, track_drift) = solver.history.drift(&supply.period, mean(sums.lag_ms));
+    let error = |relative: f64, share: f64| (relative * share.max(0.05).ln()).powi(2);
+    let variance = 1.0 / (sums.samples + 1.0)
+        + 1.0 / (standing.plays + 1.0)
+        + common_drift
+        + track_drift * (SHARED_DRIFT + (1.0 - SHARED_DRIFT) * concentration)
+        + mean(sums.yield_variance)
+        + TRACK_ERROR.powi(2) * concentration * OWN_PLACEMENTS / (OWN_PLACEMENTS + campaign.billed + campaign.unbilled)
+        + MODEL_ERROR.powi(2)
+        + error(COMPETITION_ERROR, left_by_others)
+        + error(COMPETITION_ERROR / 3.0, under_ceilings)
+        + error(GUARDRAIL_ERROR, guarded)
+        + (LIKE_ERROR * mean(sums.like)).powi(2);
+    let factor = (INTERVAL_DEVIATIONS * variance.sqrt().min(DEVIATION_MAX)).exp();
+    // The next sample could have been the first one within reach.
+    let unseen = if sums.samples < 1.0 { guarded * sums.all / (sums.all_samples + 1.0) } else { 0.0 };
+    let high = standing.plays * factor + if under_ceilings > 0.0 { unseen } else { 0.0 };
+    let plays = Interval { low: standing.plays / factor, expected: standing.plays, high }.up_to(campaign.capped_plays);
+
+    let [all, allowed, on_surfaces, in_markets] = supply.funnel;
+    // A higher cap is of no use under a lower ceiling.
+    let within_cap = if under_ceilings < LIMITING_SHARE { 1.0 } else { ratio(sums.within_cap, sums.all) };
+    let shares = [
+        (Limit::Blocked, ratio(allowed, all)),
+        (Limit::Surfaces, ratio(on_surfaces, allowed)),
+        (Limit::Markets, ratio(in_markets, on_surfaces)),
+        (Limit::RelevanceFloor, above_floor),
+        (Limit::BoostCap, within_cap * LIMITING_SHARE / LIMITING_REACH),
+        (Limit::ListenerCost, under_ceilings),
+        (Limit::Rivals, left_by_others),
+        (Limit::FrequencyCap, standing.within_frequency),
+    ];
+    let limit = match shares.into_iter().min_by(|one, other| one.1.total_cmp(&other.1)) {
+        _ if plays.expected >= campaign.goal_plays => Limit::Budget,
+        _ if standing.plays > campaign.capped_plays => Limit::DailyCap,
+        Some((limit, share)) if share < LIMITING_SHARE => limit,
+        _ => Limit::Traffic,
+    };
+    Prediction { limit, supply: Some(plays), deliverable_plays: plays.low.floor(), tracks }
+}

@@ -1,0 +1,342 @@
+//! Finds the boosts and the ceilings at which a market settles.
+//!
+//! Each pass replays the sampled requests. Every campaign then moves its boost towards the one that delivers its goal, as
+//! its pacer would, and every ceiling moves towards its limit on listener cost.
+
+use super::{
+    campaign::{Bidder, Market, Question},
+    evidence::{Evidence, History},
+    grid::{Curve, Reach, STEPS, TOP, at, boost_for, position},
+    repeats::{allowed_share, audience},
+    replay::{Bid, Needs, Played, Replay},
+    supply::{Lot, Source, Supply},
+};
+use crate::proto::RepeatSketch;
+
+/// The most passes, and the fewer ones of a market with very many lots.
+const PASSES_MAX: usize = 24;
+const LARGE: (usize, usize) = (20_000, 10);
+/// The market has settled when no logarithm of a boost or a ceiling moves by more.
+const SETTLED: f32 = 0.01;
+/// The lowest boost or ceiling. It lets nothing pass.
+const LOWEST: f32 = 1e-5;
+/// A ceiling that lowers no boost, even at a hundredth of the usual price.
+const OPEN: f32 = 100.0 * TOP;
+/// The first ceiling of opt-ins.
+const OPT_IN_START: f32 = 0.1;
+/// The competition for all tracks weighs as much as this many wins of a campaign's own bids.
+const OWN_WINS_PRIOR: f32 = 15.0;
+
+/// Who takes part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scenario {
+    /// The campaigns that are booked today.
+    Without,
+    /// The asked campaigns too, in place of their old versions.
+    With,
+    /// The same, but the asked campaigns have no goals.
+    Unlimited,
+}
+
+/// What one campaign gets in a settled market.
+#[derive(Clone, Default)]
+pub(super) struct Standing {
+    /// The plays that it would get at its highest boost, before its daily cap.
+    pub(super) plays: f64,
+    /// The share of them that its frequency cap has left.
+    pub(super) within_frequency: f64,
+    /// Its boost, and its highest possible boost in each source.
+    pub(super) boost: f32,
+    pub(super) highest: Vec<f32>,
+}
+
+/// A settled market.
+pub(super) struct Solution {
+    pub(super) standings: Vec<Standing>,
+    /// The reach in each source.
+    pub(super) reaches: Vec<Reach>,
+    /// The placements for each request of the bystanders that can raise their boosts, and of those that cannot.
+    pub(super) bystanders: [f64; 2],
+}
+
+/// A number that is steered towards a target. Its steps shrink each time that it overshoots.
+#[derive(Clone, Copy)]
+struct Dial {
+    value: f32,
+    gain: f32,
+    error: f32,
+}
+
+impl Dial {
+    fn at(value: f32) -> Self {
+        // The cost grows with about the square of a ceiling.
+        Self { value, gain: 0.5, error: 0.0 }
+    }
+
+    /// Moves the value, and returns by how much its logarithm has changed.
+    fn turn(&mut self, target: f64, measured: f64, (lowest, highest): (f32, f32)) -> f32 {
+        let (error, before) = (((target.max(1e-12) / measured.max(1e-12)).ln() as f32).clamp(-3.0, 1.5), self.value);
+        if error * self.error < 0.0 {
+            self.gain /= 2.0;
+        } else if self.error != 0.0 && error.abs() > self.error.abs() / 2.0 {
+            self.gain = (self.gain * 1.25).min(1.0);
+        }
+        (self.value, self.error) = ((before * (self.gain * error).exp()).clamp(lowest, highest), error);
+        (self.value / before).ln().abs()
+    }
+}
+
+/// The boosts and ceilings of one pass.
+struct State {
+    /// For each bidder, whether it takes part, its boost, and the share of its bids that its frequency cap allows.
+    is_present: Vec<bool>,
+    boosts: Vec<f32>,
+    allowed: Vec<f32>,
+    /// For each surface, the ceilings of paid campaigns and of opt-ins.
+    ceilings: Vec<[Dial; 2]>,
+    /// The factor by which the bystanders raise their boosts to keep their placements.
+    response: Dial,
+}
+
+/// What one pass has measured.
+struct Pass {
+    reaches: Vec<Reach>,
+    /// For each surface, its share of all requests, the costs of both rounds in that share, and the ceiling above which
+    /// nothing changes.
+    surfaces: Vec<(f64, [f64; 2], f32)>,
+    /// For each campaign, the bids that its highest boost would have won.
+    wins: Vec<f32>,
+    bystanders: [f64; 2],
+}
+
+/// A market with its supplies and its sampled requests.
+pub(super) struct Solver<'a> {
+    pub(super) market: &'a Market,
+    pub(super) history: History,
+    pub(super) sources: Vec<Source<'a>>,
+    pub(super) supplies: Vec<Supply>,
+    pub(super) replay: Replay,
+    pub(super) alone: Reach,
+    bidders: Vec<&'a Bidder>,
+    /// Each bidder's price as a multiple of the usual one.
+    prices: Vec<f32>,
+    /// For each source, the first source of its surface, and the limit on its listener cost.
+    surfaces: Vec<(usize, Option<f64>)>,
+    repeats: [RepeatSketch; 2],
+}
+
+impl<'a> Solver<'a> {
+    pub(super) fn new(evidence: &'a Evidence, market: &'a Market) -> Self {
+        let (history, sources) = (evidence.history(market.now_ms, &market.week), Source::all(evidence));
+        let supplies = Supply::of_all(evidence, &history, &sources, market);
+        let (replay, bidders) = (Replay::new(market, &sources, &supplies), market.bidders());
+        let paid = replay.slates.iter().flat_map(|slate| &slate.bids).map(|bid| bidders[bid.bidder].price_micros);
+        let (sum, count) = paid.filter(|price| *price > 0).fold((0.0f64, 0.0f64), |(sum, n), price| (sum + price as f64, n + 1.0));
+        let price = |bidder: &&Bidder| match bidder.price_micros {
+            price if price > 0 && count > 0.0 => (price as f64 * count / sum) as f32,
+            _ => 1.0,
+        };
+        let surface = |source: &Source| {
+            let first = sources.iter().position(|other| other.surface == source.surface).unwrap_or_default();
+            (first, market.cost_limits.get(&source.surface).copied())
+        };
+        let (prices, surfaces) = (bidders.iter().map(price).collect(), sources.iter().map(surface).collect());
+        let (alone, repeats) = (Reach::alone(), evidence.repeats());
+        Self { market, history, sources, supplies, replay, alone, bidders, prices, surfaces, repeats }
+    }
+
+    /// Settles the market. The bystanders try to keep the placements that they have in an `earlier` solution.
+    pub(super) fn solve(&self, scenario: Scenario, earlier: Option<&Solution>) -> Solution {
+        let Market { asked, campaigns, bystanders, .. } = self.market;
+        let is_present = |number: usize| match scenario {
+            Scenario::Without => number >= *asked,
+            _ => !campaigns.get(number).is_some_and(|campaign| campaign.is_replaced),
+        };
+        let boosts = bystanders.iter().map(|bystander| (bystander.boost as f32).min(TOP));
+        let mut state = State {
+            is_present: (0..self.bidders.len()).map(is_present).collect(),
+            boosts: campaigns.iter().map(|_| 0.0).chain(boosts).collect(),
+            allowed: vec![1.0; self.bidders.len()],
+            ceilings: vec![[Dial::at(OPEN), Dial::at(OPT_IN_START)]; self.sources.len()],
+            response: Dial::at(1.0),
+        };
+        let is_large = self.supplies.iter().map(|supply| supply.lots.len()).sum::<usize>() > LARGE.0;
+        let (mut passes, passes_max) = (0, if is_large { LARGE.1 } else { PASSES_MAX });
+        loop {
+            let pass = self.pass(&state);
+            let (standings, mut moved) = self.pace(scenario, &pass, &mut state);
+            if passes > 0 {
+                moved = moved.max(self.steer(&pass, &mut state));
+                if let Some(earlier) = earlier.filter(|earlier| earlier.bystanders[0] > 0.0) {
+                    moved = moved.max(state.response.turn(earlier.bystanders[0], pass.bystanders[0], (1.0, 10.0)));
+                }
+            }
+            passes += 1;
+            if passes > 2 && moved < SETTLED || passes == passes_max {
+                return Solution { standings, reaches: pass.reaches, bystanders: pass.bystanders };
+            }
+        }
+    }
+
+    /// What a bidder's ceiling and cap leave of a boost in a source. The `spread` applies between the two.
+    fn limited(&self, state: &State, (bidder, source): (usize, usize), boost: f32, spread: f32) -> f32 {
+        let (Bidder { boost_cap, is_opt_in, .. }, (surface, limit)) = (self.bidders[bidder], self.surfaces[source]);
+        let [paid, opt_ins] = state.ceilings[surface];
+        match (self.sources[source].counted.has_slate, *is_opt_in) {
+            (false, false) => boost,
+            (true, false) => (boost.min(paid.value * self.prices[bidder]) * spread).min(*boost_cap as f32),
+            (true, true) if limit.is_some() => (boost.min(opt_ins.value) * spread).min(*boost_cap as f32),
+            (_, true) => 0.0,
+        }
+    }
+
+    fn pass(&self, state: &State) -> Pass {
+        let Market { asked, question, protects_rivals, .. } = *self.market;
+        let (campaigns, rounds) = (self.market.campaigns.len(), 1 + u8::from(self.bidders[0].is_opt_in));
+        // Suggested tracks are promoted one at a time, so they change nothing.
+        let acts = |bidder: usize| state.is_present[bidder] && (question != Question::Suggestion || bidder >= asked);
+        let round = |bidder: usize| 1 + u8::from(self.bidders[bidder].is_opt_in);
+        let protects = |bidder: usize| match acts(bidder) {
+            true if protects_rivals || bidder < asked => round(bidder),
+            true => 2,
+            false => u8::MAX,
+        };
+        let wanted = |bid: &Bid| match bid.bidder {
+            bidder if !acts(bidder) || bid.draw >= state.allowed[bidder] => 0.0,
+            bidder if bidder < campaigns => state.boosts[bidder],
+            bidder => state.boosts[bidder] * state.response.value,
+        };
+        let mut pass = Pass {
+            reaches: Vec::new(),
+            surfaces: vec![(0.0, [0.0; 2], LOWEST); self.sources.len()],
+            wins: vec![0.0; campaigns],
+            bystanders: [0.0; 2],
+        };
+        let (mut needs, mut played) = (vec![Needs::NONE; self.sources.len()], Played::default());
+        for slate in &self.replay.slates {
+            let source = &self.sources[slate.source];
+            let limited = |bid: &Bid, boost: f32| self.limited(state, (bid.bidder, slate.source), boost, bid.spread);
+            slate.play(rounds, protects, |bid| (round(bid.bidder), limited(bid, wanted(bid))), &mut played);
+            slate.probe(&played, &mut needs[slate.source]);
+            let weight = source.share / source.counted.slates.len() as f64;
+            for bid in slate.bids.iter().filter(|bid| bid.bidder < campaigns) {
+                pass.wins[bid.bidder] += f32::from(slate.needed_by(bid, &played) < limited(bid, TOP));
+            }
+            for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
+                if bid.bidder >= campaigns && !bid.is_assumed && round(bid.bidder) == 1 {
+                    let is_at_cap = f64::from(state.boosts[bid.bidder]) >= self.bidders[bid.bidder].boost_cap;
+                    pass.bystanders[usize::from(is_at_cap)] += weight;
+                }
+            }
+            if source.counted.has_slate {
+                let (weights, costs, highest) = &mut pass.surfaces[self.surfaces[slate.source].0];
+                *weights += weight;
+                costs.iter_mut().zip(played.costs).for_each(|(sum, cost)| *sum += weight * f64::from(cost));
+                for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
+                    let boost = wanted(bid).min(self.bidders[bid.bidder].boost_cap as f32);
+                    *highest = highest.max(boost / self.prices[bid.bidder]);
+                }
+            }
+        }
+        Pass { reaches: needs.iter().map(|needs| needs.reach(&self.alone)).collect(), ..pass }
+    }
+
+    /// Moves the ceilings, and returns the largest change.
+    fn steer(&self, pass: &Pass, state: &mut State) -> f32 {
+        let mut moved = 0.0f32;
+        for (surface, &(weight, [paid, opt_ins], highest)) in pass.surfaces.iter().enumerate() {
+            let Some(limit) = self.surfaces[surface].1.filter(|_| weight > 0.0).map(|limit| limit * weight) else {
+                continue;
+            };
+            let [of_paid, of_opt_ins] = &mut state.ceilings[surface];
+            if paid > limit {
+                of_paid.value = of_paid.value.min(highest);
+            }
+            moved = moved.max(of_paid.turn(limit, paid, (LOWEST, OPEN)));
+            if self.bidders[0].is_opt_in {
+                let bounds = (LOWEST, self.bidders[0].boost_cap as f32);
+                moved = moved.max(of_opt_ins.turn(limit - paid, opt_ins, bounds));
+            }
+        }
+        moved
+    }
+
+    /// Moves the campaigns' boosts. Returns what each campaign gets in this pass, and the largest change.
+    fn pace(&self, scenario: Scenario, pass: &Pass, state: &mut State) -> (Vec<Standing>, f32) {
+        let (mut standings, mut moved) = (Vec::new(), 0.0f32);
+        for (number, campaign) in self.market.campaigns.iter().enumerate() {
+            if !state.is_present[number] {
+                standings.push(Standing::default());
+                continue;
+            }
+            let (mut standing, curve) = self.standing(number, pass, state);
+            let has_goal = scenario != Scenario::Unlimited || number >= self.market.asked;
+            let goal = campaign.capped_plays.min(if has_goal { campaign.goal_plays } else { f64::INFINITY });
+            let has_slates = self.supplies[number].lots.iter().all(|lot| self.sources[lot.source].counted.has_slate);
+            let top = if has_slates { (2.0 * campaign.bidder.boost_cap as f32).min(TOP) } else { TOP };
+            let wanted = boost_for(&curve, goal as f32).unwrap_or(top).clamp(LOWEST, top);
+            let before = state.boosts[number];
+            standing.boost = if before > 0.0 { (before * wanted).sqrt() } else { wanted };
+            let allowed = (standing.within_frequency as f32).max(LOWEST);
+            moved = moved.max((standing.boost / before).ln().abs()).max((allowed / state.allowed[number]).ln().abs());
+            (state.boosts[number], state.allowed[number]) = (standing.boost, allowed);
+            standings.push(standing);
+        }
+        (standings, moved)
+    }
+
+    /// What a campaign gets while the others keep their boosts, with its plays by its own boost.
+    fn standing(&self, number: usize, pass: &Pass, state: &State) -> (Standing, Curve) {
+        let (campaign, supply) = (&self.market.campaigns[number], &self.supplies[number]);
+        let highest: Vec<f32> = (0..self.sources.len()).map(|source| self.limited(state, (number, source), TOP, 1.0)).collect();
+        // The tracks of a campaign can meet more competition than others, above all from each other.
+        let bids = self.replay.bids[number].iter();
+        let usual: f32 = bids.map(|(source, bands)| pass.reaches[*source].of(bands, highest[*source])).sum();
+        let own = (pass.wins[number] + OWN_WINS_PRIOR) / (usual + OWN_WINS_PRIOR);
+        let (mut curve, mut placements, mut candidates) = ([0.0f32; STEPS + 1], 0.0f64, 0.0f64);
+        for lot in &supply.lots {
+            let (reached, left) = (pass.reaches[lot.source].curve(&lot.bands), self.left_by_rivals(number, lot, state));
+            let (end, yielded, mut won) = (position(highest[lot.source]), supply.yields[lot.source], 0.0f32);
+            // No luck can win more than all candidates.
+            let own = own.min(lot.bands.iter().sum::<f32>() / at(&reached, end).max(f32::MIN_POSITIVE));
+            let placed = own * (self.replay.above_floor[number] * yielded.claimed) as f32;
+            for (step, left) in left.into_iter().enumerate() {
+                won += (reached[step + 1] - reached[step]) * left * (end - step as f32).clamp(0.0, 1.0);
+                curve[step + 1] += won * placed * yielded.billable as f32;
+            }
+            placements += f64::from(won * placed);
+            candidates += f64::from(lot.bands.iter().sum::<f32>());
+        }
+        let mut within_frequency = 1.0f64;
+        if campaign.frequency.cap > 0 && placements > 0.0 {
+            let share = candidates / self.history.requests(&supply.period).max(1.0);
+            let flight_ms = campaign.bidder.end_ms.saturating_sub(campaign.bidder.start_ms);
+            let windows = (flight_ms as f64 / campaign.frequency.window_ms.max(1) as f64).max(1.0);
+            let listeners = audience(&self.repeats[0], &self.repeats[1], share).max(1.0);
+            within_frequency = allowed_share(campaign.frequency.cap, placements / windows / listeners);
+            curve.iter_mut().for_each(|plays| *plays *= within_frequency as f32);
+        }
+        (Standing { plays: curve[STEPS].into(), within_frequency, boost: 0.0, highest }, curve)
+    }
+
+    /// For each step, the share of a lot's candidates that its rivals leave. A higher price wins wherever its boost is
+    /// enough, and equal prices share.
+    fn left_by_rivals(&self, number: usize, lot: &Lot, state: &State) -> [f32; STEPS] {
+        let (mut left, mut equals) = ([1.0f32; STEPS], [0.0f32; STEPS]);
+        for &(rival, share) in lot.rivals.iter().filter(|(rival, _)| state.is_present[*rival]) {
+            let end = position(self.limited(state, (rival, lot.source), state.boosts[rival], 1.0));
+            let share = share * state.allowed[rival] * self.replay.above_floor[rival] as f32;
+            let is_equal = self.bidders[rival].price_micros == self.bidders[number].price_micros;
+            for (step, (left, equals)) in left.iter_mut().zip(&mut equals).enumerate().take(end.ceil() as usize) {
+                let bids = share * (end - step as f32).min(1.0);
+                if is_equal {
+                    *equals += bids;
+                } else {
+                    *left *= 1.0 - bids.min(1.0);
+                }
+            }
+        }
+        let shared = |equals: f32| if equals < 1.0 { 1.0 - equals / 2.0 } else { 1.0 / (1.0 + equals) };
+        std::array::from_fn(|step| left[step] * shared(equals[step]))
+    }
+}
