@@ -97,6 +97,9 @@ use crate::{records::SurfaceList, wire_spec};
 /// Highest feature level that this program supports.
 pub const FEATURE_LEVEL: u32 = 5;
 
+/// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
+pub const FORECASTS: u32 = 5;
+
 /// From this level on owners can opt in tracks.
 pub const OPT_INS: u32 = 5;
 

@@ -13,6 +13,7 @@
 //! | [`register`] | The rules of the track register. |
 //! | [`backup_records`] | The data that a backup carries beside the campaigns. |
 //! | [`work`] | Admission: classes of work, fair shares, and the yielding of bulk work to scores. |
+//! | `counters` | The counts for forecasts, and their file. |
 //! | [`cell`] | What the score path reads about one campaign. |
 //! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
 //! | [`actor`] | One supervised actor for each active campaign. |
@@ -35,6 +36,7 @@ pub mod campaigns;
 pub mod cell;
 pub mod clock;
 pub mod config;
+mod counters;
 mod decision_log;
 mod directory_setting;
 mod documented;

@@ -170,6 +170,9 @@ impl Method {
                 | ListSelectedArtists
                 | ListSelectedTracks
                 | ExportOptIns
+                | ForecastCampaigns
+                | ForecastOptIn
+                | SuggestTracks
                 | GetTracks
                 | ListTracks
                 | CheckTracks
@@ -223,6 +226,11 @@ rpcs! {
         ListSelectedArtists: Some(Role::Reader), READS, Queries;
         ListSelectedTracks: Some(Role::Reader), READS, Queries;
         ExportOptIns: Some(Role::Reader), READS, Queries;
+    }
+    ForecastService {
+        ForecastCampaigns: Some(Role::Reader), READS, Reports;
+        ForecastOptIn: Some(Role::Reader), READS, Reports;
+        SuggestTracks: Some(Role::Reader), READS, Reports;
     }
     TrackService {
         PutTracks: Some(Role::Campaign), WRITES, Imports;

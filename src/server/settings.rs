@@ -46,6 +46,9 @@ documented! {
         pub skip_margin: f64,
         /// The node refuses to create campaigns once the cluster has this many. The limit protects the node's memory.
         pub max_campaigns: u64,
+        /// The most rows of the node's counts for forecasts. A track has one row for each surface on which it is a
+        /// candidate, and rare tracks give way. A row takes about 160 bytes of memory. 0 turns the counting off.
+        pub forecast_rows: u64,
         /// The maximum number of score requests that the node handles at once. It refuses further ones. Claims have a
         /// separate limit of the same size.
         pub max_scores_in_flight: u32,
@@ -87,6 +90,7 @@ impl Default for Settings {
             promoted_share: cluster::DEFAULT.promoted_share,
             skip_margin: cluster::DEFAULT.skip_margin,
             max_campaigns: 1_000_000,
+            forecast_rows: 500_000,
             max_scores_in_flight: 1_024,
             max_events_in_flight: 65_536,
             max_restarts: 5,
@@ -131,6 +135,7 @@ impl Settings {
         within("allowance_life_max_ms", life_max_ms, ALLOWANCE_LIFE_MIN_MS, ALLOWANCE_LIFE_MAX_MS)?;
         within("purge_after_ms", self.purge_after_ms, 60_000, 3_650 * DAY_MS)?;
         within("max_campaigns", self.max_campaigns, 1, 10_000_000)?;
+        within("forecast_rows", self.forecast_rows, 0, 100_000_000)?;
         within("max_scores_in_flight", self.max_scores_in_flight.into(), 1, 1 << 20)?;
         within("max_events_in_flight", self.max_events_in_flight.into(), 1_000, 1 << 24)?;
         within("max_restarts", self.max_restarts.into(), 1, 1_000)?;

@@ -120,7 +120,10 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::GetSelection
             | Method::ListSelectedArtists
             | Method::ListSelectedTracks
-            | Method::ExportOptIns,
+            | Method::ExportOptIns
+            | Method::ForecastCampaigns
+            | Method::ForecastOptIn
+            | Method::SuggestTracks,
         ) => vec![Role::Campaign, Role::Reader],
         (_, Method::Reverse) => vec![Role::Reversal],
         (_, Method::LookUpListeners) => vec![Role::Privacy],

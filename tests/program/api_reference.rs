@@ -17,11 +17,12 @@ use prost_types::{
 const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
-const CHAPTERS: [(&str, &str); 15] = [
+const CHAPTERS: [(&str, &str); 16] = [
     ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
     ("Opt-ins", "opt_in"),
+    ("Forecasts", "forecast"),
     ("The track register", "track"),
     ("Owners", "owner"),
     ("Reports", "report"),

@@ -129,6 +129,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "telemetry",
             "weeks",
             "clock",
+            "counters",
             "cell",
             "shard",
             "actor",

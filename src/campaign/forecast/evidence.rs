@@ -112,9 +112,9 @@ impl Evidence {
         self.sources.values().map(|source| source.surface.as_str())
     }
 
-    /// Whether a request has come from the market with this [code](super::market_code).
-    pub fn has_market(&self, market: u16) -> bool {
-        self.sources.values().any(|source| source.markets.contains_key(&u32::from(market)))
+    /// The same for the [codes](super::market_code) of the markets.
+    pub fn markets(&self) -> impl Iterator<Item = u16> {
+        self.sources.values().flat_map(|source| source.markets.keys()).map(|market| *market as u16)
     }
 
     /// The longest time that a node has observed.

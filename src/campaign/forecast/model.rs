@@ -9,7 +9,7 @@ use super::{
 };
 
 /// With fewer counted requests, the cluster has too little traffic to tell anything.
-const REQUESTS_MIN: u64 = 20;
+pub const REQUESTS_MIN: u64 = 20;
 /// The requests must also cover this time to have a rate.
 const OBSERVED_MIN_MS: u64 = 10;
 /// The standard deviations on each side of an 80 % interval.

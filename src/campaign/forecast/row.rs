@@ -3,7 +3,7 @@
 use super::grid::BANDS;
 
 /// The size of a row in memory, in a file and in a message.
-pub const ROW_BYTES: usize = 128;
+pub(super) const ROW_BYTES: usize = 128;
 /// All older times, the latest complete window, and the current one.
 pub(super) const WINDOWS: usize = 3;
 /// The extra band of the candidates that were in their slates without promotion.

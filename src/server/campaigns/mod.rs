@@ -5,6 +5,7 @@
 //! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
 //! - `checklist` checks every condition for one campaign's delivery.
 //! - `projection` says where a delivery will end, `attention` flags campaigns, and `cause` words why they lag.
+//! - `forecast` collects the counts of all nodes and the competing campaigns for the model.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `counts` reads what an owner has booked.
@@ -22,6 +23,7 @@ mod counts;
 mod daily_cap;
 mod explanation;
 mod feed;
+mod forecast;
 mod histories;
 mod list;
 mod projection;
@@ -40,6 +42,7 @@ pub use self::{
 };
 pub(crate) use self::{
     feed::{FeedShard, reader_id},
+    forecast::{Basis, Forecast, Inquiry},
     histories::ReportError,
     reads::{Named, Read},
     register::OPTIONAL_WAIT,
@@ -58,6 +61,7 @@ pub struct Campaigns {
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     workload: Arc<Workload>,
+    models: forecast::Models,
     flags: attention::Flags,
 }
 
@@ -73,7 +77,7 @@ impl Campaigns {
         cluster_settings: SettingsInForce,
         workload: Arc<Workload>,
     ) -> Arc<Self> {
-        Arc::new(Self { topology, settings, cluster_settings, workload, flags: attention::Flags::default() })
+        Arc::new(Self { topology, settings, cluster_settings, workload, models: forecast::Models::default(), flags: attention::Flags::default() })
     }
 }
 

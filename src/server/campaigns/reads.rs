@@ -66,6 +66,7 @@ pub(crate) enum Read {
     Feed(v1::ReadFeed),
     Register(v1::ReadRegister),
     Decisions(v1::TakeDecisions),
+    Counts(v1::ReadCounts),
 }
 
 impl Read {
@@ -82,6 +83,7 @@ impl Read {
             Wire::Feed(feed) => Read::Feed(feed),
             Wire::Register(tracks) => Read::Register(tracks),
             Wire::Decisions(take) => Read::Decisions(take),
+            Wire::Counts(counts) => Read::Counts(counts),
             Wire::List(list) => Read::List(List::from_wire(list)),
         })
     }
@@ -93,6 +95,7 @@ impl Read {
             Read::List(_)
                 | Read::Report(_)
                 | Read::Carriers(_)
+                | Read::Counts(_)
                 | Read::Register(v1::ReadRegister { list: Some(_), .. })
         ) {
             Pool::PeerScans
@@ -114,6 +117,7 @@ impl Read {
             Read::Feed(feed) => Wire::Feed(feed.clone()),
             Read::Register(tracks) => Wire::Register(tracks.clone()),
             Read::Decisions(take) => Wire::Decisions(take.clone()),
+            Read::Counts(counts) => Wire::Counts(counts.clone()),
             Read::List(list) => Wire::List(list.to_wire()),
         };
         v1::ReadCampaignsRequest { read: Some(read) }
@@ -259,6 +263,11 @@ impl Campaigns {
                 response.decisions = self.topology.decisions.take(take).map(|taken| taken.encode_to_vec());
                 return response;
             }
+            Read::Counts(asked) => {
+                let counts = Box::pin(self.topology.counters.read(&asked.tracks, asked.candidates as usize)).await;
+                response.counts = counts.map(|counts| counts.encode_to_vec());
+                return response;
+            }
             Read::List(list) => &list.shards,
         };
         let mut confirmed = Vec::new();
@@ -315,7 +324,7 @@ impl Campaigns {
                 response.register = self.register_here(tracks).await;
                 Vec::new()
             }
-            Read::Decisions(_) => Vec::new(),
+            Read::Decisions(_) | Read::Counts(_) => Vec::new(),
             Read::List(list) => {
                 let part = self.list_here(confirmed.clone(), &list.query).await;
                 let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));

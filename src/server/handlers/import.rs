@@ -554,7 +554,7 @@ fn why_closed(phase: CampaignPhase) -> Option<String> {
 
 /// An existing campaign with the settings that a record gives. A start, a hold time and a late window that are left to
 /// the server keep their values, because their defaults may have been others at the creation.
-fn given_settings(
+pub(super) fn given_settings(
     request: &v1::ImportCampaignsRequest,
     wire: &v1::CampaignSpec,
     there: &CampaignView,

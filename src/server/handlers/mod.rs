@@ -10,7 +10,8 @@
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`,
-//!   `owner`, `track`, `opt_in`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
+//!   `owner`, `track`, `opt_in`, `forecast`, `backup`: the handlers.
+//!   `operation`: validation and errors of operations, for `cluster`.
 //! - `admission`: holds the writes of campaigns to their owners' terms and credit, and to the track register.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
@@ -32,6 +33,7 @@ mod contract;
 mod details;
 mod error;
 mod feed;
+mod forecast;
 mod health;
 mod home;
 mod import;

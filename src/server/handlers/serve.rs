@@ -23,6 +23,7 @@ use super::{
     connections::{Ages, serve_each},
     details::DetailsLayer,
     feed::FeedHandler,
+    forecast::ForecastHandler,
     health::HealthHandler,
     home::HomeLayer,
     http,
@@ -42,7 +43,7 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer,
+        forecast_service_server::ForecastServiceServer, opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer,
         owner_service_server::OwnerServiceServer, server_service_server::ServerServiceServer,
         track_service_server::TrackServiceServer,
     },
@@ -176,6 +177,7 @@ pub async fn serve<'a>(
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OptInServiceServer::new(OptInHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(service!(ForecastServiceServer::new(ForecastHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(TrackServiceServer::new(TrackHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(FeedHandler(Arc::clone(&api)))

@@ -38,8 +38,9 @@ use crate::{
     },
     campaigns::Campaigns,
     clock::NodeClock,
+    counters::Counters,
     exchange::Exchange,
-    feature::CLUSTER_SETTINGS,
+    feature::{CLUSTER_SETTINGS, FORECASTS},
     metrics::Metrics,
     router::Router,
     settings::{Settings, SettingsInForce},
@@ -90,7 +91,9 @@ impl Node {
         host.set_balancing(cluster_settings.get().balancing());
 
         let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
-        let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
+        let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
+        let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
+        let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone(), counters);
         let latest_ms = topology.shards.iter().map(|shard| shard.book().shard_time_ms()).max().unwrap_or(0);
         let purge_time =
             purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;
@@ -148,6 +151,7 @@ impl Node {
         let lives = move || KeyLives::of(&settings, &in_force);
         self.tasks.extend([
             self.week_recorder.clone().start(),
+            tokio::spawn(self.topology.counters.clone().keep_saved()),
             self.campaigns.enforce_register(),
             self.campaigns.watch_attention(self.metrics.clone()),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),

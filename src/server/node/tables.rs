@@ -12,7 +12,7 @@ use crate::{access::Access, blocked, owners, register, surface_list, topology::T
 
 /// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
 /// on this node counts.
-pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 13] {
+pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 14] {
     let (directory, now_ms) = (topology.host.directory().borrow().clone(), topology.clock.agreed_ms());
     let share = |count: usize, max: usize| count as f64 / max as f64;
     let fullest = |count: fn(&Book) -> usize, max| {
@@ -27,6 +27,7 @@ pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) ->
         ("blocked_tracks", blocked_tracks),
         ("campaigns", share(topology.catalog.campaigns(), max_campaigns as usize)),
         ("feed_readers", fullest(|book| book.backlog().readers.len(), FEED_READERS_MAX)),
+        ("forecast_rows", topology.counters.fill()),
         ("nodes", share(directory.members().count(), MAX_NODES)),
         ("operator_tokens", operator_tokens),
         ("owner_blocks", owner_blocks),

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
 use super::{Router, mint::Token, sampling::measures_lift};
-use crate::{
+use crate::{counters::Fate, 
     cell::{Cell, ClaimRefused, WaitingClaim, track_key},
     exchange::Carried,
     feature,
@@ -78,6 +78,7 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
+        let surfaces: Vec<(usize, u16)> = open.iter().map(|(position, quote)| (*position, quote.surface)).collect();
         let (room, when_full) = self.room_for(request);
         if open.len() > room {
             // Paid campaigns go before opt-ins.
@@ -131,6 +132,10 @@ impl Router {
         for (position, quote) in surplus {
             self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
             results[position] = refused(when_full);
+        }
+        for (position, surface) in surfaces {
+            let is_placed = results[position].placement.is_some() && !request.hold_out;
+            self.topology.counters.note(surface, Fate::Claimed, usize::from(is_placed));
         }
         for (quote, position) in first_positions {
             self.topology.metrics.claim(results[position].status());

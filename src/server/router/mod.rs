@@ -10,12 +10,14 @@
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
 //! - `reverse` credits billed plays, and `sampling` makes the records of the decision log.
+//! - `counting` feeds the counters for forecasts.
 //! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
 //!   surfaces.
 
 mod call;
 mod candidates;
 mod claim;
+mod counting;
 mod coverage;
 mod decisions;
 mod demand;

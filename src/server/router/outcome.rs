@@ -34,6 +34,8 @@ impl Router {
     pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
         let mut results = vec![OutcomeResult::default(); request.events.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
+        // The surface of each event that belongs to a real placement.
+        let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
         let (keys, level) = (self.keys.load(), self.feature_level());
         for (i, event) in request.events.iter().enumerate() {
             let Some(kind) = billing_kind(event.kind()) else {
@@ -59,6 +61,7 @@ impl Router {
                         new_listener,
                         ..outcome_of(&token, seal_of(&event.token))
                     };
+                    surfaces[i] = (!outcome.hold_out).then_some(outcome.surface as u16);
                     group.outcomes.push(feature::outcome(level, outcome));
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.
@@ -91,7 +94,10 @@ impl Router {
                 }
             }
         }
-        for (result, event) in results.iter_mut().zip(&request.events) {
+        for ((result, event), surface) in results.iter_mut().zip(&request.events).zip(surfaces) {
+            if let Some(surface) = surface {
+ self.count_outcome(surface, event, result);
+ }
             if result.status() != OutcomeStatus::InvalidToken {
                 result.placement_id = placement_id::of_token(&event.token).unwrap_or_default();
             }

@@ -58,6 +58,7 @@ impl Router {
         metrics.promotable.inc_by(placing.shown.len() as u64);
         metrics.offers.inc_by(paid_offers as u64);
         metrics.placements.inc_by(placements.len() as u64);
+        self.count_request(scoring, placing.room, paid_offers, placements.len());
         let response = v1::ScoreResponse {
             scores: scores(scoring, &placing.shown),
             placements,

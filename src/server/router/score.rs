@@ -67,7 +67,7 @@ pub(super) struct Scoring<'a, L> {
     /// Present if the request says where its slate ends.
     pub(super) auction: Option<Auction>,
     /// The sorted hashes of the tracks that the listener has skipped.
-    skipped: Vec<u64>,
+    pub(super) skipped: Vec<u64>,
     /// The cluster's promoted share, and how many more promoted tracks the listener may have.
     pub(super) promoted_share: f64,
     pub(super) listener_room: usize,

@@ -8,6 +8,7 @@ mod cluster_router;
 mod connections;
 mod explain;
 mod feed;
+mod forecasts;
 mod guardrails;
 mod holders;
 mod leadership;

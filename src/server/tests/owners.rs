@@ -188,6 +188,21 @@ impl<'a> Caller<'a> {
                 let request = v1::WithdrawTracksRequest { owner: SECRET.into(), tracks: vec![name] };
                 self.sees::<v1::WithdrawTracksResponse>(method, request).await
             }
+            ForecastCampaigns => {
+                let edit = v1::ForecastCampaignsRequest { spec: own, update: true, ..Default::default() };
+                let like = v1::ForecastCampaignsRequest { like_track_id: name, ..edit.clone() };
+                self.sees::<v1::ForecastCampaignsResponse>(method, edit).await
+                    + &self.sees::<v1::ForecastCampaignsResponse>(method, like).await
+            }
+            ForecastOptIn => {
+                let opt_in = Some(v1::PlannedOptIn { owner: "label".into(), ..Default::default() });
+                let request = v1::ForecastOptInRequest { opt_in, track_ids: vec![name, ISRC.into()] };
+                self.sees::<v1::ForecastOptInResponse>(method, request).await
+            }
+            SuggestTracks => {
+                let request = v1::SuggestTracksRequest { owner: SECRET.into(), ..Default::default() };
+                self.sees::<v1::SuggestTracksResponse>(method, request).await
+            }
             GetSelection => {
                 self.sees::<v1::GetSelectionResponse>(method, v1::GetSelectionRequest { owner: SECRET.into() }).await
             }

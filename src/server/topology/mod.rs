@@ -28,6 +28,7 @@ use crate::{
     blocked::Blocked,
     cell::LocalShard,
     clock::NodeClock,
+    counters::Counters,
     decision_log::DecisionLog,
     listener_cost::ListenerCosts,
     metrics::Metrics,
@@ -47,6 +48,8 @@ pub(crate) struct Topology {
     /// The sampled decisions that wait for their readers.
     pub(crate) decisions: DecisionLog,
     pub(crate) listener_costs: ListenerCosts,
+    /// The counts for forecasts.
+    pub(crate) counters: Arc<Counters>,
     pub(crate) links: Links,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) metrics: Arc<Metrics>,
@@ -64,6 +67,7 @@ impl Topology {
         clock: Arc<NodeClock>,
         source: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
+        counters: Arc<Counters>,
     ) -> Arc<Self> {
         shards.iter().for_each(|shard| catalog.set_stale(shard.id));
         let dial = {
@@ -75,7 +79,7 @@ impl Topology {
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
         let (blocked, decisions) = (Blocked::start(host.clone()), DecisionLog::new(metrics.clone()));
         let listener_costs = ListenerCosts::default();
-        Arc::new(Self { me, host, shards, catalog, blocked, decisions, listener_costs, links, clock, metrics, ready })
+        Arc::new(Self { me, host, shards, catalog, blocked, decisions, listener_costs, counters, links, clock, metrics, ready })
     }
 
     /// The state that a shard's cells share on this node.

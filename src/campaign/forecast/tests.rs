@@ -1,0 +1,355 @@
+//! Forecasts from seeded traffic, compared with what the real contest makes of later traffic.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{counts::draw, *};
+use crate::{
+    day::{DAY_MS, HOUR_MS},
+    guardrails::FrequencyLimit,
+    merge::{Offer, chance},
+    proto::{CountedRows, Counters, Spec, SurfaceOutcomes},
+    slate::{Organic, SlateRule},
+    token::{surface_hash, track_key},
+    traffic::Shape,
+};
+
+const START_MS: u64 = 20_000 * DAY_MS;
+const TRACKS: usize = 800;
+const CANDIDATES: usize = 50;
+const SLATE: SlateRule = SlateRule { length: 10, cutoff: 0.0, organic_depth: 0 };
+const STREAM_SHARE: f64 = 0.6;
+
+type Change = fn(&mut Campaign);
+
+/// Two nodes, and the traffic that they get.
+struct World {
+    now_ms: u64,
+    draws: u64,
+    /// The time between two requests.
+    every_ms: u64,
+    /// The standard deviation by which the logarithm of a track's popularity changes in a week.
+    drift: f64,
+    keys: Vec<u64>,
+    popularity: Vec<f64>,
+    stream_shares: Vec<f64>,
+    listeners: u64,
+    nodes: [Counts; 2],
+}
+
+impl World {
+    fn new(every_ms: u64, drift: f64) -> Self {
+        let mut world = Self {
+            now_ms: START_MS,
+            draws: 0,
+            every_ms,
+            drift,
+            keys: (0..TRACKS).map(|track| track_key(format!("t{track}"))).collect(),
+            popularity: (0..TRACKS).map(|track| (track as f64 + 30.0).powf(-0.7)).collect(),
+            stream_shares: Vec::new(),
+            listeners: 1 << 40,
+            nodes: [Counts::new(10_000), Counts::new(10_000)],
+        };
+        world.stream_shares = (0..TRACKS).map(|_| STREAM_SHARE * (1.0 + 0.1 * world.normal())).collect();
+        let outcomes = SurfaceOutcomes { offers: 1e4, claims: 1e4, streams: 6e3, skips: 4e3, ..Default::default() };
+        world.nodes[0].add_outcomes(START_MS, &[(1, outcomes)]);
+        world
+    }
+
+    fn seed(&mut self) -> u64 {
+        self.draws += 1;
+        chance(self.draws, 7)
+    }
+
+    fn uniform(&mut self) -> f64 {
+        draw(self.seed(), 0).into()
+    }
+
+    fn normal(&mut self) -> f64 {
+        (0..12).map(|_| self.uniform()).sum::<f64>() - 6.0
+    }
+
+    /// Calls `serve` with the tracks and the relevances of each further request.
+    fn requests(&mut self, count: u64, mut serve: impl FnMut(&mut Self, &[usize], &[f64])) {
+        let mut cumulative: Vec<f64> = Vec::new();
+        for number in 0..count {
+            if number.is_multiple_of(100) {
+                let deviation = self.drift * (100.0 * self.every_ms as f64 / (7 * DAY_MS) as f64).sqrt();
+                let steps: Vec<f64> = (0..TRACKS).map(|_| (deviation * self.normal()).exp()).collect();
+                self.popularity.iter_mut().zip(steps).for_each(|(popularity, step)| *popularity *= step);
+                cumulative.clone_from(&self.popularity);
+                (1..TRACKS).for_each(|track| cumulative[track] += cumulative[track - 1]);
+            }
+            self.now_ms += self.every_ms;
+            let mut tracks: Vec<usize> = Vec::new();
+            while tracks.len() < CANDIDATES {
+                let drawn = self.uniform() * cumulative[TRACKS - 1];
+                let track = cumulative.partition_point(|sum| *sum <= drawn).min(TRACKS - 1);
+                if !tracks.contains(&track) {
+tracks.push(track);
+}
+            }
+            let relevances: Vec<f64> = tracks.iter().map(|_| (0.4 * self.normal()).exp()).collect();
+            serve(self, &tracks, &relevances);
+        }
+    }
+
+    /// Counts requests. A quarter of them come from Germany, and the others from Sweden.
+    fn count(&mut self, count: u64, rule: SlateRule) {
+        let mut uncounted = [0u64; 2];
+        self.requests(count, |world, tracks, relevances| {
+            let (node, seed, listener) = (world.seed() as usize % 2, world.seed(), world.seed() % world.listeners);
+            let keys: Vec<u64> = tracks.iter().map(|track| world.keys[*track]).collect();
+            let request = Request {
+                now_ms: world.now_ms,
+                seed,
+                listener,
+                surface: "radio",
+                slot: 1,
+                market: if seed.is_multiple_of(4) { *b"DE" } else { *b"SE" },
+                has_offers: rule.length > 0,
+                tracks: &keys,
+                relevances,
+                typical_relevance: 1.0,
+                organic: &Organic::new(rule, relevances),
+                skipped: &[],
+                room: if rule.length > 0 { rule.length } else { 1 },
+            };
+            uncounted[node] += 1;
+            if let Some(weight) = request_weight(keys.len(), world.nodes[node].thinning(), seed) {
+                world.nodes[node].count(&request, weight, std::mem::take(&mut uncounted[node]));
+            }
+        });
+    }
+
+    /// A campaign without a goal, for the next requests.
+    fn campaign(&self, tracks: impl IntoIterator<Item = usize>, requests: u64) -> Campaign {
+        let spec = Spec {
+            tracks: tracks.into_iter().map(|track| format!("t{track}")).collect(),
+            end_ms: self.now_ms + requests * self.every_ms,
+            budget_micros: 1 << 50,
+            price_micros: 1_000,
+            boost_cap: 0.3,
+            expected_billable_share: 0.5,
+            ..Spec::default()
+        };
+        Campaign::new(&spec, (0, Counters::default()), |_| true, Arc::new(Shape::flat()), self.now_ms)
+    }
+
+    fn market(&self, campaigns: Vec<Campaign>) -> Market {
+        Market {
+            now_ms: self.now_ms,
+            question: Question::Booking,
+            asked: campaigns.len(),
+            campaigns,
+            bystanders: Vec::new(),
+            cost_limits: BTreeMap::new(),
+            protects_rivals: true,
+            week: Arc::new(Shape::flat()),
+        }
+    }
+
+    fn evidence(&self) -> Evidence {
+        let mut evidence = Evidence::default();
+        for node in &self.nodes {
+            let (traffic, mut rows) = (node.summary(self.now_ms, 20_000), CountedRows::default());
+            node.rows(&self.keys, &mut rows);
+            evidence.add_sources(traffic.clone());
+            evidence.add_windows(traffic);
+            evidence.add_rows(&rows, 0, usize::MAX);
+        }
+        evidence
+    }
+
+    /// The plays of each track and the mean listener cost, if the `promoted` tracks all have this boost.
+    fn run(&mut self, count: u64, promoted: impl Fn(usize) -> bool, boost: f64) -> (Vec<f64>, f64) {
+        let (mut plays, mut cost) = (vec![0.0f64; TRACKS], 0.0f64);
+        self.requests(count, |world, tracks, relevances| {
+            let organic = Organic::new(SLATE, relevances);
+            let bids = (0..tracks.len() as u32)
+                .filter(|at| promoted(tracks[*at as usize]) && !organic.contains(*at, relevances[*at as usize]))
+                .map(|candidate| Offer { candidate, place: 0, campaign: 0, score: boost, price_micros: 1, chance: 0 });
+            let contest = organic.contest(relevances, &Vec::from_iter(bids), 10, |at| promoted(tracks[at as usize]));
+            cost += contest.cost(relevances, &contest.winners) / count as f64;
+            for track in contest.winners.iter().map(|winner| tracks[winner.candidate as usize]) {
+                plays[track] += f64::from(world.uniform() < world.stream_shares[track]);
+            }
+        });
+        (plays, cost)
+    }
+}
+
+fn expected(prediction: &Prediction) -> f64 {
+    prediction.supply.expect("there is enough traffic").expected
+}
+
+#[track_caller]
+fn assert_near(value: f64, wanted: f64, tolerance: f64) {
+    assert!((value - wanted).abs() <= tolerance * wanted, "{value} instead of {wanted}");
+}
+
+#[test]
+fn about_four_of_five_intervals_hold_on_any_time_scale_and_under_drift() {
+    let mut found = Vec::new();
+    // Three minutes predict two, or three weeks predict two.
+    for (every_ms, drift) in [(20, 0.0), (200_000, 0.0), (200_000, 0.15), (200_000, 0.3)] {
+        let mut world = World::new(every_ms, drift);
+        world.count(9_000, SLATE);
+        let campaigns = (0..200).map(|number| world.campaign([4 * number], 6_000)).collect();
+        let answer = predict(&world.evidence(), &world.market(campaigns));
+        let (plays, _) = world.run(6_000, |track| track.is_multiple_of(4), 0.3);
+        let holds = |(prediction, plays): &(&Prediction, &f64)| {
+            prediction.supply.is_some_and(|supply| (supply.low..=supply.high).contains(*plays))
+        };
+        let held = answer.predictions.iter().zip(plays.iter().step_by(4)).filter(holds).count();
+        found.push((every_ms, drift, held, answer.predictions.iter().map(expected).sum::<f64>() / plays.iter().sum::<f64>()));
+    }
+    let is_good = |(_, _, held, total): &(u64, f64, usize, f64)| (144..=176).contains(held) && (total - 1.0).abs() < 0.07;
+    assert!(found.iter().all(is_good), "{found:?}");
+}
+
+#[test]
+fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let mut market = world.market(vec![world.campaign((0..TRACKS).step_by(4), 4_000)]);
+    let evidence = world.evidence();
+    let (plays, cost) = world.run(4_000, |track| track.is_multiple_of(4), 0.1);
+    market.campaigns[0].bidder.is_opt_in = true;
+    assert_eq!(expected(&predict(&evidence, &market).predictions[0]), 0.0, "opt-ins need a limit");
+    market.cost_limits.insert(surface_hash("radio"), cost);
+    for is_opt_in in [true, false] {
+        market.campaigns[0].bidder.is_opt_in = is_opt_in;
+        let prediction = &predict(&evidence, &market).predictions[0];
+        assert_eq!(prediction.limit, Limit::ListenerCost);
+        assert_near(expected(prediction), plays.iter().sum(), 0.1);
+    }
+
+    // A paid campaign that uses up the limit leaves next to nothing to an opt-in, and loses to another campaign.
+    let paid = world.campaign((1..TRACKS).step_by(4), 0).bidder;
+    market.bystanders.push(Bystander { bidder: Bidder { start_ms: 0, end_ms: u64::MAX, ..paid }, boost: 1.0 });
+    let answer = predict(&evidence, &market);
+    assert!(answer.bystander_loss > 0.2 * plays.iter().sum::<f64>(), "{}", answer.bystander_loss);
+    market.campaigns[0].bidder.is_opt_in = true;
+    assert!(expected(&predict(&evidence, &market).predictions[0]) < 0.25 * plays.iter().sum::<f64>());
+}
+
+#[test]
+fn each_restriction_takes_its_share_and_is_named() {
+    let mut world = World::new(20, 0.0);
+    world.listeners = 50;
+    world.count(4_000, SLATE);
+    let (evidence, usual) = (world.evidence(), world.campaign(0..10, 4_000));
+    let forecast = |change: Change| {
+        let mut campaign = usual.clone();
+        change(&mut campaign);
+        predict(&evidence, &world.market(vec![campaign])).predictions.remove(0)
+    };
+    let all = expected(&forecast(|_| {}));
+    let cases: [(Change, Limit, f64); 10] = [
+        (|_| {}, Limit::Traffic, all),
+        (|it| it.goal_plays = 100.0, Limit::Budget, all),
+        (|it| it.capped_plays = 100.0, Limit::DailyCap, 100.0),
+        (|it| it.bidder.markets = vec![market_code(*b"DE")], Limit::Markets, all / 4.0),
+        (|it| it.bidder.surfaces = vec![surface_hash("raido")], Limit::Surfaces, 0.0),
+        (|it| it.bidder.boost_cap = 0.05, Limit::BoostCap, all / 6.0),
+        (|it| it.bidder.relevance_floor = 50.0, Limit::RelevanceFloor, 0.0),
+        (|it| it.frequency = FrequencyLimit { cap: 2, window_ms: HOUR_MS }, Limit::FrequencyCap, 100.0 * STREAM_SHARE),
+        (|it| it.excluded = it.bidder.tracks.split_off(2), Limit::Blocked, all / 4.6),
+        (|it| it.bidder.end_ms = 0, Limit::NotRunning, 0.0),
+    ];
+    let found = cases.map(|(change, limit, plays)| (forecast(change), limit, plays));
+    let found = found.map(|(prediction, limit, plays)| (prediction.limit, limit, expected(&prediction), plays));
+    let is_right = |(named, limit, got, plays): &(Limit, Limit, f64, f64)| named == limit && (got - plays).abs() <= plays / 4.0;
+    assert!(found.iter().all(is_right), "{found:?}");
+
+    let new = forecast(|it| it.bidder.tracks = vec![1]);
+    assert_eq!((new.limit, new.supply, new.tracks[0].is_seen), (Limit::TooLittleTraffic, None, false));
+    let like = forecast(|it| (it.like, it.bidder.tracks) = (Some(it.bidder.tracks[0]), vec![1]));
+    let older = forecast(|it| it.bidder.tracks.truncate(1));
+    assert_near(expected(&like), expected(&older), 0.01);
+    assert!(like.deliverable_plays < 0.8 * older.deliverable_plays, "a comparison is less certain");
+}
+
+#[test]
+fn a_higher_price_takes_a_rivals_plays_and_a_lower_one_gets_the_rest() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let (evidence, usual) = (world.evidence(), world.campaign(0..3, 4_000));
+    let all = expected(&predict(&evidence, &world.market(vec![usual.clone()])).predictions[0]);
+    // The rival's goal and whether it is replaced, the new price, the new campaign's plays, and the rival's loss.
+    for (goal, is_replaced, price_micros, plays, loss) in [
+        (0.4, false, 2_000, 1.0, 0.4),
+        (0.4, false, 500, 0.6, 0.0),
+        (0.3, false, 1_000, 0.7, 0.0),
+        (9.0, false, 1_000, 0.5, 0.5),
+        (0.4, true, 500, 1.0, 0.0),
+    ] {
+        let new = Campaign { bidder: Bidder { price_micros, ..usual.bidder.clone() }, ..usual.clone() };
+        let rival = Campaign { goal_plays: goal * all, is_replaced, ..usual.clone() };
+        let answer = predict(&evidence, &Market { asked: 1, ..world.market(vec![new, rival]) });
+        let found = (expected(&answer.predictions[0]) / all, answer.losses[0] / all);
+        assert!((found.0 - plays).abs() < 0.05 && (found.1 - loss).abs() < 0.05, "{found:?} at {price_micros}");
+    }
+}
+
+#[test]
+fn without_a_slate_every_candidate_can_win_until_the_slots_are_full() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SlateRule::default());
+    let evidence = world.evidence();
+    let plays = |tracks: usize| expected(&predict(&evidence, &world.market(vec![world.campaign(0..tracks, 4_000)])).predictions[0]);
+    let share = CANDIDATES as f64 * world.popularity[0] / world.popularity.iter().sum::<f64>();
+    assert_near(plays(1), 4_000.0 * (1.0 - (-share).exp()) * STREAM_SHARE, 0.12);
+    assert_near(plays(300), 4_000.0 * STREAM_SHARE, 0.12);
+}
+
+#[test]
+fn a_sudden_hit_is_forecast_from_its_latest_traffic() {
+    let mut world = World::new(200_000, 0.0);
+    world.count(7_000, SLATE);
+    world.popularity[700] *= 10.0;
+    world.count(1_800, SLATE);
+    let answer = predict(&world.evidence(), &world.market(vec![world.campaign([700], 4_000)]));
+    let (plays, _) = world.run(4_000, |track| track == 700, 0.3);
+    assert_near(expected(&answer.predictions[0]), plays[700], 0.35);
+}
+
+#[test]
+fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_now() {
+    let (mut counts, relevances, organic) = (Counts::new(2_048), [1.0; 40], Organic::default());
+    let frequent = |quarter: u64, number: u64| chance(quarter, number % 300);
+    let requests: u64 = 365 * 48;
+    for number in 0..requests {
+        let track = |at: u64| if at < 20 { frequent(4 * number / requests, 20 * number + at) } else { chance(!number, at) };
+        let rare_surface = number.to_string();
+        let request = Request {
+            now_ms: START_MS + number * HOUR_MS / 2,
+            seed: chance(number, 1 << 40),
+            listener: number,
+            surface: if number.is_multiple_of(50) { &rare_surface } else { "radio" },
+            slot: 1,
+            market: *b"SE",
+            has_offers: true,
+            tracks: &Vec::from_iter((0..40).map(track)),
+            relevances: &relevances,
+            typical_relevance: 1.0,
+            organic: &organic,
+            skipped: &[],
+            room: 1,
+        };
+        counts.count(&request, 1.0, 1);
+    }
+    assert_eq!(counts.row_count(), 2_048);
+    assert!(counts.stored().sources.len() <= 128 && (0.1..0.5).contains(&counts.fill()), "{}", counts.fill());
+
+    let mut restored = Counts::restore(counts.stored().clone(), 2_048, START_MS).expect("has this form");
+    (0..PARTS).for_each(|part| restored.restore_rows(&counts.stored_rows(part)));
+    let [rows, restored_rows] = [counts, restored].map(|counts| {
+        let mut rows = CountedRows::default();
+        counts.rows(&Vec::from_iter((0..300).map(|number| frequent(3, number))), &mut rows);
+        rows
+    });
+    assert_eq!(rows, restored_rows);
+    let useful = rows.rows.as_chunks::<{ row::ROW_BYTES }>().0.iter().filter(|row| row::Row::read(row).weight() > 20.0);
+    assert_eq!(useful.count(), 300);
+}

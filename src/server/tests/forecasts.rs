@@ -1,0 +1,154 @@
+//! Forecasts from the counts of several nodes, and what a label's token learns from them.
+
+use std::sync::Arc;
+
+use andante_api::v1::{self, ForecastLimit};
+use andante_client::{Client, ClientConfig};
+use andante_server::{access::OPERATOR_TOKEN_FILE, node::Node, settings::Settings};
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, spec},
+    trio::{NODES, Trio},
+};
+use tokio::time::{Duration, Instant, sleep};
+
+const REQUESTS: u64 = 30;
+
+/// A request for a slate of one track. The track `near` needs a boost of 0.11, and `far` needs 4.
+fn request() -> v1::ScoreRequest {
+    v1::ScoreRequest {
+        listener_id: "anna".into(),
+        surface: "radio".into(),
+        market: "SE".into(),
+        track_ids: ["first", "near", "far"].map(String::from).into(),
+        relevances: vec![1.0, 0.9, 0.2],
+        offers: true,
+        slate_length: 1,
+        ..Default::default()
+    }
+}
+
+/// Sends requests that count, and as many previews and dry runs. The pauses give them a rate.
+async fn send_traffic(node: &Node) {
+    for _ in 0..REQUESTS {
+        let (preview, dry_run) = (v1::ScoreRequest { offers: false, ..request() }, v1::ScoreRequest { dry_run: true, ..request() });
+        for request in [request(), preview, dry_run] {
+            node.router().score(&request, Instant::now() + TIMEOUT).await;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn client(address: std::net::SocketAddr, token: Option<&str>) -> Client {
+    let config = ClientConfig::new([address.to_string()]);
+    Client::production(ClientConfig { token: token.map(|token| token.trim().to_owned()), ..config }).expect("a client")
+}
+
+fn planned(name: &str, track: &str) -> v1::ForecastCampaignsRequest {
+    let spec = v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 0, ..spec(name) };
+    v1::ForecastCampaignsRequest { spec: Some(spec), ..Default::default() }
+}
+
+async fn forecast(client: &Client, campaigns: &[v1::ForecastCampaignsRequest]) -> v1::ForecastCampaignsResponse {
+    client.forecast_campaigns(campaigns.into()).await.expect("forecasts")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_they_are_missing() {
+    let mut trio = Trio::start(1).await;
+    let serve_only = trio.add_serve_only().await;
+    let api = trio.serve(0).await;
+    let client = client(api.addr, None);
+    let before = forecast(&client, &[planned("a", "near")]).await;
+    assert_eq!(before.forecasts[0].limit(), ForecastLimit::TooLittleTraffic);
+    for node in (0..NODES).chain([serve_only]) {
+        send_traffic(trio.node(node)).await;
+    }
+    let mut mistyped = planned("d", "near");
+    mistyped.spec.as_mut().expect("is set").surfaces = vec!["raido".into()];
+    let like = v1::ForecastCampaignsRequest { like_track_id: "near".into(), ..planned("e", "new") };
+    let sheet = [planned("a", "near"), planned("b", "far"), planned("c", "naer"), mistyped, like];
+    let complete = async || loop {
+        let answer = forecast(&client, &sheet).await;
+        if answer.basis.as_ref().is_some_and(|basis| basis.missing_nodes.is_empty() && basis.sampled_requests == 4 * REQUESTS) {
+            break answer.forecasts;
+        }
+        tokio::task::yield_now().await;
+    };
+    let all = tokio::time::timeout(TIMEOUT, complete()).await.expect("all nodes answer");
+    let limits: Vec<_> = all.iter().map(v1::Forecast::limit).collect();
+    use ForecastLimit::*;
+    assert_eq!(limits[1..4], [BoostCap, TooLittleTraffic, Surfaces], "{all:?}");
+    assert!(all[0].low_plays > 0 && all[0].deliverable_micros == all[0].low_plays * 1_000, "{:?}", all[0]);
+    let gaps: Vec<_> = all.iter().map(|one| one.gaps.clone().unwrap_or_default()).collect();
+    assert_eq!((&gaps[2].unseen_tracks[0][..], &gaps[3].unseen_surfaces[0][..]), ("naer", "raido"));
+    assert!(gaps[4].like_track_count == 1 && all[4].expected_plays > 0, "{:?}", all[4]);
+
+    let stopped = trio.node(2).info().node_id;
+    trio.stop(2).await;
+    let basis = forecast(&client, &sheet).await.basis.expect("is set");
+    assert_eq!((basis.missing_nodes, basis.sampled_requests), (vec![stopped], 3 * REQUESTS));
+    trio.run(2).await;
+    tokio::time::timeout(TIMEOUT, complete()).await.expect("the counts are back");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_of_an_earlier_release_are_named_as_missing() {
+    let trio = Trio::of_level(4, 1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let answer = forecast(&client(api.addr, None), &[planned("a", "near")]).await;
+    assert_eq!(answer.basis.expect("is set").missing_nodes.len(), NODES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() {
+    let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
+    let secret = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
+    let operator = client(served.grpc, Some(&secret));
+    let roles = vec![v1::Role::Reader.into()];
+    let token = v1::CreateTokenRequest { name: "label".into(), roles, owners: vec!["label".into()], ..Default::default() };
+    let label = client(served.grpc, Some(&operator.create_token(token).await.expect("creates").token));
+    send_traffic(&served.node).await;
+    let rival = v1::CampaignSpec { owner: "rival".into(), budget_micros: 270_000, price_micros: 900, ..spec("secret") };
+    let rival = Some(v1::CampaignSpec { track_ids: vec!["near".into()], ..rival });
+    let create = v1::CreateCampaignRequest { request_id: "create".into(), spec: rival };
+    operator.create_campaign(create).await.expect("creates");
+
+    // The rival's flight ends before the new one, whose higher price takes all its plays.
+    let new = [planned("a", "near")];
+    let loss = forecast(&operator, &new).await.loss.expect("is set");
+    assert_eq!((loss.plays, &loss.campaigns[0].name[..], loss.campaigns[0].micros), (300, "secret", 270_000));
+    let answer = forecast(&label, &new).await;
+    assert_eq!(answer.loss, Some(v1::ForecastLoss { plays: 300, campaigns: Vec::new() }));
+    let paths = vec!["budget_micros".to_owned()];
+    let cut = v1::CampaignSpec { budget_micros: 180_000, ..spec("secret") };
+    let update = v1::UpdateCampaignRequest { spec: Some(cut), update_mask: Some(prost_types::FieldMask { paths }), ..Default::default() };
+    operator.update_campaign(update).await.expect("updates");
+    assert_eq!(forecast(&operator, &new).await.loss.expect("is set").plays, 200);
+    assert_eq!(forecast(&label, &new).await.loss, answer.loss, "both budgets look the same");
+
+    // The edit replaces the campaign, so that it does not compete with itself.
+    let name = Some(v1::CampaignSpec { name: "secret".into(), ..Default::default() });
+    let given = Some(prost_types::FieldMask { paths: vec!["name".into()] });
+    let edit = v1::ForecastCampaignsRequest { spec: name, given, update: true, ..Default::default() };
+    let answer = forecast(&operator, &[edit]).await;
+    let edited = &answer.forecasts[0];
+    assert_eq!((edited.is_edit, edited.limit(), edited.expected_plays), (true, ForecastLimit::Budget, 200));
+    assert_eq!(answer.loss, Some(v1::ForecastLoss::default()));
+
+    let track = |(id, owner): (&str, &str)| v1::TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..Default::default() };
+    let tracks = [("near", "rival"), ("far", "label")].map(track).into();
+    operator.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
+    let foreign = forecast(&label, &new).await.forecasts.remove(0);
+    assert_eq!((foreign.limit(), foreign.high_plays), (ForecastLimit::Blocked, 0));
+    let like = v1::ForecastCampaignsRequest { like_track_id: "near".into(), ..planned("a", "far") };
+    label.forecast_campaigns(Arc::from([like])).await.expect_err("the older track is not the label's");
+    let suggest = |owner: &str| v1::SuggestTracksRequest { owner: owner.into(), ..Default::default() };
+    let suggested = operator.suggest_tracks(suggest("rival")).await.expect("suggests").tracks;
+    assert_eq!((suggested.len(), &suggested[0].track_id[..], suggested[0].is_promoted), (1, "near", true));
+    let own = label.suggest_tracks(v1::SuggestTracksRequest { track_ids: vec!["near".into(), "far".into()], ..suggest("") });
+    let own = own.await.expect("suggests");
+    assert_eq!((own.tracks.len(), own.compared_tracks), (0, 1));
+    let opt_in = label.forecast_opt_in(v1::PlannedOptIn { all_tracks: true, ..Default::default() }, Arc::from([]));
+    let opt_in = opt_in.await.expect("forecasts");
+    assert_eq!((opt_in.track_count, opt_in.expected_plays), (1, 0));
+}
