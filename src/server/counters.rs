@@ -83,7 +83,8 @@ impl Counters {
     ) -> Arc<Self> {
         let (file, now_ms) = (data_dir.join(FILE), clock.now_ms());
         let path = file.clone();
-        let counts = match blocking.call(move || (rows_max > 0).then(|| read(&path, rows_max, now_ms))).await.flatten() {
+        let counts = match blocking.call(move || (rows_max > 0).then(|| read(&path, rows_max, now_ms))).await.flatten()
+        {
             Some(Ok(counts)) => counts,
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
                 let file = file.display();
@@ -112,7 +113,8 @@ impl Counters {
             return;
         }
         self.requests.fetch_add(1, Relaxed);
-        if let Some(weight) = request_weight(request.tracks.len(), f32::from_bits(self.thinning.load(Relaxed)), request.seed)
+        if let Some(weight) =
+            request_weight(request.tracks.len(), f32::from_bits(self.thinning.load(Relaxed)), request.seed)
             && let Some(mut counts) = self.counts.try_lock()
         {
             counts.count(request, weight, self.requests.swap(0, Relaxed));
@@ -221,7 +223,8 @@ impl Counters {
 
 fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
     let mut file = BufReader::new(File::open(file)?);
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged, or another version has written it");
+    let damaged =
+        || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged, or another version has written it");
     let mut block = |number: usize| -> io::Result<Vec<u8>> {
         let (mut length, mut checksum, mut block) = ([0; 8], [0; 8], Vec::new());
         file.read_exact(&mut length).and_then(|()| file.read_exact(&mut checksum)).map_err(|_| damaged())?;

@@ -99,7 +99,8 @@ impl Campaign {
             spec.tracks.iter().filter(|id| allowed(id) == is_allowed).map(track_key).collect()
         };
         let plays = |micros: u64| (micros / spec.price_micros.max(1)) as f64;
-        let capped_from = |ms: u64| spec.daily_cap_micros.saturating_mul(spec.end_ms.saturating_sub(ms).div_ceil(DAY_MS));
+        let capped_from =
+            |ms: u64| spec.daily_cap_micros.saturating_mul(spec.end_ms.saturating_sub(ms).div_ceil(DAY_MS));
         let capped_micros = capped_from(spec.start_ms).saturating_sub(settled_micros).min(capped_from(now_ms));
         let bills_impressions = spec.billable() == Kind::Impression;
         let ended = counters.released.saturating_sub(counters.held_out) + counters.expired;

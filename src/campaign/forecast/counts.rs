@@ -154,7 +154,8 @@ impl SurfaceOutcomes {
     /// Fades these counts, and adds others.
     pub(super) fn add(&mut self, decay: f64, other: &Self) {
         let Self { offers, claims, slots, streams, impressions, skips, unused } = self;
-        let added = [other.offers, other.claims, other.slots, other.streams, other.impressions, other.skips, other.unused];
+        let added =
+            [other.offers, other.claims, other.slots, other.streams, other.impressions, other.skips, other.unused];
         for (count, added) in [offers, claims, slots, streams, impressions, skips, unused].into_iter().zip(added) {
             *count = *count * decay + added;
         }
@@ -165,7 +166,8 @@ impl CountedTraffic {
     /// Adds the time since the previous request to the current window.
     fn observe_until(&mut self, now_ms: u64) {
         let before_ms = std::mem::replace(&mut self.until_ms, now_ms);
-        let (Some(window), gap_ms @ 1..=GAP_MAX_MS) = (self.windows.last_mut(), now_ms.saturating_sub(before_ms)) else {
+        let (Some(window), gap_ms @ 1..=GAP_MAX_MS) = (self.windows.last_mut(), now_ms.saturating_sub(before_ms))
+        else {
             return;
         };
         let (gap, middle_ms) = (gap_ms as f64, (before_ms + gap_ms / 2) as f64);
@@ -302,7 +304,8 @@ impl Counts {
                     true => need(relevance, cutoff) as f32,
                     false => need_without_slate(bounded(relevance / typical_relevance) as f32),
                 };
-                if relevance.is_nan() || needed >= BOOST_CAP_MAX as f32 || request.skipped.binary_search(&track).is_ok() {
+                if relevance.is_nan() || needed >= BOOST_CAP_MAX as f32 || request.skipped.binary_search(&track).is_ok()
+                {
                     continue;
                 }
                 if let Some(slate) = &mut slate {
@@ -406,9 +409,9 @@ impl Counts {
     /// The share of the table that is taken by rows with enough samples for a forecast. Near 1, it loses useful rows.
     pub fn fill(&self) -> f64 {
         let useful = self.traffic.windows.iter().map(CountedWindow::sample_weight).fold(1.0, f64::max) * USEFUL_SAMPLES;
-        let (all, good) = self
-            .inspected()
-            .fold((0.0f64, 0.0f64), |(all, good), row| (all + 1.0, good + f64::from(f64::from(row.weight()) >= useful)));
+        let (all, good) = self.inspected().fold((0.0f64, 0.0f64), |(all, good), row| {
+            (all + 1.0, good + f64::from(f64::from(row.weight()) >= useful))
+        });
         good / all.max(1.0) * self.row_count() as f64 / self.table.rows_max().max(1) as f64
     }
 

@@ -88,7 +88,8 @@ impl Evidence {
             sums.zip(row.windows.iter().chain(&row.bands)).for_each(|(sum, weight)| *sum += weight);
             // The small entries of a full list are a sample of many markets, so half of each is spread over all.
             let unsure = row.market_weights.into_iter().fold(f32::INFINITY, f32::min) / 2.0;
-            for (market, weight) in row.markets.into_iter().zip(row.market_weights).filter(|(_, weight)| *weight > 0.0) {
+            for (market, weight) in row.markets.into_iter().zip(row.market_weights).filter(|(_, weight)| *weight > 0.0)
+            {
                 pooled.anywhere += unsure;
                 match pooled.markets.iter_mut().find(|(listed, _)| *listed == market) {
                     Some((_, sum)) => *sum += weight - unsure,

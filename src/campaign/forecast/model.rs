@@ -155,7 +155,8 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
 fn bystander_loss(solver: &Solver, without: &Solution, with: &Solution) -> f64 {
     let (market, yields) = (solver.market, &solver.supplies[0].yields);
     let flights = market.campaigns[..market.asked].iter().map(|campaign| &campaign.bidder);
-    let (start_ms, end_ms) = flights.fold((u64::MAX, 0), |(from, to), one| (from.min(one.start_ms), to.max(one.end_ms)));
+    let (start_ms, end_ms) =
+        flights.fold((u64::MAX, 0), |(from, to), one| (from.min(one.start_ms), to.max(one.end_ms)));
     let requests = solver.history.requests(&solver.history.period(&market.week, start_ms, end_ms));
     let paced = (without.bystanders[0] * (1.0 - RESPONSE_ERROR) - with.bystanders[0]).max(0.0);
     let billed: f64 = solver.sources.iter().zip(yields).map(|(all, one)| all.share * one.claimed * one.billable).sum();

@@ -93,7 +93,8 @@ impl Replay {
         let (bidders, campaigns) = (market.bidders(), market.campaigns.len());
         let mut holders: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
         for (number, bidder) in bidders.iter().enumerate() {
-            let uses_like = supplies.get(number).is_some_and(|supply| supply.samples.iter().any(|(_, is_like)| *is_like));
+            let uses_like =
+                supplies.get(number).is_some_and(|supply| supply.samples.iter().any(|(_, is_like)| *is_like));
             let like = market.campaigns.get(number).and_then(|campaign| campaign.like).filter(|_| uses_like);
             bidder.tracks.iter().copied().chain(like).for_each(|track| holders.entry(track).or_default().push(number));
         }
@@ -128,7 +129,13 @@ impl Replay {
                     seen[band] += 1;
                     if seen[band].is_multiple_of(counts[band].div_ceil(PROBES_MAX)) {
                         slate.probes.push((candidate, band));
-                        probed.push((number, needed, value, sampled.typical_relevance, counts[band].div_ceil(PROBES_MAX)));
+                        probed.push((
+                            number,
+                            needed,
+                            value,
+                            sampled.typical_relevance,
+                            counts[band].div_ceil(PROBES_MAX),
+                        ));
                     }
                     for bidder in holders_of(track).take(BIDDERS_MAX) {
                         let is_admitted = bidders[bidder].admits(value, sampled.typical_relevance);
@@ -227,7 +234,8 @@ impl Slate {
             }
             played.hurdles.truncate(if round < rounds { usize::MAX } else { self.room - earlier });
             let lowest = played.hurdles.first().map_or(f32::INFINITY, |(value, _)| *value);
-            for (at, bid) in self.bids.iter().enumerate().filter(|(_, bid)| played.rounds[bid.candidate as usize] == 0) {
+            for (at, bid) in self.bids.iter().enumerate().filter(|(_, bid)| played.rounds[bid.candidate as usize] == 0)
+            {
                 let (its_round, boost) = boost(bid);
                 let strength = strength(self.has_slate, self.outside[bid.candidate as usize], boost);
                 if its_round != round || boost <= 0.0 || strength <= lowest {
@@ -240,7 +248,8 @@ impl Slate {
                     _ => played.winners.push((strength, at)),
                 }
             }
-            played.winners[earlier..].sort_unstable_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
+            played.winners[earlier..]
+                .sort_unstable_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
             let hurdles = &played.hurdles[..played.hurdles.len().min(self.room - earlier)];
             let contenders = &played.winners[earlier..];
             let entering = contenders.iter().zip(hurdles).take_while(|(bid, hurdle)| bid.0 > hurdle.0).count();
@@ -253,7 +262,8 @@ impl Slate {
                 (last_in, best_out) = (strength, best_out.max(hurdle));
             }
             played.cutoffs = [last_in.min(hurdles.get(entering).map_or(f32::INFINITY, |hurdle| hurdle.0)), best_out];
-            played.costs[usize::from(round) - 1] = if self.has_slate && self.value > 0.0 { lost / self.value } else { 0.0 };
+            played.costs[usize::from(round) - 1] =
+                if self.has_slate && self.value > 0.0 { lost / self.value } else { 0.0 };
             played.winners.truncate(earlier + entering);
             played.round = round;
         }

@@ -131,7 +131,8 @@ impl<'a> Solver<'a> {
         let supplies = Supply::of_all(evidence, &history, &sources, market);
         let (replay, bidders) = (Replay::new(market, &sources, &supplies), market.bidders());
         let paid = replay.slates.iter().flat_map(|slate| &slate.bids).map(|bid| bidders[bid.bidder].price_micros);
-        let (sum, count) = paid.filter(|price| *price > 0).fold((0.0f64, 0.0f64), |(sum, n), price| (sum + price as f64, n + 1.0));
+        let (sum, count) =
+            paid.filter(|price| *price > 0).fold((0.0f64, 0.0f64), |(sum, n), price| (sum + price as f64, n + 1.0));
         let price = |bidder: &&Bidder| match bidder.price_micros {
             price if price > 0 && count > 0.0 => (price as f64 * count / sum) as f32,
             _ => 1.0,
@@ -288,7 +289,8 @@ impl<'a> Solver<'a> {
     /// What a campaign gets while the others keep their boosts, with its plays by its own boost.
     fn standing(&self, number: usize, pass: &Pass, state: &State) -> (Standing, Curve) {
         let (campaign, supply) = (&self.market.campaigns[number], &self.supplies[number]);
-        let highest: Vec<f32> = (0..self.sources.len()).map(|source| self.limited(state, (number, source), TOP, 1.0)).collect();
+        let highest: Vec<f32> =
+            (0..self.sources.len()).map(|source| self.limited(state, (number, source), TOP, 1.0)).collect();
         // The tracks of a campaign can meet more competition than others, above all from each other.
         let bids = self.replay.bids[number].iter();
         let usual: f32 = bids.map(|(source, bands)| pass.reaches[*source].of(bands, highest[*source])).sum();

@@ -188,7 +188,11 @@ fn rivals(market: &Market, number: usize, holders: &[usize], source: &Source) ->
     let rival = |&other: &usize| {
         let rival = &market.campaigns[other].bidder;
         let shared_ms = own.end_ms.min(rival.end_ms).saturating_sub(own.start_ms.max(rival.start_ms));
-        if other == number || shared_ms == 0 || rival.price_micros < own.price_micros || !rival.has_surface(source.surface) {
+        if other == number
+            || shared_ms == 0
+            || rival.price_micros < own.price_micros
+            || !rival.has_surface(source.surface)
+        {
             return None;
         }
         let mut share = shared_ms as f64 / (own.end_ms - own.start_ms) as f64;

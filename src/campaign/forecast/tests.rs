@@ -85,8 +85,8 @@ impl World {
                 let drawn = self.uniform() * cumulative[TRACKS - 1];
                 let track = cumulative.partition_point(|sum| *sum <= drawn).min(TRACKS - 1);
                 if !tracks.contains(&track) {
-tracks.push(track);
-}
+                    tracks.push(track);
+                }
             }
             let relevances: Vec<f64> = tracks.iter().map(|_| (0.4 * self.normal()).exp()).collect();
             serve(self, &tracks, &relevances);
@@ -201,9 +201,15 @@ fn about_four_of_five_intervals_hold_on_any_time_scale_and_under_drift() {
             prediction.supply.is_some_and(|supply| (supply.low..=supply.high).contains(*plays))
         };
         let held = answer.predictions.iter().zip(plays.iter().step_by(4)).filter(holds).count();
-        found.push((every_ms, drift, held, answer.predictions.iter().map(expected).sum::<f64>() / plays.iter().sum::<f64>()));
+        found.push((
+            every_ms,
+            drift,
+            held,
+            answer.predictions.iter().map(expected).sum::<f64>() / plays.iter().sum::<f64>(),
+        ));
     }
-    let is_good = |(_, _, held, total): &(u64, f64, usize, f64)| (144..=176).contains(held) && (total - 1.0).abs() < 0.07;
+    let is_good =
+        |(_, _, held, total): &(u64, f64, usize, f64)| (144..=176).contains(held) && (total - 1.0).abs() < 0.07;
     assert!(found.iter().all(is_good), "{found:?}");
 }
 
@@ -259,7 +265,8 @@ fn each_restriction_takes_its_share_and_is_named() {
     ];
     let found = cases.map(|(change, limit, plays)| (forecast(change), limit, plays));
     let found = found.map(|(prediction, limit, plays)| (prediction.limit, limit, expected(&prediction), plays));
-    let is_right = |(named, limit, got, plays): &(Limit, Limit, f64, f64)| named == limit && (got - plays).abs() <= plays / 4.0;
+    let is_right =
+        |(named, limit, got, plays): &(Limit, Limit, f64, f64)| named == limit && (got - plays).abs() <= plays / 4.0;
     assert!(found.iter().all(is_right), "{found:?}");
 
     let new = forecast(|it| it.bidder.tracks = vec![1]);
@@ -297,7 +304,9 @@ fn without_a_slate_every_candidate_can_win_until_the_slots_are_full() {
     let mut world = World::new(20, 0.0);
     world.count(4_000, SlateRule::default());
     let evidence = world.evidence();
-    let plays = |tracks: usize| expected(&predict(&evidence, &world.market(vec![world.campaign(0..tracks, 4_000)])).predictions[0]);
+    let plays = |tracks: usize| {
+        expected(&predict(&evidence, &world.market(vec![world.campaign(0..tracks, 4_000)])).predictions[0])
+    };
     let share = CANDIDATES as f64 * world.popularity[0] / world.popularity.iter().sum::<f64>();
     assert_near(plays(1), 4_000.0 * (1.0 - (-share).exp()) * STREAM_SHARE, 0.12);
     assert_near(plays(300), 4_000.0 * STREAM_SHARE, 0.12);
@@ -320,7 +329,8 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
     let frequent = |quarter: u64, number: u64| chance(quarter, number % 300);
     let requests: u64 = 365 * 48;
     for number in 0..requests {
-        let track = |at: u64| if at < 20 { frequent(4 * number / requests, 20 * number + at) } else { chance(!number, at) };
+        let track =
+            |at: u64| if at < 20 { frequent(4 * number / requests, 20 * number + at) } else { chance(!number, at) };
         let rare_surface = number.to_string();
         let request = Request {
             now_ms: START_MS + number * HOUR_MS / 2,

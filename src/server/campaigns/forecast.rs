@@ -93,7 +93,11 @@ pub(crate) struct Basis {
 impl Campaigns {
     /// The further plays that each of these campaigns could get if its budget had no end. An entry is `None` with too
     /// little traffic. All are if more than a tenth of the nodes do not answer.
-    pub(super) async fn outlooks(&self, campaigns: &[Arc<proto::Campaign>], deadline: Instant) -> Vec<Option<Interval>> {
+    pub(super) async fn outlooks(
+        &self,
+        campaigns: &[Arc<proto::Campaign>],
+        deadline: Instant,
+    ) -> Vec<Option<Interval>> {
         let mut asked = Vec::new();
         for campaign in campaigns {
             checkpoint().await;
@@ -290,10 +294,12 @@ impl Campaigns {
         booked: &[Arc<proto::Campaign>],
         question: Question,
     ) -> (BTreeMap<u64, Bystander>, Vec<String>) {
-        let (booked, now_ms): (BTreeSet<u64>, _) = (booked.iter().map(|one| one.key).collect(), self.topology.clock.agreed_ms());
+        let (booked, now_ms): (BTreeSet<u64>, _) =
+            (booked.iter().map(|one| one.key).collect(), self.topology.clock.agreed_ms());
         let (mut from_ms, mut until_ms, mut for_opt_in) = (u64::MAX, 0, false);
         for Campaign { bidder, .. } in asked {
-            (from_ms, until_ms, for_opt_in) = (from_ms.min(bidder.start_ms), until_ms.max(bidder.end_ms), bidder.is_opt_in);
+            (from_ms, until_ms, for_opt_in) =
+                (from_ms.min(bidder.start_ms), until_ms.max(bidder.end_ms), bidder.is_opt_in);
         }
         let has_rivals = !for_opt_in && question != Question::Suggestion;
         let (mut rivals, mut rival_tracks) = (BTreeMap::<u64, String>::new(), 0);

@@ -77,7 +77,14 @@ impl Campaigns {
         cluster_settings: SettingsInForce,
         workload: Arc<Workload>,
     ) -> Arc<Self> {
-        Arc::new(Self { topology, settings, cluster_settings, workload, models: forecast::Models::default(), flags: attention::Flags::default() })
+        Arc::new(Self {
+            topology,
+            settings,
+            cluster_settings,
+            workload,
+            models: forecast::Models::default(),
+            flags: attention::Flags::default(),
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use andante_campaign::{
         NO_TRAFFIC_MS,
         projection::{Basis, Delivery, Estimate, Observed},
     },
+    forecast::Interval,
     history::Dimension,
     pacing::Settings,
     proto::{self, Change},
@@ -114,8 +115,8 @@ impl Campaigns {
         if campaigns.is_empty() || self.feature_level() < feature::ATTENTION {
             return vec![None; campaigns.len()];
         }
-        let _ = deadline;
-        vec![None; campaigns.len()]
+        let estimate = |Interval { low, expected, high }| Estimate { low, expected, high };
+        Box::pin(self.outlooks(campaigns, deadline)).await.into_iter().map(|plays| plays.map(estimate)).collect()
     }
 }
 

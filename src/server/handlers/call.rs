@@ -208,7 +208,9 @@ impl Deadline {
             | Method::ListSelectedArtists
             | Method::ListSelectedTracks
             | Method::ExportOptIns => (REPORT_DEADLINE_MS, DEADLINE_MAX),
-            Method::ForecastCampaigns | Method::ForecastOptIn | Method::SuggestTracks => (REPORT_DEADLINE_MS, DEADLINE_MAX),
+            Method::ForecastCampaigns | Method::ForecastOptIn | Method::SuggestTracks => {
+                (REPORT_DEADLINE_MS, DEADLINE_MAX)
+            }
             Method::PutTracks | Method::RemoveTracks | Method::ListTracks => (REPORT_DEADLINE_MS, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };

@@ -49,7 +49,8 @@ impl v1::forecast_service_server::ForecastService for ForecastHandler {
         let (api, (metadata, extensions, requests)) = (&*self.0, request.into_parts());
         let (credential, caller) = (Credential::of(&api.node, &metadata, &extensions), book_caller(&extensions));
         api.answer(Method::ForecastCampaigns, &metadata, "", |deadline| async move {
-            let tracks = |request: &v1::ForecastCampaignsRequest| request.spec.as_ref().map_or(0, |it| it.track_ids.len());
+            let tracks =
+                |request: &v1::ForecastCampaignsRequest| request.spec.as_ref().map_or(0, |it| it.track_ids.len());
             let requests = Box::pin(receive(requests, "spec", tracks)).await?;
             // The token may have been revoked while the messages arrived.
             credential.check()?;
@@ -93,8 +94,11 @@ async fn receive<M: Message + 'static>(
     tracks_of: impl Fn(&M) -> usize,
 ) -> Result<Vec<M>, ApiError> {
     let (job, mut all, mut tracks, mut bytes) = (Job::current().ok_or(ApiError::Internal)?, Vec::new(), 0, 0);
-    while let Some(request) = job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })? {
-        let request = request.map_err(|status| ApiError::invalid(field, format!("can't be read: {}", status.message())))?;
+    while let Some(request) =
+        job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })?
+    {
+        let request =
+            request.map_err(|status| ApiError::invalid(field, format!("can't be read: {}", status.message())))?;
         tracks += tracks_of(&request);
         bytes += request.encoded_len();
         all.push(request);

@@ -43,9 +43,9 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        forecast_service_server::ForecastServiceServer, opt_in_service_server::OptInServiceServer, outcome_service_server::OutcomeServiceServer,
-        owner_service_server::OwnerServiceServer, server_service_server::ServerServiceServer,
-        track_service_server::TrackServiceServer,
+        forecast_service_server::ForecastServiceServer, opt_in_service_server::OptInServiceServer,
+        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
+        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
     },
 };
 

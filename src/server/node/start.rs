@@ -93,7 +93,8 @@ impl Node {
         let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
         let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
         let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
-        let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone(), counters);
+        let topology =
+            Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone(), counters);
         let latest_ms = topology.shards.iter().map(|shard| shard.book().shard_time_ms()).max().unwrap_or(0);
         let purge_time =
             purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;

@@ -11,8 +11,9 @@ use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
 use super::{Router, mint::Token, sampling::measures_lift};
-use crate::{counters::Fate, 
+use crate::{
     cell::{Cell, ClaimRefused, WaitingClaim, track_key},
+    counters::Fate,
     exchange::Carried,
     feature,
     peer::v1 as peer,

@@ -96,8 +96,8 @@ impl Router {
         }
         for ((result, event), surface) in results.iter_mut().zip(&request.events).zip(surfaces) {
             if let Some(surface) = surface {
- self.count_outcome(surface, event, result);
- }
+                self.count_outcome(surface, event, result);
+            }
             if result.status() != OutcomeStatus::InvalidToken {
                 result.placement_id = placement_id::of_token(&event.token).unwrap_or_default();
             }

@@ -30,7 +30,8 @@ fn request() -> v1::ScoreRequest {
 /// Sends requests that count, and as many previews and dry runs. The pauses give them a rate.
 async fn send_traffic(node: &Node) {
     for _ in 0..REQUESTS {
-        let (preview, dry_run) = (v1::ScoreRequest { offers: false, ..request() }, v1::ScoreRequest { dry_run: true, ..request() });
+        let (preview, dry_run) =
+            (v1::ScoreRequest { offers: false, ..request() }, v1::ScoreRequest { dry_run: true, ..request() });
         for request in [request(), preview, dry_run] {
             node.router().score(&request, Instant::now() + TIMEOUT).await;
         }
@@ -69,7 +70,11 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     let sheet = [planned("a", "near"), planned("b", "far"), planned("c", "naer"), mistyped, like];
     let complete = async || loop {
         let answer = forecast(&client, &sheet).await;
-        if answer.basis.as_ref().is_some_and(|basis| basis.missing_nodes.is_empty() && basis.sampled_requests == 4 * REQUESTS) {
+        if answer
+            .basis
+            .as_ref()
+            .is_some_and(|basis| basis.missing_nodes.is_empty() && basis.sampled_requests == 4 * REQUESTS)
+        {
             break answer.forecasts;
         }
         tokio::task::yield_now().await;
@@ -105,7 +110,8 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     let secret = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
     let operator = client(served.grpc, Some(&secret));
     let roles = vec![v1::Role::Reader.into()];
-    let token = v1::CreateTokenRequest { name: "label".into(), roles, owners: vec!["label".into()], ..Default::default() };
+    let token =
+        v1::CreateTokenRequest { name: "label".into(), roles, owners: vec!["label".into()], ..Default::default() };
     let label = client(served.grpc, Some(&operator.create_token(token).await.expect("creates").token));
     send_traffic(&served.node).await;
     let rival = v1::CampaignSpec { owner: "rival".into(), budget_micros: 270_000, price_micros: 900, ..spec("secret") };
@@ -121,7 +127,11 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     assert_eq!(answer.loss, Some(v1::ForecastLoss { plays: 300, campaigns: Vec::new() }));
     let paths = vec!["budget_micros".to_owned()];
     let cut = v1::CampaignSpec { budget_micros: 180_000, ..spec("secret") };
-    let update = v1::UpdateCampaignRequest { spec: Some(cut), update_mask: Some(prost_types::FieldMask { paths }), ..Default::default() };
+    let update = v1::UpdateCampaignRequest {
+        spec: Some(cut),
+        update_mask: Some(prost_types::FieldMask { paths }),
+        ..Default::default()
+    };
     operator.update_campaign(update).await.expect("updates");
     assert_eq!(forecast(&operator, &new).await.loss.expect("is set").plays, 200);
     assert_eq!(forecast(&label, &new).await.loss, answer.loss, "both budgets look the same");
@@ -135,7 +145,11 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     assert_eq!((edited.is_edit, edited.limit(), edited.expected_plays), (true, ForecastLimit::Budget, 200));
     assert_eq!(answer.loss, Some(v1::ForecastLoss::default()));
 
-    let track = |(id, owner): (&str, &str)| v1::TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..Default::default() };
+    let track = |(id, owner): (&str, &str)| v1::TrackUpdate {
+        track_id: id.into(),
+        owner: Some(owner.into()),
+        ..Default::default()
+    };
     let tracks = [("near", "rival"), ("far", "label")].map(track).into();
     operator.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
     let foreign = forecast(&label, &new).await.forecasts.remove(0);
@@ -145,7 +159,8 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     let suggest = |owner: &str| v1::SuggestTracksRequest { owner: owner.into(), ..Default::default() };
     let suggested = operator.suggest_tracks(suggest("rival")).await.expect("suggests").tracks;
     assert_eq!((suggested.len(), &suggested[0].track_id[..], suggested[0].is_promoted), (1, "near", true));
-    let own = label.suggest_tracks(v1::SuggestTracksRequest { track_ids: vec!["near".into(), "far".into()], ..suggest("") });
+    let own =
+        label.suggest_tracks(v1::SuggestTracksRequest { track_ids: vec!["near".into(), "far".into()], ..suggest("") });
     let own = own.await.expect("suggests");
     assert_eq!((own.tracks.len(), own.compared_tracks), (0, 1));
     let opt_in = label.forecast_opt_in(v1::PlannedOptIn { all_tracks: true, ..Default::default() }, Arc::from([]));

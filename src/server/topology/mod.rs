@@ -79,7 +79,20 @@ impl Topology {
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
         let (blocked, decisions) = (Blocked::start(host.clone()), DecisionLog::new(metrics.clone()));
         let listener_costs = ListenerCosts::default();
-        Arc::new(Self { me, host, shards, catalog, blocked, decisions, listener_costs, counters, links, clock, metrics, ready })
+        Arc::new(Self {
+            me,
+            host,
+            shards,
+            catalog,
+            blocked,
+            decisions,
+            listener_costs,
+            counters,
+            links,
+            clock,
+            metrics,
+            ready,
+        })
     }
 
     /// The state that a shard's cells share on this node.

@@ -39,7 +39,8 @@ pub(super) async fn forecast(
     let names: Vec<&str> = requests.iter().filter(|request| edited(request)).map(name_of).collect();
     let mut found = Box::pin(api.node.campaigns().find_all(&names, deadline)).await.into_iter();
     let (mut plans, mut edits) = (Vec::new(), BTreeSet::new());
-    let in_call = |at: usize, error: ApiError| if requests.len() > 1 { of_campaign(at, &requests[at], error) } else { error };
+    let in_call =
+        |at: usize, error: ApiError| if requests.len() > 1 { of_campaign(at, &requests[at], error) } else { error };
     for (at, request) in requests.iter().enumerate() {
         checkpoint().await;
         let named = if edited(request) { found.next().transpose()? } else { None };
@@ -135,7 +136,9 @@ fn figures(plan: &Plan, campaign: &Campaign, prediction: &Prediction) -> v1::For
     let plays = |more: f64| delivered_plays.saturating_add(more.round() as u64);
     let micros = |more: f64| match plan.spec.counts_plays {
         true => 0,
-        false => settled_micros.saturating_add((more.round() as u64).saturating_mul(plan.spec.price_micros)).min(MICROS_MAX),
+        false => {
+            settled_micros.saturating_add((more.round() as u64).saturating_mul(plan.spec.price_micros)).min(MICROS_MAX)
+        }
     };
     let more = prediction.supply.unwrap_or_default().up_to(campaign.goal_plays);
     v1::Forecast {

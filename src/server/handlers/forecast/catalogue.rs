@@ -63,7 +63,8 @@ pub(super) async fn opt_in(
     let like = ("opt_in.like_track_id", like_track_id.as_str());
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Outlook, &mut spec, &names, like)).await?;
     let (campaign, prediction) = (&forecast.asked[0], &forecast.answer.predictions[0]);
-    let (tracks, plays) = (reply::Tracks::of(asker, &spec, campaign, prediction).await, prediction.supply.unwrap_or_default());
+    let (tracks, plays) =
+        (reply::Tracks::of(asker, &spec, campaign, prediction).await, prediction.supply.unwrap_or_default());
     let organic_plays: f64 = prediction.tracks.iter().map(|track| track.organic_plays).sum();
     let period_ms = spec.end_ms - spec.start_ms;
     Ok(v1::ForecastOptInResponse {
@@ -123,7 +124,9 @@ pub(super) async fn suggest(
             "The figures show what each track would gain if it alone were boosted by up to {} %.",
             100.0 * SUGGESTED_BOOST
         ),
-        _ if names.is_empty() => "The owner has no tracks in the track register, in campaigns or in opt-ins.".to_owned(),
+        _ if names.is_empty() => {
+            "The owner has no tracks in the track register, in campaigns or in opt-ins.".to_owned()
+        }
         Limit::TooLittleTraffic | Limit::Blocked => reply::explanation(prediction, campaign, false).to_owned(),
         _ => "No further track is close enough to being played for promotion to help it.".to_owned(),
     };
@@ -197,7 +200,9 @@ async fn forecast(
     let rights = asker.rights(&lookup, &owner);
     spec.tracks = rights.resolve(names).await;
     if spec.tracks.len() > TRACKS_MAX {
-        return Err(ApiError::TooMany(format!("one forecast can have at most {TRACKS_MAX} tracks. Choose fewer artists")));
+        return Err(ApiError::TooMany(format!(
+            "one forecast can have at most {TRACKS_MAX} tracks. Choose fewer artists"
+        )));
     }
     let asked = vec![rights.planned(spec, None, like).await?];
     let inquiry = Inquiry { question, asked, booked: &[], owners: &asker.caller.owners };
@@ -212,7 +217,8 @@ async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result
     let filter = TrackFilter { owners: vec![owner.to_owned()], artist, eligible: Some(true), ..TrackFilter::default() };
     let (mut ids, mut next) = (Vec::new(), Some(String::new()));
     while let Some(after) = next.filter(|_| ids.len() <= TRACKS_MAX) {
-        let page = Box::pin(asker.api.node.campaigns().list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
+        let page =
+            Box::pin(asker.api.node.campaigns().list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
         for track in page.tracks {
             checkpoint().await;
             ids.extend((wanted.is_empty() || wanted.contains(&fold(&track.artist))).then_some(track.id));

@@ -59,7 +59,9 @@ pub(super) fn explanation(prediction: &Prediction, campaign: &Campaign, is_safe:
         Limit::Markets if gets_none => "These tracks are not recommended in the chosen markets.",
         Limit::Markets => "These tracks are mostly recommended in other markets. More markets would bring more plays.",
         Limit::Surfaces if gets_none => "These tracks are not recommended on the chosen surfaces.",
-        Limit::Surfaces => "These tracks are mostly recommended on other surfaces. More surfaces would bring more plays.",
+        Limit::Surfaces => {
+            "These tracks are mostly recommended on other surfaces. More surfaces would bring more plays."
+        }
         Limit::BoostCap => "These tracks mostly need a stronger boost than the boost cap allows.",
         Limit::RelevanceFloor => "These tracks mostly fit their listeners less well than the relevance floor demands.",
         Limit::FrequencyCap => "The same listeners would get these tracks more often than the frequency cap allows.",
@@ -86,7 +88,11 @@ pub(super) fn lift(plays: f64, organic_plays: f64) -> Option<f64> {
 /// Quotes the first few of `count` names, such as `"a", "b" and 3 more`.
 fn quoted<'a>(names: impl IntoIterator<Item = &'a String>, count: usize) -> String {
     let named: Vec<String> = names.into_iter().take(NAMED_MAX).map(|name| format!("{name:?}")).collect();
-    if count > named.len() { format!("{} and {} more", named.join(", "), count - named.len()) } else { named.join(", ") }
+    if count > named.len() {
+        format!("{} and {} more", named.join(", "), count - named.len())
+    } else {
+        named.join(", ")
+    }
 }
 
 /// The basis of a forecast whose longest flight has this length.
@@ -95,17 +101,21 @@ pub(super) fn basis(asker: Asker<'_>, basis: &Basis, flight_ms: u64) -> v1::Fore
     let numbers: Vec<String> = missing_nodes.iter().map(u64::to_string).collect();
     match &numbers[..] {
         [] => {}
-        [one] => warnings.push(format!("Node {one} did not answer, so its traffic is missing and the figures are too low.")),
+        [one] => {
+            warnings.push(format!("Node {one} did not answer, so its traffic is missing and the figures are too low."))
+        }
         all => warnings.push(format!(
             "The nodes {} did not answer, so their traffic is missing and the figures are too low.",
             all.join(", ")
         )),
     }
     if basis.samples >= REQUESTS_MIN && basis.observed_ms < DAY_MS && flight_ms > LONG_FLIGHT * basis.observed_ms {
-        warnings.push("Less than a day of traffic has been counted, so the figures for a longer time are rough.".into());
+        warnings
+            .push("Less than a day of traffic has been counted, so the figures for a longer time are rough.".into());
     }
     if basis.samples >= REQUESTS_MIN && !basis.knows_billable_share {
-        warnings.push("Few promoted plays have been reported so far, so the share that counts as plays is assumed.".into());
+        warnings
+            .push("Few promoted plays have been reported so far, so the share that counts as plays is assumed.".into());
     }
     let sampled_requests = if asker.is_bound() { 0 } else { basis.samples };
     v1::ForecastBasis { observed_ms: basis.observed_ms, sampled_requests, missing_nodes, warnings }
@@ -165,13 +175,15 @@ impl<'a> Tracks<'a> {
         let named = |ids: &[&String]| quoted(ids.iter().copied(), ids.len());
         if !unseen.is_empty() {
             let advice = if like > 0 { "The older track stands in" } else { "That is normal only for a new release" };
-            gaps.warnings.push(format!("No recent request had {} within reach of promotion. {advice}.", named(&unseen)));
+            gaps.warnings
+                .push(format!("No recent request had {} within reach of promotion. {advice}.", named(&unseen)));
         }
         if !self.excluded.is_empty() {
             let why = "A blocked track or one that is not the owner's counts for nothing";
             gaps.warnings.push(format!("The forecast leaves out {}. {why}.", named(&self.excluded)));
         }
-        let listed = |ids: &[&String]| -> Vec<String> { ids.iter().take(GAPS_LISTED).map(|id| (*id).clone()).collect() };
+        let listed =
+            |ids: &[&String]| -> Vec<String> { ids.iter().take(GAPS_LISTED).map(|id| (*id).clone()).collect() };
         v1::ForecastGaps {
             unseen_tracks: listed(&unseen),
             unseen_track_count: unseen.len() as u64,
