@@ -40,10 +40,11 @@ TRACKS_PER_ARTIST = 5
 IN_FLIGHT = 6
 PATIENCE_S = 120
 PRICE = Decimal("0.02")
-# Paid campaigns have a fifth of the popular tracks. Each budget pays for the streams that this boost would gain.
-POPULAR_TRACKS, PAID_BOOST = 500, 0.15
+# Paid campaigns have a fifth of the popular tracks. Each budget pays for the streams that this boost would gain. They
+# then leave about half of the limit to the opt-ins.
+POPULAR_TRACKS, PAID_BOOST = 500, 0.09
 # The mode `cpu` has the requests of the page on performance: 500 candidates, of which 20 have a campaign.
-CPU_CANDIDATES, CPU_OPTED_IN, SELECTION_MAX = 500, 20, 100_000
+CPU_CANDIDATES, CPU_OPTED_IN, CPU_TEMPLATES, SELECTION_MAX = 500, 20, 1_000, 100_000
 
 missed: list[str] = []
 
@@ -211,11 +212,12 @@ async def paid(service: Service, recommender: Recommender, args: argparse.Namesp
     }
     assert not (await service.client.import_campaigns(campaigns)).failed
     await asyncio.sleep(start.timestamp() - time.time())
-    costs = Counter[str]()
+    costs, kinds = Counter[str](), Counter[bool]()
 
     async def play(number: int) -> None:
         slate = await service.play(requests, number // 2, surfaces[number % 2])
         costs[surfaces[number % 2]] += slate.listener_cost / args.requests
+        kinds.update(placement.campaign.startswith("opt-in.") for placement in slate.placements.values() if number % 2)
 
     late_s = await each(2 * args.requests, play, args.rate) - seconds
     await asyncio.sleep(2 * BATCHES.max_age_s)
@@ -225,6 +227,9 @@ async def paid(service: Service, recommender: Recommender, args: argparse.Namesp
     show("paid campaigns on each surface", f"{len(budgets)} with {sum(budgets.values())} plays")
     for surface, title in zip(surfaces, ["without", "with"], strict=True):
         show(f"{title} opt-ins: delivery and listener cost", f"{billed[surface]:.1%}, {costs[surface]:.2%}")
+    # The comparison means nothing unless the opt-ins compete in earnest.
+    figure = f"{kinds[True]} and {kinds[False]}"
+    show("placements of opt-ins and of paid campaigns beside them", figure, kinds[True] >= kinds[False] / 4)
     fall = 100 * (billed["plain"] - billed["shared"])
     show("fall of the delivery", f"{fall:.1f} points", fall <= 2)
     show("delay of the last request", f"{late_s:.1f} s", late_s < seconds / 20)
@@ -245,13 +250,16 @@ async def serve(args: argparse.Namespace) -> None:
 
 async def cpu(args: argparse.Namespace) -> None:
     sizes, ports, chance = [10_000, args.tracks], [args.port, args.port + 3], random.Random(args.seed)
-    others = [f"other-{number:016}" for number in range(CPU_CANDIDATES - CPU_OPTED_IN)]
     # The opted-in candidates come right after the slate, so the limit lets ten of them in.
     relevances = [1 - 0.002 * rank for rank in range(CPU_CANDIDATES)]
     template = ScoreRequest(listener_id="anna", surface="radio", market="SE", offers=True, slate_length=SLATE_LENGTH)
     template.relevances.extend(relevances[:SLATE_LENGTH] + relevances[SLATE_LENGTH + CPU_OPTED_IN :])
     template.relevances.extend(relevances[SLATE_LENGTH : SLATE_LENGTH + CPU_OPTED_IN])
-    template.track_ids.extend(others)
+    # The other candidates differ between requests too. Otherwise their part of the index would stay in the caches.
+    templates = [ScoreRequest() for _ in range(CPU_TEMPLATES)]
+    for number, one in enumerate(templates):
+        one.CopyFrom(template)
+        one.track_ids.extend(f"other-{number:08}{other:08}" for other in range(CPU_CANDIDATES - CPU_OPTED_IN))
     offers = [0, 0]
 
     def cpu_micros() -> NDArray:
@@ -261,7 +269,7 @@ async def cpu(args: argparse.Namespace) -> None:
     async def score(_: int) -> None:
         for node, client in enumerate(clients):
             request = ScoreRequest()
-            request.CopyFrom(template)
+            request.CopyFrom(chance.choice(templates))
             request.track_ids.extend(f"track-{track:016}" for track in chance.sample(range(sizes[node]), CPU_OPTED_IN))
             reply = await client.score(request, PATIENCE_S)
             offers[node] += len(reply.offers)
