@@ -121,20 +121,23 @@ def rate(bench: Bench) -> bool:
     """Plays a second from a file of JSON lines, against the Rust client's batches from memory. They take turns."""
     cluster, count, file = bench.cluster(1), int(300_000 * bench.scale), bench.folder / "plays"
     seconds: dict[str, list[float]] = {"ingest": [], "client": []}
-    for side in ["ingest", "client", "client", "ingest", "ingest", "client"]:
+    for side in ["ingest", "client", "client", "ingest"] * 2 + ["ingest", "client"]:
         tokens = cluster.place(count)
+        file.write_bytes(b"".join(tokens) if side == "client" else "".join(f"{row(t)}\n" for t in tokens).encode())
+        # Writing the file to the disk would otherwise delay the syncs of the side that reads it.
+        os.sync()
         if side == "client":
-            file.write_bytes(b"".join(tokens))
             command = [bench.program.with_name("batches"), cluster.addresses, file]
             seconds[side].append(float(subprocess.check_output(command)))
         else:
-            file.write_text("".join(f"{row(token)}\n" for token in tokens))
             began = time.monotonic()
             assert bench.ingest(cluster, file, "--state", f"state-{len(seconds[side])}").wait() == 0
             seconds[side].append(time.monotonic() - began)
     ingest, client = (count / statistics.median(times) for times in seconds.values())
+    for side, times in seconds.items():
+        print(f"seconds of {side}: {', '.join(f'{one:.2f}' for one in times)}")
     print(f"ingest {ingest:.0f} plays a second, the client {client:.0f}, ratio {ingest / client:.2f}")
-    return cluster.billed() == 6 * count and ingest / client >= RATE_MIN
+    return cluster.billed() == 10 * count and ingest / client >= RATE_MIN
 
 
 def memory(bench: Bench) -> bool:
