@@ -225,7 +225,7 @@ impl Router {
         for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
             coverage.set_missing(shard, MissingReason::Catalog);
         }
-        let mut lists: Vec<_> = candidates.tracks.iter().map(|track| catalog.entries(*track)).collect();
+        let mut lists = catalog.entries_of_each(candidates.tracks);
         candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
         let (blocked_tracks, mut blocked) = (self.topology.blocked.hashes(), Vec::new());
         if !blocked_tracks.is_empty() {

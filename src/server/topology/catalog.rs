@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc};
 use super::{
     listing,
     shards::{SET_WORDS, ShardSet},
+    track_filter::TrackFilter,
 };
 use crate::{
     cell::{Cell, CellSettings, LocalShard},
@@ -77,6 +78,8 @@ impl Entry {
 /// The index.
 pub(crate) struct Catalog {
     by_track: papaya::HashMap<u64, TrackEntries, KeyState>,
+    /// The keys of `by_track`.
+    listed: TrackFilter,
     /// Each lock guards the changes of some tracks. It is taken after a shard's own lock.
     changing: [Mutex<()>; PARTS],
     shards: Box<[PerShard]>,
@@ -131,6 +134,7 @@ impl Default for Catalog {
     fn default() -> Self {
         Self {
             by_track: papaya::HashMap::default(),
+            listed: TrackFilter::default(),
             changing: [const { Mutex::new(()) }; PARTS],
             shards: (0..MAX_SHARDS).map(|_| PerShard::default()).collect(),
             stale: Default::default(),
@@ -142,7 +146,7 @@ impl Default for Catalog {
 impl Catalog {
     /// Pins the index for one request.
     pub(crate) fn pin(&self) -> CatalogRef<'_> {
-        CatalogRef { by_track: self.by_track.pin() }
+        CatalogRef { by_track: self.by_track.pin(), listed: &self.listed }
     }
 
     /// Campaigns listed.
@@ -348,7 +352,9 @@ impl Catalog {
     fn list(&self, track: u64, entry: &Entry) {
         let _changing = self.changing(track);
         let map = self.by_track.pin();
-        let Err(taken) = map.try_insert(track, TrackEntries::One(entry.clone())) else { return };
+        let Err(taken) = map.try_insert(track, TrackEntries::One(entry.clone())) else {
+            return self.listed.add(track);
+        };
         let others = taken.current.as_ref();
         // Of equal offers the lower key wins, whatever the order of arrival was.
         let (before, after) = match others.binary_search_by_key(&entry.key(), Entry::key) {
@@ -365,6 +371,7 @@ impl Catalog {
         let entries: Vec<_> = entries.as_ref().iter().filter(|other| other.key() != entry.key()).cloned().collect();
         if entries.is_empty() {
             map.remove(&track);
+            self.listed.remove(track);
         } else {
             map.insert(track, TrackEntries::Several(entries.into()));
         }
@@ -374,12 +381,20 @@ impl Catalog {
 /// The index, pinned.
 pub(crate) struct CatalogRef<'a> {
     by_track: papaya::HashMapRef<'a, u64, TrackEntries, KeyState, papaya::LocalGuard<'a>>,
+    listed: &'a TrackFilter,
 }
 
 impl CatalogRef<'_> {
     /// The campaigns that promote this track; `None`: none.
     pub(crate) fn entries(&self, track: u64) -> Option<&TrackEntries> {
         self.by_track.get(&track)
+    }
+
+    /// The same for each candidate of a request.
+    pub(crate) fn entries_of_each(&self, tracks: &[u64]) -> Vec<Option<&TrackEntries>> {
+        // The filter is quick only in a loop of its own.
+        let may_be_listed: Vec<bool> = tracks.iter().map(|track| self.listed.may_contain(*track)).collect();
+        tracks.iter().zip(may_be_listed).map(|(track, may_be)| may_be.then(|| self.entries(*track))?).collect()
     }
 }
 
@@ -471,7 +486,9 @@ mod tests {
     }
 
     fn names(catalog: &Catalog, track: u64) -> Vec<String> {
-        catalog.pin().entries(track).map_or(Vec::new(), |entries| entries.as_ref().iter().map(Entry::name).collect())
+        let catalog = catalog.pin();
+        let entries = catalog.entries_of_each(&[track])[0];
+        entries.map_or(Vec::new(), |entries| entries.as_ref().iter().map(Entry::name).collect())
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ mod catalog;
 mod follow;
 pub(crate) mod listing;
 mod shards;
+mod track_filter;
 mod watch;
 
 use std::{collections::BTreeMap, sync::Arc};
