@@ -11111,8 +11111,8 @@ pub struct TrackForecast {
     /// The plays that promotion is expected to deliver.
     #[prost(uint64, tag = "4")]
     pub expected_plays: u64,
-    /// The plays that the track gets from the same requests without promotion. Requests without a slate length count as
-    /// if their slate had as many tracks as they have slots.
+    /// The plays that the track gets from the same requests without promotion. Only requests that name a slate or an
+    /// organic depth can tell them.
     #[prost(uint64, tag = "5")]
     pub organic_plays: u64,
     /// `expected_plays` divided by `organic_plays`, so 0.5 means half as many again. It is not set without organic plays.
@@ -11161,7 +11161,7 @@ pub struct ForecastBasis {
     /// The number of requests that the nodes have sampled in that time. It is 0 for a token that is bound to owners.
     #[prost(uint64, tag = "2")]
     pub sampled_requests: u64,
-    /// The nodes that did not answer. Their traffic is missing, so the forecast is too low.
+    /// The nodes that did not answer, or that do not count. Their traffic is missing, so the forecast is too low.
     #[prost(uint64, repeated, tag = "3")]
     pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
     /// What makes the forecast less certain, as sentences for people.
@@ -11326,7 +11326,7 @@ pub enum ForecastLimit {
     FrequencyCap = 8,
     /// The daily cap does not allow the budget within the flight.
     DailyCap = 9,
-    /// Other campaigns promote the same tracks.
+    /// Other campaigns promote the same tracks, or fill the same slates.
     Rivals = 10,
     /// The limit on listener cost keeps boosts low. For an opt-in, it may also be that no limit is set.
     ListenerCost = 11,
@@ -11391,7 +11391,7 @@ pub mod forecast_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
-    /// nothing and promises nothing. All calls need feature level 5.
+    /// nothing and promises nothing. Only programs of feature level 5 or later count requests and answer these calls.
     ///
     /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
     /// sees the campaigns of other owners only as one rounded sum.
@@ -11600,7 +11600,7 @@ pub mod forecast_service_server {
         >;
     }
     /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
-    /// nothing and promises nothing. All calls need feature level 5.
+    /// nothing and promises nothing. Only programs of feature level 5 or later count requests and answer these calls.
     ///
     /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
     /// sees the campaigns of other owners only as one rounded sum.

@@ -2474,6 +2474,159 @@ impl FeedEvent {
         }
     }
 }
+/// Everything that a node has counted, apart from the rows of the tracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountedTraffic {
+    /// All older times, the latest complete window, and the current one. It is empty before the first request.
+    #[prost(message, repeated, tag = "1")]
+    pub windows: ::prost::alloc::vec::Vec<CountedWindow>,
+    /// The number of windows that have ended.
+    #[prost(uint32, tag = "2")]
+    pub epoch: u32,
+    /// For the latest of those ends, the share of the older counts that was kept.
+    #[prost(float, repeated, tag = "3")]
+    pub decays: ::prost::alloc::vec::Vec<f32>,
+    /// The time up to which the windows have been observed, and the whole observed time.
+    #[prost(uint64, tag = "4")]
+    pub until_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub observed_ms: u64,
+    /// The requests of about the last hour, and the time in which they came.
+    #[prost(double, tag = "6")]
+    pub recent_requests: f64,
+    #[prost(double, tag = "7")]
+    pub recent_ms: f64,
+    /// The kinds of request, by their key.
+    #[prost(btree_map = "fixed64, message", tag = "8")]
+    pub sources: ::prost::alloc::collections::BTreeMap<u64, CountedSource>,
+    /// What became of offers and placements, by the slot of their surface, and the time up to which they have faded.
+    #[prost(btree_map = "uint32, message", tag = "9")]
+    pub outcomes: ::prost::alloc::collections::BTreeMap<u32, SurfaceOutcomes>,
+    #[prost(uint64, tag = "10")]
+    pub outcomes_ms: u64,
+    /// How often the same listener returns, and how often it gets the same candidate again.
+    #[prost(message, optional, tag = "11")]
+    pub listeners: ::core::option::Option<RepeatSketch>,
+    #[prost(message, optional, tag = "12")]
+    pub candidates: ::core::option::Option<RepeatSketch>,
+    /// The relative variance by which a track's share of the requests changes in a millisecond, and the weight of that
+    /// estimate. Only a reply has them.
+    #[prost(double, tag = "13")]
+    pub drift_per_ms: f64,
+    #[prost(double, tag = "14")]
+    pub drift_weight: f64,
+}
+/// The requests of one period.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountedWindow {
+    /// The observed milliseconds of each hour of the week.
+    #[prost(double, repeated, tag = "1")]
+    pub hours: ::prost::alloc::vec::Vec<f64>,
+    /// The mean and the end of the observed times.
+    #[prost(double, tag = "2")]
+    pub center_ms: f64,
+    #[prost(uint64, tag = "3")]
+    pub until_ms: u64,
+    /// All requests, and those that were counted.
+    #[prost(double, tag = "4")]
+    pub requests: f64,
+    #[prost(uint64, tag = "5")]
+    pub samples: u64,
+    /// The sum of the counted requests' weights, and that of their squares.
+    #[prost(double, tag = "6")]
+    pub weight: f64,
+    #[prost(double, tag = "7")]
+    pub weight_squares: f64,
+}
+/// The requests of one surface that follow the same rules.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountedSource {
+    #[prost(string, tag = "1")]
+    pub surface: ::prost::alloc::string::String,
+    /// The place of the surface in the cluster's list, or 0 if it has none.
+    #[prost(uint32, tag = "2")]
+    pub slot: u32,
+    /// Whether the requests say where their slate ends, and whether they ask for offers instead of slots.
+    #[prost(bool, tag = "3")]
+    pub has_slate: bool,
+    #[prost(bool, tag = "4")]
+    pub has_offers: bool,
+    /// The weight of the requests by the two bytes of their market.
+    #[prost(btree_map = "uint32, double", tag = "5")]
+    pub markets: ::prost::alloc::collections::BTreeMap<u32, f64>,
+    /// Some of the requests.
+    #[prost(message, repeated, tag = "6")]
+    pub slates: ::prost::alloc::vec::Vec<SampledSlate>,
+}
+/// The candidates of one request. It has no listener and no time.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SampledSlate {
+    #[prost(uint32, tag = "1")]
+    pub market: u32,
+    /// The typical relevance of the request's model. The cutoff and the values are multiples of it.
+    #[prost(double, tag = "2")]
+    pub typical_relevance: f64,
+    #[prost(float, tag = "3")]
+    pub cutoff: f32,
+    /// The length of the slate, and the most tracks that promotion may move into it.
+    #[prost(uint32, tag = "4")]
+    pub length: u32,
+    #[prost(uint32, tag = "5")]
+    pub room: u32,
+    /// The number of the first candidates that are in the slate without promotion, best first. The others can be promoted.
+    #[prost(uint32, tag = "6")]
+    pub organic: u32,
+    #[prost(fixed64, repeated, tag = "7")]
+    pub tracks: ::prost::alloc::vec::Vec<u64>,
+    #[prost(float, repeated, tag = "8")]
+    pub values: ::prost::alloc::vec::Vec<f32>,
+}
+/// The offers, placements and outcomes of one surface. The counts fade with time.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct SurfaceOutcomes {
+    #[prost(double, tag = "1")]
+    pub offers: f64,
+    /// The placements from claims, and those from slots.
+    #[prost(double, tag = "2")]
+    pub claims: f64,
+    #[prost(double, tag = "3")]
+    pub slots: f64,
+    /// The placements that billed as a stream, and those that billed as an impression.
+    #[prost(double, tag = "4")]
+    pub streams: f64,
+    #[prost(double, tag = "5")]
+    pub impressions: f64,
+    /// The placements that were skipped, and those that the caller did not use.
+    #[prost(double, tag = "6")]
+    pub skips: f64,
+    #[prost(double, tag = "7")]
+    pub unused: f64,
+}
+/// Sums from which the number of equal pairs among some items can be estimated, but no item can be read.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RepeatSketch {
+    /// Each item adds 1 or -1 to the sum that its hash chooses.
+    #[prost(float, repeated, tag = "1")]
+    pub sums: ::prost::alloc::vec::Vec<f32>,
+    /// The number of items, and the part of the squared sums that they would cause without any repeat.
+    #[prost(double, tag = "2")]
+    pub items: f64,
+    #[prost(double, tag = "3")]
+    pub squares: f64,
+}
+/// The rows of some tracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountedRows {
+    /// The track of each row. A track has a row for each source.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<u64>,
+    /// The rows, of 128 bytes each. The key of a row is that of its source.
+    #[prost(bytes = "vec", tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<u8>,
+    /// The traffic whose windows the rows count.
+    #[prost(message, optional, tag = "3")]
+    pub traffic: ::core::option::Option<CountedTraffic>,
+}
 /// The estimates of a pacer. An opportunity is a candidate that the campaign could have promoted. In a decayed sum,
 /// older observations have less weight.
 #[derive(Clone, PartialEq, ::prost::Message)]

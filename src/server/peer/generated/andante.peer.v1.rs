@@ -187,7 +187,7 @@ pub struct ReadCampaignsRequest {
     /// Exactly one.
     #[prost(
         oneof = "read_campaigns_request::Read",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40"
     )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
@@ -229,7 +229,20 @@ pub mod read_campaigns_request {
         /// Tracks of one shard's part of the register. Feature level 5.
         #[prost(message, tag = "15")]
         Register(super::ReadRegister),
+        /// The called node's counts for forecasts. It need not lead any shard. Nodes before feature level 5 refuse it.
+        #[prost(message, tag = "40")]
+        Counts(super::ReadCounts),
     }
+}
+/// Selects counts for a forecast.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCounts {
+    /// The hashes of the tracks whose rows are wanted.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<u64>,
+    /// About how many candidates the sampled slates should have together.
+    #[prost(uint32, tag = "2")]
+    pub candidates: u32,
 }
 /// Selects tracks of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -609,6 +622,9 @@ pub struct ReadCampaignsResponse {
     /// A part of the track register, if the request asked for it. Feature level 5.
     #[prost(message, optional, tag = "20")]
     pub register: ::core::option::Option<RegisterPart>,
+    /// An encoded andante.book.v1.CountedRows, if the request asked for it and the node counts. Feature level 5.
+    #[prost(bytes = "vec", optional, tag = "40")]
+    pub counts: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// An encoded andante.v1.ListTotals, if the request asked for it. Feature level 5.
     #[prost(bytes = "vec", tag = "30")]
     pub totals: ::prost::alloc::vec::Vec<u8>,
