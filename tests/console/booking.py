@@ -5,6 +5,7 @@
 
 import csv
 import tempfile
+import time
 import unittest
 from contextlib import ExitStack
 from pathlib import Path
@@ -112,6 +113,32 @@ class Label(unittest.TestCase):
             self.assertIn("except for late plays", tab.text())
             tab.press("End the campaign")
             self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], "ENDED")
+
+    def test_the_results_and_the_statement_are_found_from_the_first_page(self) -> None:
+        andante("campaign", "create", "hit", "--owner=fjord", "--track=fj-4", "--budget=500", "--price=1", "--end=+1h")
+        self.addCleanup(andante, "campaign", "end", "hit")
+        deadline = time.monotonic() + PATIENCE_S
+        score = ["score", "--listener=l", "--market=SE", "--candidate=fj-4:1", "--slots=1"]
+        while not (placements := andante(*score)["placements"]):
+            self.assertLess(time.monotonic(), deadline)
+        andante("outcome", "--kind=stream", "--stream-ms=187000", "--last", f"{placements[0]['token']}")
+        tab = self.log_in("/")
+        tab.press("Last week")
+        self.check(tab, "Best tracks", "Amount due")
+        # A week may end while the test runs.
+        tab.page.goto("/overview?period=last-week..this-week")
+        self.check(tab, MARKUP)
+        with tab.page.expect_download() as download:
+            tab.page.get_by_role("link", name="Download as CSV").press("Enter")
+        self.assertIn("fjord,hit,", download.value.path().read_text())
+        for link, expected in (
+            ("All tracks", MARKUP),
+            ("Terms", "At least 0.02"),
+            ("Campaigns", "hit"),
+            ("hit", "Sweden"),
+        ):
+            tab.activate(tab.page.get_by_role("link", name=link, exact=True).first)
+            self.check(tab, expected)
 
     def test_without_scripts_buttons_do_the_same_and_mistakes_are_named(self) -> None:
         tab = self.log_in("/campaigns/new", scripts=False)

@@ -72,6 +72,9 @@ class Tab:
             self.fault("markup in a user's text has become an element")
         # A refresh would replace the elements while axe looks at them.
         page.evaluate("document.querySelector('#refresh input:checked')?.click()")
+        # Folded sections have to pass too.
+        folds = page.evaluate_handle("[...document.querySelectorAll('details:not([open])')]")
+        folds.evaluate("(folds) => folds.forEach((fold) => (fold.open = true))")
         page.evaluate(AXE_SCRIPT)
         for violation in page.evaluate(AXE, None):
             self.fault(f"axe, wide and light: {violation}")
@@ -87,6 +90,7 @@ class Tab:
             self.fault(f"the page is {width} pixels wide on a phone")
         page.set_viewport_size(WIDE)
         page.emulate_media(color_scheme="light")
+        folds.evaluate("(folds) => folds.forEach((fold) => (fold.open = false))")
 
     def check_links(self) -> None:
         """Requests one link of each kind. Links are of one kind if they have the same path and the same fields."""

@@ -15,6 +15,7 @@ WIDE: ViewportSize = {"width": 1280, "height": 900}
 NARROW: ViewportSize = {"width": 390, "height": 844}
 # Most waits take milliseconds, but other tests share the machine.
 PATIENCE_S = 180
+DOWNLOADS = ["/owner/statement", "/owner/results/export", "/campaigns/export"]
 
 # With these flags, Chromium itself contacts no other host.
 FLAGS = [
@@ -65,7 +66,7 @@ def links(page: Page) -> list[str]:
 
 def crawl(page: Page, start: str) -> Iterator[str]:
     """Opens one page for each path that links lead to from `start`, and yields that path. Downloads are left out."""
-    waiting, seen = [start], {urlsplit(start).path, "/", "/owner/statement"}
+    waiting, seen = [start], {urlsplit(start).path, "/", *DOWNLOADS}
     while waiting:
         url = waiting.pop(0)
         page.goto(url)

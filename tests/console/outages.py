@@ -91,10 +91,12 @@ class Outages(unittest.TestCase):
         # A page that had waited for the deadline of its call would give another reason than these.
         expected = {
             "/cluster": ["Unavailable", "1 of 4", "andante cluster recover", "feed could not be read"],
+            "/overview": ["Shard 0 did not answer, so its campaigns are missing"],
             "/campaigns": ["Shard 0 did not answer, so its campaigns are missing"],
             "/campaign?name=spring": ["no leader is known.", "Try again"],
             "/owners": ["The spend by owner could not be read. Shard 0 did not answer."],
-            "/owner?name=northlight": ["the statement and the audience could not be read. Shard 0 did not answer."],
+            "/owner?name=northlight": ["the statement, the audience, the tracks", "Shard 0 did not answer."],
+            "/owner/statements?name=northlight": ["The statement could not be read. Shard 0 did not answer."],
             "/operations": ["The operations could not be read."],
             OPERATION_PAGE: [NO_DIRECTORY, "Try again"],
             "/operations/preview?kind=rebalance": ["The plan could not be read.", "The cluster is not healthy."],
@@ -103,6 +105,7 @@ class Outages(unittest.TestCase):
         for target, tab in tabs.items():
             self.until_shown(tab, *expected[target])
             self.assertEqual(tab.page.get_by_role("link", name="Cluster", exact=True).count(), 1, target)
+            self.assertNotRegex(tab.text(), r"No campaign needs attention|0\.00", "nothing unknown is shown as zero")
             if target in ("/cluster", "/campaign?name=spring", "/owner?name=northlight"):
                 tab.check()
             if target == "/cluster":

@@ -185,6 +185,56 @@ class Console(unittest.TestCase):
         plain.press("Show")
         self.assertEqual(plain.page.locator("tbody .name").all_inner_texts(), ["ep-123"])
 
+    def test_5_the_list_is_sorted_exported_paused_and_resumed(self) -> None:
+        def paused() -> int:
+            return len(andante("campaign", "list", "--state=paused")["campaigns"])
+
+        tab = self.open(scripts=False)
+        tab.page.goto("/campaigns?search=ep-")
+        for first in ("ep-199", "ep-000"):
+            tab.press("Budget")
+            self.assertEqual(tab.page.locator("tbody .name").first.inner_text(), first)
+        self.assertIn("of 39,900.00", tab.text(), "the totals cover all pages")
+        with tab.page.expect_download() as download:
+            tab.page.get_by_role("link", name="With semicolons").press("Enter")
+        download.value.save_as(sheet := self.folder / download.value.suggested_filename)
+        self.assertEqual(andante("campaign", "import", str(sheet))["unchanged"], CAMPAIGNS)
+
+        tab.page.select_option("[name=which]", "all")
+        tab.press("Pause…")
+        self.assertEqual(paused(), 0)
+        tab.press(f"Pause {CAMPAIGNS} campaigns")
+        self.assertIn(f"{CAMPAIGNS} campaigns were paused", tab.text())
+        self.assertEqual(paused(), CAMPAIGNS)
+
+        tab = self.open()
+        tab.page.goto("/campaigns?search=ep-")
+        tab.page.locator("tbody [type=checkbox]").first.press("Space")
+        tab.press("Resume…")
+        tab.check()
+        tab.press("Resume 1 campaign")
+        self.assertEqual(paused(), CAMPAIGNS - 1)
+        andante("campaign", "resume", *(f"ep-{i:03}" for i in range(1, CAMPAIGNS)))
+
+    def test_5_a_track_is_blocked_and_an_ended_campaign_is_deleted(self) -> None:
+        andante("campaign", "create", "gone", "--owner=o", "--track=t", "--budget=5", "--price=1", "--end=+1d")
+        tab = self.open()
+        tab.page.goto("/campaign?name=gone")
+        tab.press("Blocked tracks")
+        tab.page.select_option("#track", "t")
+        tab.enter({"reason": MARKUP})
+        tab.press("Block the track")
+        self.assertIn(MARKUP, tab.text())
+        tab.check()
+        self.assertEqual(andante("campaign", "explain", "gone")["blocked_by"], "TRACKS_ALLOWED")
+        tab.press("Unblock t")
+        andante("campaign", "end", "gone")
+        tab.page.goto("/campaigns?search=gone")
+        tab.page.locator("tbody [type=checkbox]").press("Space")
+        tab.press("Delete…")
+        tab.press("Delete 1 campaign")
+        self.assertIn("1 campaign was deleted", tab.text())
+
     def test_6_a_live_page_refreshes_and_keeps_the_focus(self) -> None:
         tab = self.open()
         tab.page.clock.install()
@@ -200,12 +250,15 @@ class Console(unittest.TestCase):
         for target, expected in (
             ("/campaign?name=polite-avalanche", "Behind plan"),
             ("/campaigns", "Paused"),
+            ("/overview", "all its tracks are blocked"),
+            ("/owner/results?name=copper-kettle-records&period=last-week..this-week", "Salt in the Index"),
             ("/catalogue?owner=harbour-archive", "Thimble Volcano"),
             ("/owner?name=copper-kettle-records&period=yesterday..today", "EUR"),
         ):
             tab.page.goto(target)
             self.assertIn(expected, tab.text())
             tab.check()
+            tab.check_links()
         with tab.page.expect_download() as download:
             tab.page.get_by_role("link", name="Download as CSV").press("Enter")
         self.assertIn("tidal-librarians", download.value.path().read_text())

@@ -4,6 +4,7 @@
 mod booking;
 mod cluster;
 mod http;
+mod results;
 mod safety;
 mod uploads;
 #[cfg(target_os = "linux")]

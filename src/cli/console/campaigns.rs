@@ -4,8 +4,10 @@
 //! - [`overview`] is the first page, and [`list`] lists campaigns. [`export`] and [`switch`] act on many of them.
 //! - [`campaign`] shows one campaign, with its [`verdict`], its [`budget`] and its [`log`].
 //! - [`owner`] shows the results of one owner, and [`ranking`], [`statement`] and [`terms`] have the details.
+//!   [`blocks`] stops single tracks of an owner.
 //! - The other modules prepare the parts that several pages share.
 
+mod blocks;
 mod budget;
 mod campaign;
 mod dates;
@@ -58,9 +60,11 @@ pub(super) fn routes() -> Routes {
         .route("/campaigns/export", get(export::download))
         .route("/campaigns/pause", post(|visit, form| switch::send(visit, form, Switch::Pause)))
         .route("/campaigns/resume", post(|visit, form| switch::send(visit, form, Switch::Resume)))
+        .route("/campaigns/delete", post(|visit, form| switch::send(visit, form, Switch::Delete)))
         .route("/campaign", get(campaign::show))
         .route("/owners", get(ranking::show_owners))
         .route("/owner", get(owner::show))
+        .route("/owner/blocks", get(blocks::show).post(blocks::send))
         .route("/owner/results", get(ranking::show))
         .route("/owner/results/export", get(ranking::download))
         .route("/owner/statements", get(statement::show))

@@ -8,12 +8,7 @@ use andante_server::{calendar, words};
 use jiff::{Timestamp, tz::TimeZone};
 
 use super::text;
-use crate::shared::{
-    campaign::sheet::setting_text,
-    look::first_of,
-    time,
-    wording::{Wording, field_of},
-};
+use crate::shared::{campaign::sheet::setting_text, look::first_of, time, wording::field_of};
 
 /// The entries of a list that a page shows. The form has all of them.
 const ENTRIES_SHOWN_MAX: usize = 30;
@@ -28,11 +23,6 @@ pub(super) fn offered(existing: Option<&CampaignSpec>) -> impl Iterator<Item = &
 /// The setting of a path in the API, such as `spec.markets[1]`.
 pub(super) fn of_path(path: &str) -> Option<&'static Setting> {
     settings::named(field_of(path))
-}
-
-/// Names the fields of the API by the labels of the form.
-pub(super) fn wording() -> Wording {
-    Wording::of_form(&SETTINGS.iter().map(|setting| (setting.field.to_owned(), setting.label.to_owned())).collect())
 }
 
 /// Whether the input may not be empty.

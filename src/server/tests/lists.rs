@@ -79,6 +79,7 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
         ("C4", CampaignPhase::Unspecified, "c4"),
         ("ING sIN", CampaignPhase::Unspecified, "c1"),
         ("ödland", CampaignPhase::Running, "c5"),
+        ("ODLÄND", CampaignPhase::Running, "c5"),
         ("ödland", CampaignPhase::Paused, ""),
         ("", CampaignPhase::Scheduled, "c0"),
     ] {

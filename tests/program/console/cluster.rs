@@ -19,6 +19,7 @@ fn during_an_upgrade_each_page_works_or_names_what_has_to_wait() {
 
     // Each page has its status, a text that it still shows, and the number of its notices about the upgrade.
     for (target, status, shown, notices) in [
+        ("/overview", 200, "/campaign?name=spring", 1),
         ("/campaigns", 200, "sorted by name until the upgrade", 0),
         ("/campaigns?order=name", 200, "/campaign?name=spring", 0),
         ("/campaigns?search=spring", 501, "Clear the filters", 1),
@@ -26,6 +27,7 @@ fn during_an_upgrade_each_page_works_or_names_what_has_to_wait() {
         ("/campaign/edit?name=spring", 200, "500.00", 0),
         ("/owners", 200, "The spend by owner could not be read", 1),
         ("/owner?name=northlight", 200, "/campaign?name=spring", 1),
+        ("/owner/statements?name=northlight", 200, "The statement could not be read", 1),
         ("/owner/statement?name=northlight", 501, r#"href="/cluster""#, 1),
         ("/cluster", 200, "Shards by node", 1),
         ("/operations", 200, "Preview the rebalance", 0),

@@ -128,7 +128,18 @@ fn roles_and_owners_limit_every_page() {
         }
     }
     // The same requests do find these names if the visitor may see them.
-    for path in ["/campaigns", "/campaign", "/campaign/edit", "/owners", "/owner", "/owner/statement"] {
+    for path in [
+        "/overview",
+        "/campaigns",
+        "/campaigns/export",
+        "/campaign",
+        "/campaign/edit",
+        "/owners",
+        "/owner",
+        "/owner/results",
+        "/owner/statements",
+        "/owner/statement",
+    ] {
         assert!(shown_to_operator.iter().any(|shown| shown == path), "{path} is not in {shown_to_operator:?}");
     }
 

@@ -60,7 +60,10 @@ impl Budget {
                 let [low, high] = [projection.low_micros, projection.high_micros].map(|amount| unit.show_about(amount));
                 let range = format!("In four of five cases, it ends between {low} and {high}.");
                 let part = share(expected, whole);
-                let end = format!("If nothing changes, the campaign delivers {part} of its {limit}{plays}.");
+                let end = match expected {
+                    0 => "If nothing changes, the campaign is not expected to get any plays.".to_owned(),
+                    _ => format!("If nothing changes, the campaign delivers {part} of its {limit}{plays}."),
+                };
                 if low == high { vec![end] } else { vec![end, range] }
             }
             None if looks_ahead(campaign) => vec!["It is not known yet how much the campaign will deliver.".to_owned()],

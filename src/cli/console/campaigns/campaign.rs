@@ -19,13 +19,14 @@ use super::{
     log::Log,
     read_if_kept, read_report,
     results::{BEST_SHOWN, Results, Table},
-    row::{Row, unit},
+    row::{Row, is_open, unit},
     spend::{Flight, Panel},
     verdict::{self, Verdict},
 };
 use crate::{
     console::{
         chart::Unit,
+        editing::places::country,
         fields::link,
         missing::{Missing, within},
         problem::Problem,
@@ -111,6 +112,8 @@ struct Page<'a> {
 struct Ranking {
     best: Table,
     others: Table,
+    /// The link to the page that blocks one of the tracks, or nothing.
+    block_link: String,
 }
 
 /// The checks in the server's own words.
@@ -154,7 +157,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let command = |verb| text::command(["campaign", verb, &spec.name]);
     let mut commands = Vec::from_iter(switch.map(|(title, verb)| (title, command(verb))));
     commands.extend([("Show the checklist", command("explain")), ("Show the change log", command("changes"))]);
-    let listed = settings::listed(&spec, &visit.info.currency).into_iter();
+    let markets = spec.markets.iter().map(|code| country(code)).collect();
+    let listed = settings::listed(&CampaignSpec { markets, ..spec.clone() }, &visit.info.currency).into_iter();
     let listed = listed.filter(|(label, _)| !is_label_of(label, &["start_ms", "end_ms"]));
     let (settings, other_settings): (Vec<_>, Vec<_>) =
         listed.partition(|(label, _)| is_label_of(label, &MAIN_SETTINGS));
@@ -256,7 +260,11 @@ fn stops_tracks(check: &DeliveryCheck) -> bool {
 impl Ranking {
     fn new(by: ReportDimension, rows: &[ReportRow], unit: Unit) -> Self {
         let results = Results::new(by, rows, unit);
-        Self { best: results.table(0..BEST_SHOWN), others: results.table(BEST_SHOWN..results.count()) }
+        Self {
+            best: results.table(0..BEST_SHOWN),
+            others: results.table(BEST_SHOWN..results.count()),
+            block_link: String::new(),
+        }
     }
 
     /// The tracks without plays are listed too, unless their plays could be part of a row without a name.
@@ -278,6 +286,9 @@ impl Ranking {
             } else if qualities.iter().any(|track| track.held_back && track.track_id == row.key) {
                 row.note = "Often skipped";
             }
+        }
+        if is_open(data.campaign.phase()) {
+            ranking.block_link = link("/owner/blocks", &[("name", &spec.owner), ("campaign", &spec.name)]);
         }
         ranking
     }

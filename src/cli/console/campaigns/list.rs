@@ -64,8 +64,8 @@ struct Page<'a> {
     table: Table,
     /// The address of the file with commas, and of the one with semicolons.
     exports: [String; 2],
-    /// The addresses that pause and resume campaigns.
-    switches: [String; 2],
+    /// The addresses that pause, resume and delete campaigns.
+    switches: [String; 3],
     first_link: Option<String>,
     next_link: Option<String>,
     command: String,
@@ -110,7 +110,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         figures: listed.figures("Campaigns", &visit.info.currency),
         table,
         exports: ["", "semicolon"].map(|dialect| filters.with("dialect", dialect).link("/campaigns/export")),
-        switches: ["/campaigns/pause", "/campaigns/resume"].map(|path| filters.link(path)),
+        switches: ["/campaigns/pause", "/campaigns/resume", "/campaigns/delete"].map(|path| filters.link(path)),
         first_link: (!is_first).then(|| query.with("page", "").link("/campaigns")),
         next_link: listed.more.then(|| query.with("page", &listed.next_page).link("/campaigns")),
         command: command(&filters, asked),
@@ -132,8 +132,10 @@ fn command(filters: &Fields, order: Option<(CampaignOrder, bool)>) -> String {
         ("state", ATTENTION) => "--needs-attention".to_owned(),
         _ => format!("--{name}={value}"),
     });
-    let order = (order == Some((CampaignOrder::Behind, false))).then(|| "--sort=behind".to_owned());
-    text::command(["campaign", "list"].map(String::from).into_iter().chain(options).chain(order))
+    let (order, falls) = order.unwrap_or_default();
+    let sort = COLUMNS.iter().find(|column| column.order == order).map(|column| format!("--sort={}", column.key));
+    let options = options.chain(sort).chain(falls.then(|| "--descending".to_owned()));
+    text::command(["campaign", "list"].map(String::from).into_iter().chain(options))
 }
 
 fn refusal(name: &str, why: &str) -> Failure {

@@ -14,7 +14,7 @@ use super::{
     named_owner, owner_section,
     period::{self, NOT_KEPT, PeriodForm},
     read_if_kept, read_report,
-    results::{self, BEST_SHOWN, Results},
+    results::{self, Results},
     spend::{self, Panel},
     statement::Summary,
 };
@@ -31,6 +31,7 @@ use crate::{
 };
 
 const CAMPAIGNS_SHOWN: u32 = 10;
+const BEST_SHOWN: usize = 5;
 
 /// Each part has the JSON of its command, or null if it could not be read.
 #[derive(Serialize)]
@@ -58,8 +59,8 @@ struct Page<'a> {
     name: &'a str,
     may_edit: bool,
     has_owners: bool,
-    /// The links to the statements, the terms and all campaigns.
-    links: [String; 3],
+    /// The links to the statements, the terms, all campaigns and the blocked tracks.
+    links: [String; 4],
     form: PeriodForm,
     missing: &'a [String],
     attention: Option<Attention>,
@@ -124,6 +125,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
                 link("/owner/statements", &[("name", &name), ("period", &period)]),
                 link("/owner/terms", &[("name", &name)]),
                 link("/campaigns", &[("owner", if visit.info.owners.len() == 1 { "" } else { name.as_str() })]),
+                link("/owner/blocks", &[("name", &name)]),
             ],
             form: PeriodForm::new(path, &visit, data.refusal.as_ref()),
             missing: &data.missing,

@@ -16,7 +16,7 @@ use crate::{
     shared::report::group,
 };
 
-/// The rows that a summary shows at once.
+/// The rows that a campaign's page shows unfolded.
 pub(super) const BEST_SHOWN: usize = 10;
 const PAGE_ROWS: usize = 100;
 

@@ -52,10 +52,8 @@ impl Summary {
         let exact = report::signed(due_micros(&total), |micros| money(micros, &summary.currency));
         let rounded = statement.by_owner().find_map(|(_, due)| due.amount_due.as_deref().map(grouped));
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
-        let changes = format!(
-            "The amount can still change, because plays can be reported late. It is final from {} on.",
-            dates::start(summary.final_from_ms, "UTC")
-        );
+        let changes =
+            format!("The amount can still change. It is final from {} on.", dates::start(summary.final_from_ms, "UTC"));
         let undated = format!(
             "Campaigns of this period also billed {} before the service began to keep a history. That is not included.",
             money(summary.undated_micros, &summary.currency)

@@ -1,8 +1,10 @@
-//! Pauses or resumes many campaigns. The first step lists them, and the second one changes exactly those.
+//! Pauses, resumes or deletes many campaigns. The first step lists them, and the second one changes exactly those.
 
 use std::collections::BTreeSet;
 
-use andante_api::v1::{Campaign, CampaignPhase, CampaignState, PauseCampaignRequest, ResumeCampaignRequest, Role};
+use andante_api::v1::{
+    Campaign, CampaignPhase, CampaignState, DeleteCampaignRequest, PauseCampaignRequest, ResumeCampaignRequest, Role,
+};
 use andante_client::Client;
 use askama::Template;
 use axum::http::StatusCode;
@@ -32,11 +34,17 @@ const CAMPAIGNS_MAX: usize = 5_000;
 pub(super) enum Switch {
     Pause,
     Resume,
+    /// It takes only campaigns that are over, so a wrong tick cannot stop a delivery for good.
+    Delete,
 }
 
 impl Switch {
     fn applies_in(self, phase: CampaignPhase) -> bool {
-        is_open(phase) && (phase == CampaignPhase::Paused) == (self == Self::Resume)
+        match self {
+            Self::Pause => is_open(phase) && phase != CampaignPhase::Paused,
+            Self::Resume => phase == CampaignPhase::Paused,
+            Self::Delete => matches!(phase, CampaignPhase::Finished | CampaignPhase::Ended),
+        }
     }
 
     /// The verb, its participle and the form's address.
@@ -44,6 +52,7 @@ impl Switch {
         match self {
             Self::Pause => ["Pause", "paused", "/campaigns/pause"],
             Self::Resume => ["Resume", "resumed", "/campaigns/resume"],
+            Self::Delete => ["Delete", "deleted", "/campaigns/delete"],
         }
     }
 
@@ -52,6 +61,16 @@ impl Switch {
             Self::Pause => client.pause_campaign(PauseCampaignRequest { name, ..Default::default() }).await?.campaign,
             Self::Resume => {
                 client.resume_campaign(ResumeCampaignRequest { name, ..Default::default() }).await?.campaign
+            }
+            Self::Delete => {
+                // A colleague may have extended the campaign since the confirmation was shown.
+                let campaign = client.get_campaign(&name).await?;
+                if !self.applies_in(campaign.phase()) {
+                    return Err(Failure::usage("it is not over").into());
+                }
+                let request = DeleteCampaignRequest { name, etag: campaign.etag.clone(), ..Default::default() };
+                client.delete_campaign(request).await?;
+                Some(campaign)
             }
         };
         Ok(changed.unwrap_or_default())
@@ -63,6 +82,7 @@ struct Entry {
     name: String,
     #[serde(skip)]
     title: String,
+    /// It is empty if the campaign has been deleted.
     #[serde(skip)]
     link: String,
     /// The campaign's state, or why it is left out.
@@ -101,7 +121,10 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
             Ok(campaign) => {
                 let title = Row::new(&campaign, "").title;
                 let list = if is_done || switch.applies_in(campaign.phase()) { &mut campaigns } else { &mut left_out };
-                list.push(Entry { name, title, link, remark: standing(campaign.phase()).0.to_owned() });
+                let is_gone = is_done && switch == Switch::Delete;
+                let (link, remark) =
+                    if is_gone { (String::new(), "Deleted") } else { (link, standing(campaign.phase()).0) };
+                list.push(Entry { name, title, link, remark: remark.to_owned() });
             }
             Err(failure) => {
                 let remark = Problem::from(failure).text_for(is_label(&visit.info));
@@ -120,6 +143,8 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
     };
     let advice = match switch {
         _ if is_done => "",
+        Switch::Delete if campaigns.is_empty() => "Only finished and ended campaigns can be deleted.",
+        _ if campaigns.is_empty() && left_out.is_empty() && form.get("which") == "all" => "",
         _ if campaigns.is_empty() && left_out.is_empty() => "Go back to the list, and tick at least one campaign.",
         _ if campaigns.is_empty() => "",
         Switch::Pause if is_label(&visit.info) => {
@@ -129,6 +154,9 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
             "Their tracks are not promoted until you resume them. An owner under terms cannot resume them."
         }
         Switch::Resume => "Their tracks are promoted again, and they spend the rest of their budgets.",
+        Switch::Delete => {
+            "You cannot undo this. Their pages disappear, but their spend stays in results and statements."
+        }
     };
     let names = campaigns.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>().join(" ");
     let form = (!is_done && !names.is_empty()).then(|| (visit.query.link(path), names, format!("{verb} {several}")));
@@ -167,7 +195,7 @@ fn names(form: &Fields) -> Vec<String> {
 /// The campaigns that pass the list's filters and that the switch would change.
 async fn of_filters(visit: &Visit, switch: Switch) -> Result<Results, Problem> {
     let mut request = filters(&visit.query)?;
-    if request.state() == CampaignState::Unspecified {
+    if request.state() == CampaignState::Unspecified && switch != Switch::Delete {
         request.set_state(if switch == Switch::Pause { CampaignState::Active } else { CampaignState::Paused });
     }
     let (mut whole, mut results) = (Whole::new(request), Results::new());

@@ -52,11 +52,12 @@ pub(super) fn of(
         }
         CampaignPhase::Finished | CampaignPhase::Ended if whole == 0 => told("info", "The opt-in is over.", ""),
         CampaignPhase::Finished | CampaignPhase::Ended => {
-            let over =
-                format!("The campaign is over. It delivered {} of its {limit}.", share(progress(campaign).0, whole));
+            let over = "The campaign is over.";
             match explained.and_then(|explained| explained.shortfall.as_ref()) {
-                Some(short) => told("warn", &over, &format!("{} {}", short.reason, short.advice)),
-                None => told("info", &over, ""),
+                Some(short) => told("warn", over, &format!("{} {}", short.reason, short.advice)),
+                None => {
+                    told("info", over, &format!("It delivered {} of its {limit}.", share(progress(campaign).0, whole)))
+                }
             }
         }
         CampaignPhase::Deleting => told("info", "The campaign is being deleted.", "It waits for its last plays."),
@@ -76,26 +77,27 @@ fn of_open(
     let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
     let obstacle = blocking.find(|condition| *condition != DeliveryCondition::InFlight).map(obstacle);
     if let Some(attention) = &campaign.attention {
-        let remedy = match (obstacle, attention.kind()) {
-            (Some((_, remedy)), AttentionKind::Blocked) => remedy.to_owned(),
-            (Some((cause, remedy)), _) => format!("{cause} {remedy}"),
-            (None, AttentionKind::Blocked) => String::new(),
-            (None, _) => WIDEN.to_owned(),
-        };
-        return told("warn", &attention.reason, &remedy);
+        let general = if attention.kind() == AttentionKind::Blocked { "" } else { WIDEN };
+        let remedy = obstacle.map_or(general, |(_, remedy)| remedy);
+        return told("warn", "The campaign needs attention.", &format!("{} {remedy}", attention.reason));
     }
     let explained = explained?;
-    if let Some((cause, remedy)) = obstacle {
-        let tone = if pace == Some(Pace::Behind) { "warn" } else { "info" };
-        // The owner of an opt-in has no settings to change.
-        return told(tone, cause, if is_opt_in { "" } else { remedy });
-    }
     let is_short = explained.projection.as_ref().is_some_and(|projection| {
         projection.known && (projection.high_micros as f64) < SHORT_BELOW * explained.budget_micros as f64
     });
     if is_short {
+        let remedy = obstacle.map_or(WIDEN, |(_, remedy)| remedy);
         let expected = share(explained.projected_micros, explained.budget_micros);
-        return told("warn", &format!("The campaign is expected to deliver only {expected} of its {limit}."), WIDEN);
+        return told("warn", &format!("The campaign is expected to deliver only {expected} of its {limit}."), remedy);
+    }
+    if let Some((cause, remedy)) = obstacle {
+        return match pace {
+            // The owner of an opt-in has no settings to change.
+            _ if is_opt_in => told("info", cause, ""),
+            Some(Pace::Behind) => told("warn", "The campaign is behind its plan.", &format!("{cause} {remedy}")),
+            Some(_) => told("info", "The campaign has kept up with its plan so far.", &format!("{cause} {remedy}")),
+            None => told("warn", cause, remedy),
+        };
     }
     match pace {
         _ if campaign.phase() == CampaignPhase::Scheduled => {
@@ -122,7 +124,7 @@ fn obstacle(condition: DeliveryCondition) -> (&'static str, &'static str) {
         TracksAllowed => ("None of its tracks may be promoted.", "Choose other tracks, or ask the music service."),
         TracksRequested => (
             "None of its tracks has come up for a listener in the last minute.",
-            "If this lasts, check that it has the right tracks, or add tracks that are played more often.",
+            "Check that it has the right tracks, or add tracks that are played more often.",
         ),
         Markets => ("Its tracks come up only in other markets.", "Add markets, or promote in all of them."),
         Surfaces => ("Its tracks come up only on other surfaces.", "Check its surfaces, or promote on all of them."),
@@ -199,12 +201,18 @@ mod tests {
             }],
             ..Default::default()
         };
-        let shortfall = Some(Shortfall { reason: "It was paused.".into(), ..Default::default() });
+        let shortfall =
+            Some(Shortfall { reason: "It delivered 40 % of its budget. It was paused.".into(), ..Default::default() });
         let short = ExplainCampaignResponse { shortfall, ..Default::default() };
         for (phase, explained, tone, start) in [
             (Running, projected(true, 1_000), "ok", "The campaign is on plan."),
             (Running, projected(true, 600), "warn", "The campaign is expected to deliver only 50 % of its budget."),
-            (Running, blocked(DeliveryCondition::Price), "info", "Other campaigns promote the same tracks"),
+            (
+                Running,
+                blocked(DeliveryCondition::Price),
+                "info",
+                "The campaign has kept up with its plan so far. Other",
+            ),
             (Scheduled, projected(false, 0), "info", "The campaign starts on 1 Jan 1970."),
             (Scheduled, blocked(DeliveryCondition::InFlight), "info", "The campaign starts on"),
             (Finished, short, "warn", "The campaign is over. It delivered 40 % of its budget. It was paused."),

@@ -1,0 +1,108 @@
+//! What a label reads about its campaigns, and what it does with many of them at once.
+
+use andante_testkit::cluster::until;
+use serde_json::Value;
+
+use super::{Guarded, http::Visitor};
+
+/// The text of a page without its folded sections.
+fn unfolded(visitor: &Visitor, target: &str) -> String {
+    let page = visitor.get(target);
+    assert_eq!(page.status, 200, "{page:?}");
+    let open: String = page.body.split("</details>").filter_map(|part| part.split("<details").next()).collect();
+    let text: Vec<&str> = open.split('<').filter_map(|tag| Some(tag.split_once('>')?.1)).collect();
+    text.join(" ").split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns() {
+    let node = Guarded::start();
+    let json = |line: &str| serde_json::from_str::<Value>(&node.run(&format!("{line} --json"))).expect("JSON");
+    let (register, sheet) = (node.cluster.dir().join("register.csv"), node.cluster.dir().join("sheet.csv"));
+    let tracks = "track_id,title,artist,owner\nfj-1,Vinter,Mörk Älv,fjord\nfj-2,=Is,Mörk Älv,fjord\nfj-3,Sol,Ö,fjord\n";
+    let campaigns = "name,display name,owner,tracks,start,end,budget,price,time zone\n\
+                     now,Mörk Älv,fjord,\"fj-1,fj-2,fj-3\",now,+2h,500.00,0.02,UTC\n\
+                     later,=Later,fjord,fj-9,+30d,+60d,5.00,0.02,UTC\n\
+                     stuck,Stuck,fjord,fj-3,now,+2h,5.00,0.02,UTC\n\
+                     theirs,Theirs,other,ot-1,now,+2h,5.00,0.02,UTC\n";
+    std::fs::write(&register, tracks).and(std::fs::write(&sheet, campaigns)).expect("the folder can be written");
+    node.run(&format!("track import {}", register.display()));
+    node.run(&format!("campaign import {}", sheet.display()));
+    node.run("track block fj-3 --reason disputed");
+    node.run("owner set-terms fjord --set min-price=0.02");
+    let token = until("a placement", || {
+        let reply = json("score --listener l --market SE --candidate fj-2:0.9 --slots 1");
+        reply["placements"][0]["token"].as_str().map(str::to_owned)
+    });
+    node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
+    let label = node.log_in(&node.run("access token create label --role campaign --owner fjord"));
+
+    // A week may end while the test runs.
+    let weeks = "period=last-week..this-week";
+    assert_eq!(label.get("/").header("location"), "/overview");
+    for (target, expected) in [
+        (format!("/overview?{weeks}"), "Overview Campaigns Catalogue Statements Terms label"),
+        (format!("/overview?{weeks}"), "Needs attention Stuck It cannot deliver"),
+        (
+            format!("/overview?{weeks}"),
+            "Best tracks All tracks Track Streams Saves Skips Spent =Is Mörk Älv 1 0 0 0.02",
+        ),
+        ("/overview?from=2026-03-03".into(), "They are counted for whole months"),
+        (format!("/owner/results?by=artist&{weeks}"), "Mörk Älv 1 1 0 0.02"),
+        (format!("/owner/statements?{weeks}"), "0.02 Not final yet"),
+        ("/owner/terms".into(), "At least 0.02 for each billed play."),
+        ("/campaigns?order=-streams".into(), "Campaigns 3 1 needs attention Streams 1 Saves 0 Spent 0.02 of 510.00"),
+        ("/campaigns?search=mork+alv".into(), "Campaigns 1 Streams 1"),
+        ("/campaign?name=now".into(), "1 of 3 tracks is blocked."),
+        ("/campaign?name=now".into(), "Streams 1 and 0 skips Listeners 1 estimated"),
+        ("/campaign?name=now".into(), "=Is Mörk Älv 1 0 0 0.02 Vinter Mörk Älv 0"),
+        ("/campaign?name=later".into(), "It is not known yet how much the campaign will deliver."),
+    ] {
+        // On a slow machine, a part of a page can miss its time limit.
+        let text = until(&target, || Some(unfolded(&label, &target)).filter(|text| !text.contains("not be read")));
+        assert!(text.contains(expected), "{target} lacks {expected:?}: {text}");
+        for word in ["andante ", "_", "JSON", "token", "ranker", "cluster", "shard", "disputed", "Theirs"] {
+            assert!(!text.contains(word), "{target} has {word:?}: {text}");
+        }
+    }
+
+    let export = label.get("/campaigns/export").body;
+    assert!(export.lines().count() == 4 && !export.contains(",=Later"), "{export}");
+    std::fs::write(&sheet, export).expect("the folder can be written");
+    assert_eq!(json(&format!("campaign import {}", sheet.display()))["unchanged"], 3);
+
+    node.run("campaign end stuck");
+    let ended = unfolded(&label, "/campaign?name=stuck");
+    assert!(ended.contains("The campaign is over. It delivered 0 % of its budget."), "{ended}");
+    assert!(["Pause", "Projection", "will deliver"].iter().all(|word| !ended.contains(word)), "{ended}");
+
+    let states =
+        || ["now", "later", "theirs"].map(|name| json(&format!("campaign get {name}"))["campaign"]["state"].clone());
+    for form in ["which=all", "name=now&name=later&name=stuck&name=theirs"] {
+        let asked = label.post("/campaigns/pause", form).body;
+        assert!(asked.contains("Pause 2 campaigns?") && asked.contains(r#"value="later now""#), "{asked}");
+    }
+    assert_eq!(states(), ["ACTIVE"; 3]);
+    for _ in 0..2 {
+        let done = label.post("/campaigns/pause", "step=apply&name=later+now+theirs").body;
+        assert!(done.contains("2 campaigns were paused") && done.contains("The change failed"), "{done}");
+        assert_eq!(states(), ["PAUSED", "PAUSED", "ACTIVE"]);
+    }
+    node.run("campaign pause now");
+    let done = label.post("/campaigns/resume", "step=apply&name=later+now").body;
+    assert!(done.contains("1 campaign was resumed") && done.contains("only the operator can resume"), "{done}");
+    assert_eq!(states(), ["PAUSED", "ACTIVE", "ACTIVE"]);
+
+    assert!(label.post("/campaigns/delete", "which=all").body.contains("Delete 1 campaign?"));
+    let done = label.post("/campaigns/delete", "step=apply&name=later+stuck").body;
+    assert!(done.contains("1 campaign was deleted") && done.contains("It is not over."), "{done}");
+    assert_eq!(states(), ["PAUSED", "ACTIVE", "ACTIVE"]);
+
+    assert_eq!(label.post("/owner/blocks?name=other", "track=ot-1&reason=mine").status, 404);
+    assert_eq!(label.post("/owner/blocks", "track=fj-1&reason=withdrawn").status, 303);
+    let blocks = unfolded(&label, "/owner/blocks");
+    assert!(blocks.contains("Vinter by Mörk Älv") && !blocks.contains("disputed"), "{blocks}");
+    assert!(unfolded(&label, "/campaign?name=now").contains("2 of 3 tracks are blocked"));
+    assert_eq!([(); 2].map(|()| label.post("/owner/blocks", "unblock=fj-1").status), [303; 2]);
+    assert!(unfolded(&label, "/owner/blocks").contains("No track is blocked."));
+}
