@@ -16,6 +16,7 @@ mod campaigns;
 mod chart;
 mod cluster;
 mod credential;
+mod download;
 mod editing;
 mod fields;
 mod guard;

@@ -43,6 +43,7 @@ use axum::{
 use self::switch::Switch;
 use super::{
     Routes,
+    download::csv_attachment,
     layout::Section,
     missing::{shard_outage, unless_down},
     problem::Problem,
@@ -120,27 +121,6 @@ fn dialect(visit: &Visit) -> Dialect {
 
 /// A download whose name is made from these parts.
 fn csv_file(parts: &[&str], text: String) -> Response {
-    let headers = [
-        (CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
-        (CONTENT_DISPOSITION, format!("attachment; filename=\"{}\"", file_name(parts))),
-    ];
+    let headers = [(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), (CONTENT_DISPOSITION, csv_attachment(parts))];
     (headers, text).into_response()
-}
-
-/// A name that has only the ASCII letters and digits of these parts, with hyphens between them.
-fn file_name(parts: &[&str]) -> String {
-    let words = parts.iter().flat_map(|part| part.split(|letter: char| !letter.is_ascii_alphanumeric()));
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-") + ".csv"
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_name_is_safe_in_a_header_and_on_a_disk() {
-        let name = file_name(&["statement", "../Nörd \"A\";\r\n.exe", "2027-03-01"]);
-        assert_eq!(name, "statement-N-rd-A-exe-2027-03-01.csv");
-        assert_eq!(file_name(&["statement", "音楽"]), "statement.csv");
-    }
 }

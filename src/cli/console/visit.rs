@@ -8,7 +8,9 @@ use std::{
 use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::CallerEnv;
+use andante_files::value;
 use andante_server::{
+    access,
     rpc::Pool,
     work::{Place, Tenant, Workload},
 };
@@ -57,6 +59,8 @@ pub(super) struct Visit {
     /// A client that calls this node with the visitor's token.
     pub(super) client: Client,
     pub(super) info: GetServerInfoResponse,
+    /// The owners whose campaigns the visitor may change, or none for all. A person in several groups may read more.
+    pub(super) changeable: Vec<String>,
     pub(super) query: Fields,
     path: String,
     /// Whether the same request can be repeated by following a link.
@@ -71,7 +75,12 @@ impl FromRequestParts<Arc<Console>> for Visit {
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Self, Problem> {
         let credential = Credential::of(&console.protection, request)?;
+        let changeable = match &credential {
+            Credential::Person(person) => Some(person.owners(Some(access::Role::Campaign))),
+            Credential::Token(_) => None,
+        };
         let (client, info) = connect(console, credential).await?;
+        let changeable = changeable.unwrap_or_else(|| info.owners.clone());
         if let Some(Identified(visitor)) = request.extensions.get::<Identified>() {
             visitor.get_or_init(|| info.clone());
         }
@@ -80,7 +89,17 @@ impl FromRequestParts<Arc<Console>> for Visit {
         let place = Arc::new(admit(&workload, Pool::Pages, tenant).await?);
         request.extensions.insert(Arc::clone(&place));
         let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
-        Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), workload, tenant, _place: place })
+        Ok(Self {
+            client,
+            info,
+            changeable,
+            query,
+            path,
+            is_repeatable: request.method.is_safe(),
+            workload,
+            tenant,
+            _place: place,
+        })
     }
 }
 
@@ -145,6 +164,12 @@ impl Visit {
     /// Whether the visitor may use a role. This only decides what is offered, because the API checks every call.
     pub(super) fn may(&self, role: Role) -> bool {
         self.info.roles.contains(&role.into())
+    }
+
+    /// Like [`Visit::may`], for changes to the campaigns of one owner.
+    pub(super) fn may_change(&self, owner: &str) -> bool {
+        let is_own = |own: &String| *own == value::clean(owner) || own == owner;
+        self.may(Role::Campaign) && (self.changeable.is_empty() || self.changeable.iter().any(is_own))
     }
 
     /// Waits for a place among the node's uploads.

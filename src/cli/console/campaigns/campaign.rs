@@ -148,8 +148,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let places = [4, 3].into_iter().filter_map(|at| Some(Ranking::new(REPORTS[at], rows(at)?, unit)));
     let is_opt_in = campaign.opt_in_artist.is_some();
     let switch = match campaign.state() {
-        _ if !visit.may(Role::Campaign) || is_locked || !row.is_open => None,
-        _ if is_opt_in && !visit.info.owners.is_empty() => None,
+        _ if !visit.may_change(&spec.owner) || is_locked || !row.is_open => None,
+        _ if is_opt_in && !visit.changeable.is_empty() => None,
         CampaignState::Active => Some(("Pause", "pause")),
         CampaignState::Paused => Some(("Resume", "resume")),
         _ => None,
@@ -169,7 +169,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         dates: dates::flight(&spec),
         missing: &data.missing,
         switch,
-        buttons: if visit.may(Role::Campaign) { buttons(campaign, &spec, row.is_open) } else { Vec::new() },
+        buttons: if visit.may_change(&spec.owner) { buttons(campaign, &spec, row.is_open) } else { Vec::new() },
         verdict: verdict::of(campaign, &spec, explain, is_locked),
         stopped: stopped
             .filter(|_| row.is_open && campaign.barred_tracks.is_empty())

@@ -1,7 +1,7 @@
 //! The results of one owner in a period.
 
 use andante_api::v1::{
-    CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension, Role,
+    CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
 };
 use askama::Template;
 use axum::http::StatusCode;
@@ -119,7 +119,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
         };
         let page = Page {
             name: &name,
-            may_edit: visit.may(Role::Campaign),
+            may_edit: visit.may_change(&name),
             has_owners: visit.info.owners.len() != 1,
             links: [
                 link("/owner/statements", &[("name", &name), ("period", &period)]),

@@ -92,7 +92,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     }
     let selection = visit.client.get_selection(GetSelectionRequest { owner: view.owner.clone() }).await?;
     let selection = selection.selection.unwrap_or_default();
-    let (obstacle, may_change) = (obstacle(&selection), visit.may(Role::Campaign));
+    let (obstacle, may_change) = (obstacle(&selection), visit.may_change(&view.owner));
     let offers = Offers { may_change, may_add: may_change && obstacle.is_none() };
     let has_more = !visit.query.get("suggestions").is_empty();
     let suggested = async {

@@ -39,7 +39,7 @@ use crate::{
 /// The query can name the owner, a track to begin with, and words to search for.
 pub(super) async fn new(visit: Visit) -> Answer {
     require(&visit, Role::Campaign)?;
-    let (asked, own) = (visit.query.get("owner"), &visit.info.owners);
+    let (asked, own) = (visit.query.get("owner"), &visit.changeable);
     let owner = own.iter().find(|own| *own == asked).or(own.first()).map_or(asked, String::as_str);
     let context = context(&visit, owner).await;
     let mut draft = Draft::suggested(owner, context);

@@ -136,7 +136,7 @@ impl Place {
 /// still enforces them.
 pub(super) async fn context<'a>(visit: &'a Visit, owner: &str) -> Context<'a> {
     let mut terms = None;
-    if visit.info.owners.iter().any(|own| own == owner) {
+    if visit.changeable.iter().any(|own| own == owner) {
         terms = within(OWNER_WAIT, read_owner(&visit.client, owner)).await.ok().and_then(|own| own.terms);
     }
     Context { currency: &visit.info.currency, now_ms: visit.info.now_ms, origin_ms: visit.info.now_ms, terms }
@@ -194,11 +194,11 @@ fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors)
         let mut control = control(setting, draft, terms, &errors, &info.currency);
         let is_unused = is_new && control.error.is_empty() && matches!(control.value.as_str(), "" | "stream");
         match (setting.field, setting.group) {
-            ("owner", _) if info.owners.contains(&control.value) && (!is_new || info.owners.len() == 1) => {
+            ("owner", _) if visit.changeable.contains(&control.value) && (!is_new || visit.changeable.len() == 1) => {
                 page.hidden.push((control.name.to_owned(), control.value));
             }
-            ("owner", _) if info.owners.contains(&control.value) => {
-                control.input = Input::Choice(info.owners.iter().map(|own| (own.clone(), own.clone())).collect());
+            ("owner", _) if visit.changeable.contains(&control.value) => {
+                control.input = Input::Choice(visit.changeable.iter().map(|own| (own.clone(), own.clone())).collect());
                 page.names.push(control);
             }
             ("name" | "frequency_cap", _) => page.more.push(control),
