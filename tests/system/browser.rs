@@ -27,7 +27,8 @@ fn install() -> Result<PathBuf, String> {
 pub(crate) fn browser_tests(test: &str, module: &str) -> Option<Command> {
     let mut tests = Command::new(or_skip(test, install())?);
     tests.args(["-B", "-m", "unittest", module]).current_dir(repository("tests/console"));
-    tests.env("CONSOLE_PROGRAM", ANDANTE);
+    let routes: Vec<String> = routes().iter().map(|(method, path)| format!("{method} {path}")).collect();
+    tests.env("CONSOLE_PROGRAM", ANDANTE).env("CONSOLE_ROUTES", routes.join(","));
     Some(tests)
 }
 
@@ -38,9 +39,7 @@ fn every_page_and_action_works_in_a_browser() {
     let three = Cluster::start(Setup { alone: true, ..Setup::new(ANDANTE, 3, 3) });
     let empty = Guarded::start();
     three.until_healthy();
-    let routes: Vec<String> = routes().iter().map(|(method, path)| format!("{method} {path}")).collect();
     tests.envs([
-        ("CONSOLE_ROUTES", routes.join(",")),
         ("CONSOLE_EMPTY_NODE", empty.cluster.members[0].grpc.to_string()),
         ("CONSOLE_EMPTY_TOKEN", empty.operator.clone()),
         ("CONSOLE_NODES", three.addresses().join(",")),
@@ -55,5 +54,16 @@ fn a_label_books_and_opts_in_with_only_its_token() {
     let node = Guarded::start();
     tests.env("CONSOLE_NODES", node.cluster.members[0].grpc.to_string());
     tests.env("ANDANTE_CA", node.cluster.dir().join("ca.pem")).env("ANDANTE_TOKEN", &node.operator);
+    succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
+}
+
+#[test]
+fn the_console_works_behind_nginx() {
+    let test = "the_console_works_behind_nginx";
+    // Debian has nginx on the PATH only for root.
+    let nginx =
+        succeed(Command::new("nginx").arg("-v")).or_else(|_| succeed(Command::new("/usr/sbin/nginx").arg("-v")));
+    let Some(_) = or_skip(test, nginx.and_then(|_| succeed(Command::new("openssl").arg("version")))) else { return };
+    let Some(mut tests) = browser_tests(test, "proxy") else { return };
     succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
 }
