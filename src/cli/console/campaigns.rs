@@ -79,7 +79,7 @@ fn named_owner(visit: &Visit) -> Result<String, Problem> {
         (Err(_), [only]) => Ok(only.clone()),
         (Err(_), _) => Err(Problem::new(StatusCode::BAD_REQUEST, "The address names no owner.")),
         (Ok(name), owners) if owners.is_empty() || owners.contains(&name) => Ok(name),
-        (Ok(_), _) => Err(Problem::new(StatusCode::NOT_FOUND, "Your access token covers no owner of this name.")),
+        (Ok(_), _) => Err(Problem::new(StatusCode::NOT_FOUND, "You have access to no owner of this name.")),
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) fn require(visit: &Visit, role: Role) -> Result<(), Problem> {
         return Ok(());
     }
     let role = json::name(role).to_lowercase();
-    Err(Problem::new(StatusCode::FORBIDDEN, format!("This page needs an access token with the role {role}.")))
+    Err(Problem::new(StatusCode::FORBIDDEN, format!("This page needs the role {role}, which you do not have.")))
 }
 
 /// Refuses a campaign that carries an opt-in, because only a change of the selection changes it.

@@ -131,7 +131,7 @@ async fn page(visit: &Visit, name: &str, form: &Fields, errors: Errors, set: Opt
         let got = visit.client.get_owner(v1::GetOwnerRequest { owner: name.to_owned(), with_usage: true }).await?;
         (got.owner.unwrap_or_default(), got.usage, Vec::new())
     } else {
-        return Err(Problem::new(StatusCode::NOT_FOUND, "Your access token covers no owner of this name."));
+        return Err(Problem::new(StatusCode::NOT_FOUND, "You have access to no owner of this name."));
     };
     let step = form.get("step");
     let control = |name: &'static str, label: String, hint, stored: Option<String>| {
