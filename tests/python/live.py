@@ -219,6 +219,39 @@ class Live(Blocking):
         self.assertIsNone(self.andante.delete_campaign(self.name, **PATIENT))
         self.assertIsNotNone(self.andante.get_campaign(self.name, deleted=True, **PATIENT).deleted)
 
+    def test_a_forecast_is_unknown_without_traffic_and_follows_the_counted_requests(self):
+        unseen = self.andante.forecast(**self.settings, **PATIENT)
+        self.assertEqual((unseen.plays, unseen.deliverable_budget, unseen.limit), (None, None, "too_little_traffic"))
+        with self.assertRaises(andante.NotFoundError):
+            self.andante.forecast_edit(self.name, **PATIENT)
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+
+        def after_requests():
+            for _ in range(20):
+                self.andante.report([last_report(self.promote().placements[self.name], 187_000)], **PATIENT)
+            return self.andante.forecast_edit(self.name, budget=2_000_000, **PATIENT)
+
+        edit = until(after_requests, lambda forecast: forecast.plays)
+        self.assertTrue(0 < edit.delivered_plays <= edit.plays.low <= edit.plays.expected <= edit.plays.high, edit)
+        self.assertEqual(edit.goal_plays, 100_000_000)
+        release = {**self.settings, "track_ids": ["new-release"]}
+        sheet = self.andante.forecast_campaigns({f"{self.name}-new": release}, like=self.name, **PATIENT)
+        self.assertGreater(sheet[f"{self.name}-new"].plays.expected, 0)
+        suggested = self.andante.suggest_tracks([self.name, "unseen"], owner=self.name, **PATIENT)
+        self.assertEqual([track.track_id for track in suggested.tracks], [self.name])
+        opt_in = self.andante.forecast_opt_in([self.name], owner=self.name, period=timedelta(days=7), **PATIENT)
+        self.assertEqual((opt_in.track_count, opt_in.period), (1, timedelta(days=7)))
+        self.assertTrue(self.andante.explain_campaign(self.name, **PATIENT).projection.known)
+
+    def test_a_campaign_needs_attention_while_its_tracks_are_blocked(self):
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+        self.andante.block_track(self.name, "disputed", **PATIENT)
+        self.addCleanup(self.andante.unblock_track, self.name, **PATIENT)
+        until(
+            lambda: [one.attention for one in self.andante.list_campaigns(owner=self.name, needs_attention=True)],
+            lambda reasons: reasons == ["It cannot deliver, because all its tracks are blocked."],
+        )
+
     def test_an_import_creates_and_updates_campaigns(self):
         names = [f"{self.name}-{number}" for number in range(2)]
         imported = self.andante.import_campaigns(dict.fromkeys(names, self.settings))

@@ -20,6 +20,7 @@ from andante.errors import (
     UnknownFateError,
     UnsupportedError,
 )
+from andante.forecast import Forecast, OptInForecast, Plays
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
@@ -39,13 +40,16 @@ __all__ = [
     "Campaign",
     "CampaignSettings",
     "Client",
+    "Forecast",
     "InvalidRequestError",
     "Ledger",
     "ListenerHistory",
     "NotFoundError",
+    "OptInForecast",
     "OutcomeBatcher",
     "Owner",
     "Pacing",
+    "Plays",
     "Ranking",
     "RefusedError",
     "Slate",

@@ -88,6 +88,7 @@ class Campaign:
         warnings: After a creation or update, the settings that are valid but probably a mistake.
         pause_locked: Whether the operator has paused it, so that an owner under terms can neither resume nor delete it.
         barred_tracks: The tracks that its owner's terms forbid, each with the reason.
+        attention: Why somebody should look at the campaign. It is empty if nobody needs to.
     """
 
     name: str
@@ -129,6 +130,7 @@ class Campaign:
     barred_tracks: dict[str, str] = field(default_factory=dict)
     # It is not None if the campaign carries an opt-in. `end` then means nothing.
     opt_in_artist: str | None = None
+    attention: str = ""
 
 
 @dataclass(frozen=True)
@@ -157,7 +159,8 @@ def _unchanged(field: str, value: object) -> object:
     return value
 
 
-def _strings(field: str, values: Iterable[str]) -> list[str]:
+def strings(field: str, values: Iterable[str]) -> list[str]:
+    """Refuses a single string, which would be read as a list of its letters."""
     if isinstance(values, str):
         raise TypeError(f"{field} must be a list of strings, such as [{values!r}], but is one string")
     return list(values)
@@ -173,9 +176,9 @@ def _billable(field: str, kind: str) -> int:
 FIELDS: dict[str, tuple[str, Callable[[str, Any], object]]] = {
     "owner": ("owner", _unchanged),
     "labels": ("labels", _unchanged),
-    "track_ids": ("track_ids", _strings),
-    "surfaces": ("surfaces", _strings),
-    "markets": ("markets", _strings),
+    "track_ids": ("track_ids", strings),
+    "surfaces": ("surfaces", strings),
+    "markets": ("markets", strings),
     "start": ("start_ms", time_to_ms),
     "end": ("end_ms", time_to_ms),
     "budget": ("budget_micros", money_to_micros),
@@ -231,7 +234,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         end=time_from_ms(spec.end_ms),
         budget=from_micros(spec.budget_micros),
         price=from_micros(spec.price_micros),
-        billable=_word(BillableKind, spec.billable),
+        billable=enum_word(BillableKind, spec.billable),
         min_stream=spec.min_stream_ms * MILLISECOND,
         hold=spec.hold_ms * MILLISECOND,
         relevance_floor=spec.relevance_floor,
@@ -240,8 +243,8 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         frequency_cap=spec.frequency_cap,
         frequency_window=spec.frequency_window_ms * MILLISECOND,
         expected_billable_share=spec.expected_billable_share,
-        state=_word(CampaignState, campaign.state),
-        phase=_word(CampaignPhase, campaign.phase),
+        state=enum_word(CampaignState, campaign.state),
+        phase=enum_word(CampaignPhase, campaign.phase),
         explanation=campaign.explanation,
         ledger=Ledger(
             settled=from_micros(ledger.settled_micros),
@@ -279,6 +282,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         pause_locked=campaign.pause_locked,
         barred_tracks={track.track_id: track.reason for track in campaign.barred_tracks},
         opt_in_artist=campaign.opt_in_artist if campaign.HasField("opt_in_artist") else None,
+        attention=campaign.attention.reason,
     )
 
 
@@ -295,8 +299,8 @@ def pacing_from_message(pacing: WatchPacingResponse) -> Pacing:
         mu=pacing.mu,
         billable_share=pacing.billable_share,
         claimed_share=pacing.claimed_share,
-        state=_word(CampaignState, pacing.state),
-        phase=_word(CampaignPhase, pacing.phase),
+        state=enum_word(CampaignState, pacing.state),
+        phase=enum_word(CampaignPhase, pacing.phase),
         explanation=pacing.explanation,
         counts_plays=pacing.counts_plays,
     )
@@ -309,7 +313,7 @@ def state_to_message(state: State) -> CampaignState.ValueType:
     return CampaignState.Value(f"CAMPAIGN_STATE_{state.upper()}")
 
 
-def _word(enum: Any, number: int) -> str:
+def enum_word(enum: Any, number: int) -> str:
     """Returns `running` for CAMPAIGN_PHASE_RUNNING. A value that only a newer node knows stays a number."""
     value = enum.DESCRIPTOR.values_by_number.get(number)
     return str(value.name.split("_", 2)[2].lower() if value else number)

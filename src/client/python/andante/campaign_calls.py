@@ -70,17 +70,29 @@ class CampaignCalls:
         return from_message((await self._call("GetCampaign", request, Effect.NONE, deadline_s)).campaign)
 
     async def list_campaigns(
-        self, *, owner: str = "", label: str = "", state: State | None = None, deadline_s: float = DEADLINE_S
+        self,
+        *,
+        owner: str = "",
+        label: str = "",
+        state: State | None = None,
+        needs_attention: bool = False,
+        deadline_s: float = DEADLINE_S,
     ) -> AsyncGenerator[Campaign, None]:
         """Yields the campaigns in the order of their names. Each page is fetched when needed and has its own deadline.
 
         Write `label` as `key` or `key=value`.
         """
-        request = messages.ListCampaignsRequest(owner=owner, label=label)
+        request = messages.ListCampaignsRequest(owner=owner, label=label, needs_attention=needs_attention)
+        request.with_totals = needs_attention
         if state is not None:
             request.state = state_to_message(state)
         while True:
             page = await self._call("ListCampaigns", request, Effect.NONE, deadline_s)
+            # An older node ignores the fields that it does not know.
+            if request.with_totals and not page.HasField("totals"):
+                message = "the node is too old to know which campaigns need attention. Upgrade all nodes"
+                raise UnsupportedError(grpc.StatusCode.UNIMPLEMENTED, message)
+            request.with_totals = False
             for campaign in page.campaigns:
                 yield from_message(campaign)
             if not page.next_page_token:
@@ -159,6 +171,9 @@ class CampaignCalls:
 
     async def explain_campaign(self, name: str, *, deadline_s: float = DEADLINE_S) -> messages.ExplainCampaignResponse:
         """Checks every condition for a campaign's delivery. `blocked_by` in the result names the first one that blocks.
+
+        `projected_micros` is a projection only if `projection.known` is true. `shortfall` says why a finished campaign
+        did not deliver its budget.
 
         Raises:
             NotFoundError: There is no such campaign.

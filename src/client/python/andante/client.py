@@ -11,6 +11,7 @@ import grpc
 from andante.campaign_calls import DEADLINE_S, CampaignCalls
 from andante.channels import AsyncNodes, BlockingNodes
 from andante.feed_calls import FeedCalls
+from andante.forecast_calls import ForecastCalls
 from andante.nodes import Method, Nodes
 from andante.opt_in_calls import OptInCalls
 from andante.owner_calls import OwnerCalls
@@ -28,7 +29,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, ForecastCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -123,6 +124,12 @@ class Client:
     remove_tracks = _blocking(TrackCalls.remove_tracks)
     get_tracks = _blocking(TrackCalls.get_tracks)
     list_tracks = _iterating(TrackCalls.list_tracks)
+
+    forecast = _blocking(ForecastCalls.forecast)
+    forecast_edit = _blocking(ForecastCalls.forecast_edit)
+    forecast_campaigns = _blocking(ForecastCalls.forecast_campaigns)
+    forecast_opt_in = _blocking(ForecastCalls.forecast_opt_in)
+    suggest_tracks = _blocking(ForecastCalls.suggest_tracks)
 
     change_selection = _blocking(OptInCalls.change_selection)
     withdraw_tracks = _blocking(OptInCalls.withdraw_tracks)
