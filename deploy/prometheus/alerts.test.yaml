@@ -49,6 +49,8 @@ tests:
       - { series: 'andante_certificate_expiry_seconds{job="andante",instance="node-2:7401"}', values: '0x60' }
       - { series: 'andante_clock_trusted_bool{job="andante",instance="node-1:7401"}', values: '1x60' }
       - { series: 'andante_quarantined_actors{job="andante",instance="node-1:7401"}', values: '0x60' }
+      # A campaign is blocked for ten minutes.
+      - { series: 'andante_attention_campaigns{job="andante",instance="node-1:7401",kind="blocked"}', values: '0x35 1x9 0x15' }
       - { series: 'andante_actor_restarts_total{job="andante",instance="node-1:7401"}', values: '0x30 1x30' }
       - { series: 'andante_cell_suspensions_total{job="andante",instance="node-1:7401"}', values: '0x30 3x30' }
       - { series: 'andante_disk_low_bool{job="andante",instance="node-1:7401"}', values: '0x60' }
@@ -108,6 +110,7 @@ tests:
       - { alertname: AndanteHandshakesFail, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteClockUntrusted, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteCampaignsQuarantined, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteCampaignsNeedAttention, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteActorsFail, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteDiskLow, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteDiskFull, eval_time: 45m, exp_alerts: [] }
@@ -492,6 +495,21 @@ tests:
             exp_annotations:
               summary: "2 campaign(s) on node-1:7401 are quarantined and get no placements"
               runbook: deploy/alerts.md#andantecampaignsquarantined
+
+  - name: three campaigns are behind while their shards change leaders
+    interval: 1m
+    input_series:
+      - { series: 'andante_attention_campaigns{job="andante",instance="node-1:7401",kind="behind"}', values: '3x19 0x20' }
+      - { series: 'andante_attention_campaigns{job="andante",instance="node-2:7401",kind="behind"}', values: '0x20 2x19' }
+      - { series: 'andante_attention_campaigns{job="andante",instance="node-3:7401",kind="behind"}', values: '0x20 1x19' }
+    alert_rule_test:
+      - alertname: AndanteCampaignsNeedAttention
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { job: andante, kind: behind, severity: warning }
+            exp_annotations:
+              summary: "3 campaign(s) need attention (behind)"
+              runbook: deploy/alerts.md#andantecampaignsneedattention
 
   - name: an actor that fails every minute
     interval: 1m

@@ -322,6 +322,15 @@ groups:
           summary: "{{ $value }} campaign(s) on {{ $labels.instance }} are quarantined and get no placements"
           runbook: deploy/alerts.md#andantecampaignsquarantined
 
+      # Only a shard's leader counts its campaigns. The maximum bridges the seconds in which a new leader counts them.
+      - alert: AndanteCampaignsNeedAttention
+        expr: max_over_time((sum by (job, kind) (andante_attention_campaigns))[5m:1m]) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} campaign(s) need attention ({{ $labels.kind }})"
+          runbook: deploy/alerts.md#andantecampaignsneedattention
+
       - alert: AndanteActorsFail
         expr: increase(andante_actor_restarts_total[15m]) > 5 or increase(andante_cell_suspensions_total[15m]) > 50
         labels: { severity: warning }
