@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use crate::{
     day::DAY_MS,
+    forecast::Interval,
     limits::HISTORY_HOURS,
     traffic::{HOUR_MS, Shape},
 };
@@ -59,17 +60,6 @@ pub struct Delivery {
     pub is_stopped: bool,
 }
 
-/// A number of plays with its 80 % interval.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Estimate {
-    /// The lower end.
-    pub low: f64,
-    /// The expected number.
-    pub expected: f64,
-    /// The upper end.
-    pub high: f64,
-}
-
 /// What a projection rests on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
@@ -83,7 +73,7 @@ pub enum Basis {
     Delivery,
 }
 
-impl Estimate {
+impl Interval {
     fn exactly(plays: f64) -> Self {
         Self { low: plays, expected: plays, high: plays }
     }
@@ -103,19 +93,19 @@ impl Estimate {
 impl Delivery {
     /// The plays at the end of the flight. `forecast` has those that the traffic offers from now on. The result is `None`
     /// if there is no forecast and the campaign has not run long enough.
-    pub fn project(&self, forecast: Option<Estimate>) -> Option<(Estimate, Basis)> {
+    pub fn project(&self, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
         let done = self.billed + self.awaited;
         let left = (self.most - done).max(0.0);
         let (more, basis) = match self.is_stopped {
-            true => (Estimate::default(), Basis::Stopped),
-            false if left < 1.0 => (Estimate::exactly(left), Basis::Pace),
+            true => (Interval::default(), Basis::Stopped),
+            false if left < 1.0 => (Interval::exactly(left), Basis::Pace),
             false => self.further_plays(left, forecast)?,
         };
-        let most = Estimate::exactly(self.most.max(self.billed));
+        let most = Interval::exactly(self.most.max(self.billed));
         Some((more.with(most, |more, most| (done + more).min(most)), basis))
     }
 
-    fn further_plays(&self, left: f64, forecast: Option<Estimate>) -> Option<(Estimate, Basis)> {
+    fn further_plays(&self, left: f64, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
         let Self { recent, recent_ms, left_ms, .. } = *self;
         if recent_ms <= 0.0 || left_ms <= 0.0 {
             return forecast.map(|forecast| (forecast, Basis::Forecast));
@@ -128,7 +118,7 @@ impl Delivery {
             !self.is_limited && forecast.map_or(pace >= PACE_RECOVERABLE, |offered| offered.expected >= left);
         if says_enough && (pace >= PACE_KEPT || recovers && pace >= PACE_RECOVERABLE / 2.0) {
             let low = own.low.max(forecast.map_or(0.0, |forecast| forecast.low)).min(left);
-            return Some((Estimate { low, ..Estimate::exactly(left) }, Basis::Pace));
+            return Some((Interval { low, ..Interval::exactly(left) }, Basis::Pace));
         }
         let Some(forecast) = forecast else { return says_enough.then_some((own, Basis::Delivery)) };
         // Plays that were forecast and did not come say as much as those that came.
@@ -139,12 +129,12 @@ impl Delivery {
     }
 
     /// The plays of the rest of the flight at the observed rate.
-    fn at_own_rate(&self) -> Estimate {
+    fn at_own_rate(&self) -> Interval {
         let scale = self.left_ms / self.recent_ms;
         let expected = self.recent * scale;
         let variance = 1.0 / (self.recent + 1.0) + 1.0 / (expected + 1.0) + DRIFT * DRIFT;
         let spread = (DEVIATIONS * variance.sqrt()).exp();
-        Estimate { low: expected / spread, expected, high: (expected * spread).max(scale) }
+        Interval { low: expected / spread, expected, high: (expected * spread).max(scale) }
     }
 }
 
@@ -204,8 +194,8 @@ mod tests {
         Delivery { most, billed, recent, recent_ms, elapsed_ms, left_ms, is_limited, ..Delivery::default() }
     }
 
-    fn offers(plays: f64) -> Option<Estimate> {
-        Some(Estimate { low: 0.8 * plays, expected: plays, high: 1.25 * plays })
+    fn offers(plays: f64) -> Option<Interval> {
+        Some(Interval { low: 0.8 * plays, expected: plays, high: 1.25 * plays })
     }
 
     #[test]
@@ -265,7 +255,7 @@ mod tests {
             offered in prop::option::of(0.0..1e6f64),
         ) {
             let delivery = Delivery { awaited, is_limited, ..at(share, billed) };
-            if let Some((Estimate { low, expected, high }, _)) = delivery.project(offered.and_then(offers)) {
+            if let Some((Interval { low, expected, high }, _)) = delivery.project(offered.and_then(offers)) {
                 prop_assert!([billed, low, expected, high, 1_000.0].is_sorted(), "{low} {expected} {high}");
             }
         }

@@ -230,7 +230,7 @@ async fn sheet(args: SheetArgs, wording: Wording, output: Output) -> anyhow::Res
     say_notes(&client, &checked.findings, output).await?;
     let (lines, campaigns): (Vec<u64>, Vec<_>) =
         planned.into_iter().map(|(index, campaign)| (checked.lines[index as usize], campaign)).unzip();
-    let wording = wording.with_file(&checked.findings.file_names).with_lines(lines.clone());
+    let wording = wording.with_file(&checked.findings.file_names);
     let forecast = of_campaigns(&client, campaigns, args.like, &wording, output).await?;
     output.result(&forecast, |forecast| view::many(forecast, &lines))
 }

@@ -18,15 +18,13 @@ const SHORT_SHARE: f64 = 0.9;
 /// The longest wait for a forecast that only adds warnings to another command.
 const ASIDE_WAIT: Duration = Duration::from_secs(5);
 
-/// A forecast for a command that works without one. It is `None` if the cluster refuses it, does not answer soon, or has
-/// counted no traffic at all.
+/// A forecast for a command that works without one. It is `None` if the cluster refuses it or does not answer soon.
 pub(crate) async fn aside(
     client: &Client,
     campaigns: Vec<ForecastCampaignsRequest>,
 ) -> Option<ForecastCampaignsResponse> {
     let client = client.with_fail_fast(true);
-    let answer = tokio::time::timeout(ASIDE_WAIT, client.forecast_campaigns(Arc::from(campaigns))).await;
-    answer.ok()?.ok().filter(|answer| answer.basis.as_ref().is_some_and(|basis| basis.observed_ms > 0))
+    tokio::time::timeout(ASIDE_WAIT, client.forecast_campaigns(Arc::from(campaigns))).await.ok()?.ok()
 }
 
 /// Whether the figures of a forecast with this limit mean anything. Otherwise they must not be shown.

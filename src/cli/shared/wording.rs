@@ -33,8 +33,6 @@ pub(crate) struct Wording {
     names: BTreeMap<String, Name>,
     /// Whether the user reads a page of the console.
     is_form: bool,
-    /// The line of each campaign of a call that sends several from a file.
-    lines: Vec<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -83,17 +81,8 @@ impl Wording {
         self
     }
 
-    /// Names the campaigns of a call by their lines in a file.
-    pub(crate) fn with_lines(self, lines: Vec<u64>) -> Self {
-        Self { lines, ..self }
-    }
-
     /// An invalid field with the reason, such as `spec.end_ms` and `must be in the future`.
     pub(crate) fn violation(&self, path: &str, why: &str) -> String {
-        if let Some((position, inner)) = path.strip_prefix("campaigns[").and_then(|rest| rest.split_once("].")) {
-            let line = position.parse::<usize>().ok().and_then(|position| self.lines.get(position));
-            return line.map_or_else(String::new, |line| format!("line {line}, ")) + &self.violation(inner, why);
-        }
         // The settings as a whole have no name.
         if path == "spec" { why.to_owned() } else { format!("{}: {why}", self.name(path).as_deref().unwrap_or(path)) }
     }

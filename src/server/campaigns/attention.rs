@@ -40,10 +40,12 @@ use crate::{
 
 /// The pause between two looks at which shards this node leads.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The time between two rounds through a shard grows with the cluster's campaigns, to 110 s for 100,000.
+/// The time between two rounds grows with the cluster's campaigns, to 110 s for 100,000.
 const ROUND_EVERY: Duration = Duration::from_secs(10);
 const ROUND_EVERY_PER_CAMPAIGN: Duration = Duration::from_millis(1);
-/// A round projects the campaigns of a shard up to these limits. The next round continues after them.
+/// A changed campaign is projected in the next round, and the others at this interval. Each time, all nodes are asked.
+const PROJECT_EVERY_MS: u64 = 300_000;
+/// A round projects campaigns up to these limits. The next round continues after them.
 const PROJECTED_MAX: usize = 500;
 const PROJECTED_TRACKS_MAX: usize = 20_000;
 const FORECAST_WAIT: Duration = Duration::from_secs(4);
@@ -63,9 +65,24 @@ pub(super) enum Trouble {
     Short(u64, f64),
 }
 
-/// The flagged campaigns of the shards that this node leads, by key and incarnation.
+/// The flagged campaigns of the shards that this node leads, by their [`id`].
 #[derive(Debug, Default)]
-pub(super) struct Flags(RwLock<BTreeMap<ShardId, BTreeMap<(u64, u32), Trouble>>>);
+pub(super) struct Flags(RwLock<BTreeMap<(ShardId, u64, u32), Trouble>>);
+
+/// Which campaigns the earlier rounds have projected.
+#[derive(Debug, Default)]
+struct Projected {
+    /// When the latest round began.
+    round_ms: u64,
+    /// When the latest round began that also projected unchanged campaigns.
+    all_ms: u64,
+    /// The name after which that round had to stop. It is empty if the round got through.
+    after: String,
+}
+
+fn id(shard: &Shard, campaign: &CampaignState) -> (ShardId, u64, u32) {
+    (shard.id, campaign.key, campaign.incarnation)
+}
 
 impl Trouble {
     fn kind(self) -> AttentionKind {
@@ -78,12 +95,8 @@ impl Trouble {
 }
 
 impl Flags {
-    fn get(&self, shard: ShardId, campaign: &CampaignState) -> Option<Trouble> {
-        self.0.read().get(&shard)?.get(&(campaign.key, campaign.incarnation)).copied()
-    }
-
     fn count(&self, kind: AttentionKind) -> usize {
-        self.0.read().values().flat_map(BTreeMap::values).filter(|trouble| trouble.kind() == kind).count()
+        self.0.read().values().filter(|trouble| trouble.kind() == kind).count()
     }
 }
 
@@ -98,6 +111,14 @@ fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> boo
     now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
 }
 
+/// Whether a campaign that is not flagged is worth a projection, because it lags or has hardly begun.
+fn may_fall_short(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool {
+    is_watched(campaign, now_ms) && {
+        let Progress { billed, awaited, planned, .. } = Progress::of(campaign, shard, now_ms);
+        billed + awaited < ON_PLAN_SHARE * planned || !has_run_enough(campaign, false, now_ms)
+    }
+}
+
 impl Campaigns {
     /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
     pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
@@ -110,7 +131,7 @@ impl Campaigns {
         if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
             return Some(Trouble::Quarantined);
         }
-        let flag = self.flags.get(shard.id, campaign);
+        let flag = self.flags.0.read().get(&id(shard, campaign)).copied();
         let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
         let (delivered, was_behind) = (billed + awaited - before, matches!(flag, Some(Trouble::Behind(_))));
         if is_short(delivered, planned - before, was_behind)
@@ -130,7 +151,7 @@ impl Campaigns {
         let trouble = self.trouble(campaign, shard, now_ms).filter(|_| self.feature_level() >= feature::ATTENTION)?;
         let (whole, share) = (whole(campaign), percent::<0>);
         let cause = || {
-            let reason = main_hindrance(campaign, shard, now_ms).filter(|_| now_ms > campaign.spec.start_ms);
+            let reason = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
             reason.map_or_else(String::new, |reason| format!(" The main cause is {}.", describe(reason).1))
         };
         let reason = match trouble {
@@ -146,69 +167,78 @@ impl Campaigns {
     /// Starts the task that keeps the flags and their metric up to date.
     pub(crate) fn watch_attention(self: &Arc<Self>, metrics: Arc<Metrics>) -> JoinHandle<()> {
         let (campaigns, job) = (self.clone(), Job::new(self.workload.clone(), Tenant::OPERATOR, true));
+        metrics.set_attention(|_| 0);
         tokio::spawn(async move {
-            // For each shard, when its next round is due and the name after which that round projects.
-            let mut rounds: BTreeMap<ShardId, (Instant, String)> = BTreeMap::new();
-            let mut has_changed = true;
+            let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
             loop {
-                if std::mem::take(&mut has_changed) {
-                    metrics.set_attention(|kind| campaigns.flags.count(kind));
-                }
                 sleep(PAUSE).await;
-                let topology = &campaigns.topology;
-                for shard in topology.shards.iter() {
-                    if shard.role() != Role::Leading || campaigns.feature_level() < feature::ATTENTION {
-                        rounds.remove(&shard.id);
-                        has_changed |= campaigns.flags.0.write().remove(&shard.id).is_some();
-                        continue;
-                    }
-                    let (due, after) = rounds.entry(shard.id).or_insert_with(|| (Instant::now(), String::new()));
-                    if Instant::now() >= *due {
-                        job.run(pin!(campaigns.flag(shard, after))).await;
-                        let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
-                        (*due, has_changed) = (Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count, true);
-                    }
+                let (topology, is_on) = (&campaigns.topology, campaigns.feature_level() >= feature::ATTENTION);
+                let shards: Vec<&Shard> = topology
+                    .shards
+                    .iter()
+                    .map(|shard| &**shard)
+                    .filter(|it| is_on && it.role() == Role::Leading)
+                    .collect();
+                let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
+                if ids != led {
+                    campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+                    metrics.set_attention(|kind| campaigns.flags.count(kind));
+                    (led, due, projected) = (ids, Instant::now(), Projected::default());
+                }
+                if Instant::now() >= due && !shards.is_empty() {
+                    job.run(pin!(campaigns.flag(shards, &mut projected))).await;
+                    metrics.set_attention(|kind| campaigns.flags.count(kind));
+                    let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
+                    due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
                 }
             }
         })
     }
 
-    /// Goes through the campaigns of a shard. It projects those after the name `after`, and moves that name on.
-    async fn flag(&self, shard: &Shard, after: &mut String) {
+    /// Goes through the campaigns of these shards, and projects those for which that is due.
+    async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected) {
         let (filter, now_ms) = (ListFilter::default(), self.topology.clock.now_ms());
-        let mut scan = Scan::new(vec![shard], &filter, "");
+        let is_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= PROJECT_EVERY_MS;
+        let mut scan = Scan::new(shards, &filter, "");
         let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
         while let Some(campaign) = scan.next(now_ms).await {
+            let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
             let trouble = self.trouble(&campaign, shard, now_ms);
-            flags.extend(trouble.map(|trouble| ((campaign.key, campaign.incarnation), trouble)));
-            let may_lag = || {
-                let Progress { billed, awaited, planned, .. } = Progress::of(&campaign, shard, now_ms);
-                billed + awaited < ON_PLAN_SHARE * planned || !has_run_enough(&campaign, false, now_ms)
-            };
-            let is_doubtful = trouble
-                .map_or_else(|| is_watched(&campaign, now_ms) && may_lag(), |it| matches!(it, Trouble::Short(..)));
-            if is_doubtful && campaign.spec.name > *after {
-                is_cut |= doubtful.len() >= PROJECTED_MAX || tracks >= PROJECTED_TRACKS_MAX;
-                if !is_cut {
-                    tracks += campaign.spec.tracks.len();
-                    doubtful.push(campaign);
-                }
+            flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
+            let is_next =
+                if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
+            let is_doubtful = is_next
+                && match trouble {
+                    Some(trouble) => matches!(trouble, Trouble::Short(..)),
+                    None => may_fall_short(&campaign, shard, now_ms),
+                };
+            is_cut |= is_doubtful && (doubtful.len() >= PROJECTED_MAX || tracks >= PROJECTED_TRACKS_MAX);
+            if is_doubtful && !is_cut {
+                tracks += campaign.spec.tracks.len();
+                doubtful.push((campaign, shard));
             }
         }
-        *after = doubtful.last().filter(|_| is_cut).map(|last| last.spec.name.clone()).unwrap_or_default();
-        let records: Vec<_> = doubtful.iter().map(|campaign| Arc::new(campaign.to_proto())).collect();
+        projected.round_ms = now_ms;
+        if is_due {
+            let last = doubtful.last().filter(|_| is_cut);
+            projected.after = last.map(|(campaign, _)| campaign.spec.name.clone()).unwrap_or_default();
+            projected.all_ms = now_ms;
+        }
+        let records: Vec<_> = doubtful.iter().map(|(campaign, _)| Arc::new(campaign.to_proto())).collect();
         let offered = self.offered_plays(&records, Instant::now() + FORECAST_WAIT).await;
-        for (campaign, offered) in doubtful.into_iter().zip(offered) {
+        for ((campaign, shard), offered) in doubtful.into_iter().zip(offered) {
             checkpoint().await;
             // Without a projection, as while a node does not answer, the flag stays as it is.
-            let Some((projected, basis)) = self.delivery(&campaign, shard, now_ms).project(offered) else { continue };
-            let (id, budget) = ((campaign.key, campaign.incarnation), plays(&campaign, campaign.spec.budget_micros));
-            let was_short = flags.remove(&id).is_some();
+            let Some((plays_at_end, basis)) = self.delivery(&campaign, shard, now_ms).project(offered) else {
+                continue;
+            };
+            let budget = plays(&campaign, campaign.spec.budget_micros);
+            let was_short = flags.remove(&id(shard, &campaign)).is_some();
             let is_credible = was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
-            if is_credible && is_short(projected.expected.midpoint(projected.high), budget, was_short) {
-                flags.insert(id, Trouble::Short(campaign.revision, projected.expected / budget));
+            if is_credible && is_short(plays_at_end.expected.midpoint(plays_at_end.high), budget, was_short) {
+                flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, plays_at_end.expected / budget));
             }
         }
-        self.flags.0.write().insert(shard.id, flags);
+        *self.flags.0.write() = flags;
     }
 }

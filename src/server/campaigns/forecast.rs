@@ -103,7 +103,10 @@ impl Campaigns {
             checkpoint().await;
             asked.push(self.as_booked(campaign));
         }
-        let inquiry = Inquiry { question: Question::Outlook, asked, booked: campaigns, owners: &[] };
+        let owners: BTreeSet<String> =
+            campaigns.iter().flat_map(|one| &one.spec).map(|spec| spec.owner.clone()).collect();
+        let owners = Vec::from_iter(owners);
+        let inquiry = Inquiry { question: Question::Outlook, asked, booked: campaigns, owners: &owners };
         let forecast = Box::pin(self.forecast(inquiry, part_of(deadline))).await.ok();
         let members = self.topology.host.directory().borrow().members().count();
         match forecast.filter(|forecast| forecast.basis.missing_nodes.len() * 10 <= members) {

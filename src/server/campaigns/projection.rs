@@ -7,7 +7,7 @@ use andante_campaign::{
     book::CampaignState,
     explain::{
         NO_TRAFFIC_MS,
-        projection::{Basis, Delivery, Estimate, Observed},
+        projection::{Basis, Delivery, Observed},
     },
     forecast::Interval,
     history::Dimension,
@@ -16,8 +16,11 @@ use andante_campaign::{
 };
 use tokio::time::Instant;
 
-use super::{Campaigns, daily_cap::LowCap, explanation::why_blocked};
-use crate::{calendar, cell::HolderState, feature, peer::v1::RecentDelivery, shard::Shard};
+use super::{Campaigns, daily_cap::LowCap, explanation::why_blocked, reads::part_of};
+use crate::{
+    calendar, cell::HolderState, feature, peer::v1::RecentDelivery, register::is_visible, shard::Shard,
+    work::checkpoint,
+};
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];
@@ -107,16 +110,33 @@ impl Campaigns {
     }
 
     /// The further plays that the traffic offers each of these campaigns, where the forecast knows them.
+    ///
+    /// Owners read the result. If there is a register, a campaign with a track that is not its owner's therefore gets no
+    /// forecast, which would reveal the traffic of that track.
     pub(super) async fn offered_plays(
         &self,
         campaigns: &[Arc<proto::Campaign>],
         deadline: Instant,
-    ) -> Vec<Option<Estimate>> {
+    ) -> Vec<Option<Interval>> {
         if campaigns.is_empty() || self.feature_level() < feature::ATTENTION {
             return vec![None; campaigns.len()];
         }
-        let estimate = |Interval { low, expected, high }| Estimate { low, expected, high };
-        Box::pin(self.outlooks(campaigns, deadline)).await.into_iter().map(|plays| plays.map(estimate)).collect()
+        let specs: Vec<&proto::Spec> = campaigns.iter().flat_map(|campaign| &campaign.spec).collect();
+        let ids: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();
+        let Ok(lookup) = Box::pin(self.look_up_ids(&ids, part_of(deadline))).await else {
+            return vec![None; campaigns.len()];
+        };
+        let mut offered = Box::pin(self.outlooks(campaigns, deadline)).await;
+        if !lookup.has_register {
+            return offered;
+        }
+        for (spec, offered) in specs.into_iter().zip(&mut offered) {
+            checkpoint().await;
+            let owner = std::slice::from_ref(&spec.owner);
+            let is_own = |id: &String| lookup.track(id).is_some_and(|track| is_visible(owner, track.borrowed()));
+            offered.take_if(|_| !spec.tracks.iter().all(is_own));
+        }
+        offered
     }
 }
 
@@ -125,7 +145,7 @@ pub(super) fn add_projection(
     checklist: &mut v1::ExplainCampaignResponse,
     campaign: &proto::Campaign,
     delivery: Delivery,
-    offered: Option<Estimate>,
+    offered: Option<Interval>,
 ) {
     let price_micros = campaign.spec.as_ref().map_or(1, |spec| spec.price_micros.max(1));
     let (settled_micros, budget_micros) = (checklist.settled_micros, checklist.budget_micros);
@@ -135,15 +155,15 @@ pub(super) fn add_projection(
     };
     let projected = delivery.project(offered);
     let basis = match projected.map(|(_, basis)| basis) {
-        None if delivery.elapsed_ms > 0.0 => "It has run too briefly, and there is no forecast for its tracks yet.",
-        None => "There is no forecast for its tracks yet.",
+        None if delivery.elapsed_ms > 0.0 => "It has run too briefly, and there is no forecast for its tracks.",
+        None => "It has not started, and there is no forecast for its tracks.",
         Some(Basis::Stopped) => "It cannot deliver anything more as things stand.",
         Some(Basis::Pace) => "It delivers as fast as it needs to.",
         Some(Basis::Forecast) => "This rests mainly on the forecast for its tracks.",
         Some(Basis::Delivery) => "This rests mainly on what it has delivered so far.",
     };
     let mut projection = v1::Projection { basis: basis.to_owned(), ..Default::default() };
-    if let Some((Estimate { low, expected, high }, _)) = projected {
+    if let Some((Interval { low, expected, high }, _)) = projected {
         checklist.projected_micros = in_micros(expected);
         (projection.known, projection.low_micros, projection.high_micros) = (true, in_micros(low), in_micros(high));
     }
