@@ -12,6 +12,9 @@ pub mod ranker {}
 #[doc = include_str!("campaigns.md")]
 pub mod campaigns {}
 
+#[doc = include_str!("forecasts.md")]
+pub mod forecasts {}
+
 #[doc = include_str!("opt-ins.md")]
 pub mod opt_ins {}
 
