@@ -23,7 +23,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -227,7 +227,7 @@ async def measure(addresses: list[str], args: argparse.Namespace) -> dict[str, A
 
 
 @contextmanager
-def cluster(program: Path, port: int, count: int = 3) -> Iterator[list[str]]:
+def cluster(program: Path, port: int, count: int = 3, options: Sequence[str] = ()) -> Iterator[list[str]]:
     """Runs one node or three, and yields their gRPC addresses. Each has three loopback ports: gRPC, HTTP and peers."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ANDANTE", "OTEL_"))}
     addresses = [f"127.0.0.1:{port + 3 * node}" for node in range(count)]
@@ -237,7 +237,7 @@ def cluster(program: Path, port: int, count: int = 3) -> Iterator[list[str]]:
 
         def start(node: int, *arguments: str, **variables: str) -> None:
             ports = enumerate(["grpc", "http", "peer"], start=port + 3 * node)
-            command = [str(program), "node", f"--data-dir={folder / str(node)}", *arguments]
+            command = [str(program), "node", f"--data-dir={folder / str(node)}", *arguments, *options]
             command += [f"--{kind}=127.0.0.1:{number}" for number, kind in ports]
             command += [f"--set=settings.score_deadline_ms={SCORE_DEADLINE_S * 1_000:.0f}"]
             log = folder / f"{node}.log"
