@@ -56,7 +56,10 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     };
     let end_ms = env.clock.now_ms() + 7 * DAY_MS;
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let node = Node::start(env, NodeConfig::new(dir.path())).await.expect("starts");
+    let mut config = NodeConfig::new(dir.path());
+    // The counts for forecasts grow with the candidates up to their own limit, whether or not there are campaigns.
+    config.settings.forecast_rows = 0;
+    let node = Node::start(env, config).await.expect("starts");
     let mix = Mix { campaigns: CAMPAIGNS, ..Mix::standard("size", Flow::Slots) };
     let _counting = dhat::Profiler::builder().testing().build();
     let each = || HeapStats::get().curr_bytes / CAMPAIGNS;

@@ -204,21 +204,26 @@ impl Counters {
         if !self.is_changed.swap(false, Relaxed) {
             return Ok(());
         }
-        let new = file.with_extension("new");
-        let written = File::create(&new).map(BufWriter::new).and_then(|mut out| {
-            for number in 0..=PARTS {
-                let block = match number.checked_sub(1) {
-                    None => self.counts.lock().stored().encode_to_vec(),
-                    Some(part) => self.counts.lock().stored_rows(part),
-                };
-                out.write_all(&(block.len() as u64).to_le_bytes())?;
-                out.write_all(&xxh3_64_with_seed(&block, FORM + number as u64).to_le_bytes())?;
-                out.write_all(&block)?;
-            }
-            out.flush()
-        });
-        written.and_then(|()| fs::rename(&new, &*file)).inspect_err(|_| drop(fs::remove_file(&new)))
+        write(&file, &self.counts)
     }
+}
+
+/// Replaces the file. The counts are locked only for one block at a time.
+fn write(file: &Path, counts: &Mutex<Counts>) -> io::Result<()> {
+    let new = file.with_extension("new");
+    let written = File::create(&new).map(BufWriter::new).and_then(|mut out| {
+        for number in 0..=PARTS {
+            let block = match number.checked_sub(1) {
+                None => counts.lock().stored().encode_to_vec(),
+                Some(part) => counts.lock().stored_rows(part),
+            };
+            out.write_all(&(block.len() as u64).to_le_bytes())?;
+            out.write_all(&xxh3_64_with_seed(&block, FORM + number as u64).to_le_bytes())?;
+            out.write_all(&block)?;
+        }
+        out.flush()
+    });
+    written.and_then(|()| fs::rename(&new, file)).inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
 fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
@@ -240,4 +245,48 @@ fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
         counts.restore_rows(&block(number)?);
     }
     Ok(counts)
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_campaign::slate::Organic;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_only_if_it_is_whole_and_it_never_has_a_listener() {
+        let (listener, mut counts) = (0x0123_4567_89ab_cdef_u64, Counts::new(1_000));
+        let request = Request {
+            now_ms: 1_000,
+            seed: 1,
+            listener,
+            surface: "radio",
+            slot: 1,
+            market: *b"SE",
+            has_offers: false,
+            tracks: &[1, 1 << 63],
+            relevances: &[0.5, 0.25],
+            typical_relevance: 1.0,
+            organic: &Organic::default(),
+            skipped: &[],
+            room: 1,
+        };
+        counts.count(&request, 1.0, 1);
+        let (dir, stored) = (tempfile::tempdir().expect("a folder"), counts.stored().clone());
+        let file = dir.path().join(FILE);
+        write(&file, &Mutex::new(counts)).expect("writes");
+        let restored = read(&file, 1_000, 1_000).expect("reads");
+        assert_eq!((restored.stored(), restored.row_count()), (&stored, 2));
+
+        let bytes = fs::read(&file).expect("reads");
+        assert!(!bytes.windows(8).any(|window| window == listener.to_le_bytes()));
+        for at in (0..bytes.len()).step_by(97).chain([7, bytes.len() - 1]) {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 0x40;
+            for damaged in [&flipped[..], &bytes[..at]] {
+                fs::write(&file, damaged).expect("writes");
+                assert_eq!(read(&file, 1_000, 0).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
+            }
+        }
+    }
 }

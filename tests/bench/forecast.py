@@ -59,9 +59,7 @@ CPU_CANDIDATES, CPU_PROMOTED, CPU_CATALOGUE = 500, 20, 1_000_000
 class Run:
     """The times of one measurement, and the calls that it makes beside the traffic."""
 
-    def __init__(
-        self, channel: grpc.aio.Channel, client: AsyncClient, args: argparse.Namespace
-    ) -> None:
+    def __init__(self, channel: grpc.aio.Channel, client: AsyncClient, args: argparse.Namespace) -> None:
         self.forecasts, self.campaigns = (
             ForecastServiceStub(channel),
             CampaignServiceStub(channel),
@@ -84,27 +82,19 @@ class Run:
         )
 
     async def book(self, specs: list[CampaignSpec]) -> None:
-        result = await self.campaigns.ImportCampaigns(
-            ImportCampaignsRequest(spec=spec) for spec in specs
-        )
+        result = await self.campaigns.ImportCampaigns(ImportCampaignsRequest(spec=spec) for spec in specs)
         assert not result.failed, result
 
     async def forecast(self, specs: list[CampaignSpec]) -> list[Forecast]:
-        answer = await self.forecasts.ForecastCampaigns(
-            ForecastCampaignsRequest(spec=spec) for spec in specs
-        )
+        answer = await self.forecasts.ForecastCampaigns(ForecastCampaignsRequest(spec=spec) for spec in specs)
         assert not answer.basis.missing_nodes, answer.basis
         return list(answer.forecasts)
 
     async def billed(self) -> dict[str, int]:
         """Waits for the last outcomes, and returns the plays of each campaign."""
         await self.until(self.end_s + 4 * BATCHES.max_age_s)
-        page = await self.campaigns.ListCampaigns(
-            ListCampaignsRequest(page_size=1_000, with_opt_ins=True)
-        )
-        return {
-            campaign.spec.name: campaign.ledger.billed for campaign in page.campaigns
-        }
+        page = await self.campaigns.ListCampaigns(ListCampaignsRequest(page_size=1_000, with_opt_ins=True))
+        return {campaign.spec.name: campaign.ledger.billed for campaign in page.campaigns}
 
     async def project(self, specs: list[CampaignSpec], part: float) -> NDArray:
         """Returns each campaign's projected plays at this part of the flight, and those of a straight line."""
@@ -112,9 +102,7 @@ class Run:
         rows = []
         for spec in specs:
             elapsed = (time.time() - self.start_s) / self.args.flight
-            explained = await self.campaigns.ExplainCampaign(
-                ExplainCampaignRequest(name=spec.name)
-            )
+            explained = await self.campaigns.ExplainCampaign(ExplainCampaignRequest(name=spec.name))
             rows.append(
                 [
                     explained.projected_micros,
@@ -137,21 +125,11 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
     specs = []
     for number in range(2 * HALF):
         own = [tracks.pop() for _ in range(chance.choice(TRACK_COUNTS))]
-        specs.append(
-            run.spec(
-                f"{'short' if number < HALF else 'safe'}-{number}", own, run.start_s
-            )
-        )
+        specs.append(run.spec(f"{'short' if number < HALF else 'safe'}-{number}", own, run.start_s))
         specs[-1].boost_cap = chance.choice(BOOST_CAPS)
     await run.until(run.start_s - LEAD_S)
-    for number, (spec, most) in enumerate(
-        zip(specs, await run.forecast(specs), strict=True)
-    ):
-        plays = (
-            4 * most.high_plays
-            if number < HALF
-            else round(0.8 * most.deliverable_plays)
-        )
+    for number, (spec, most) in enumerate(zip(specs, await run.forecast(specs), strict=True)):
+        plays = 4 * most.high_plays if number < HALF else round(0.8 * most.deliverable_plays)
         spec.budget_micros = max(plays, 1) * PRICE_MICROS
     forecasts = await run.forecast(specs)
     await run.book(specs)
@@ -160,19 +138,14 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
         f"{run.start_s - time.time():.1f} s",
         time.time() < run.start_s,
     )
-    projections = {
-        name: await run.project(specs, part)
-        for name, part in [("a quarter", 0.25), ("half", 0.5)]
-    }
+    projections = {name: await run.project(specs, part) for name, part in [("a quarter", 0.25), ("half", 0.5)]}
     billed = await run.billed()
 
     plays = np.array([billed[spec.name] for spec in specs])
     low, expected, high, goals = np.array(
         [[f.low_plays, f.expected_plays, f.high_plays, f.goal_plays] for f in forecasts]
     ).T
-    for spec, forecast, got in (
-        zip(specs, forecasts, plays, strict=True) if run.args.verbose else []
-    ):
+    for spec, forecast, got in zip(specs, forecasts, plays, strict=True) if run.args.verbose else []:
         interval = f"{forecast.low_plays} to {forecast.high_plays}"
         limit = ForecastLimit.Name(forecast.limit).removeprefix("FORECAST_LIMIT_")
         title = f"{spec.name}: {len(spec.track_ids)} tracks, cap {spec.boost_cap}, goal {forecast.goal_plays}"
@@ -198,9 +171,7 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
         f"{((low <= plays) & (plays <= high))[is_short].sum()} of {HALF}",
     )
     delivered = (plays / goals)[~is_short]
-    figure = (
-        f"{(delivered >= 0.95).sum()} of {HALF}, the lowest at {delivered.min():.0%}"
-    )
+    figure = f"{(delivered >= 0.95).sum()} of {HALF}, the lowest at {delivered.min():.0%}"
     show(
         "campaigns at 80 % of the largest budget that deliver 95 %",
         figure,
@@ -227,10 +198,7 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
 async def opt_in(run: Run, tracks: list[int]) -> None:
     def forecast(chosen: list[int]) -> Awaitable:
         planned = PlannedOptIn(owner="label", period_ms=round(1_000 * run.args.flight))
-        parts = [
-            [f"t{track}" for track in chosen[at : at + 10_000]]
-            for at in range(0, len(chosen), 10_000)
-        ]
+        parts = [[f"t{track}" for track in chosen[at : at + 10_000]] for at in range(0, len(chosen), 10_000)]
         messages = [
             ForecastOptInRequest(opt_in=planned),
             *(ForecastOptInRequest(track_ids=part) for part in parts),
@@ -240,14 +208,8 @@ async def opt_in(run: Run, tracks: list[int]) -> None:
     await run.until(run.start_s - LEAD_S)
     answer = await forecast(tracks)
     await run.until(run.start_s)
-    await run.client.change_selection(
-        "add", {f"t{track}": f"a{track // 20}" for track in tracks}, owner="label"
-    )
-    plays = sum(
-        plays
-        for name, plays in (await run.billed()).items()
-        if not name.startswith("earlier")
-    )
+    await run.client.change_selection("add", {f"t{track}": f"a{track // 20}" for track in tracks}, owner="label")
+    plays = sum(plays for name, plays in (await run.billed()).items() if not name.startswith("earlier"))
     figure = f"{plays} against {answer.expected_plays} ({answer.low_plays} to {answer.high_plays})"
     show(
         "plays of the opt-in against the forecast",
@@ -260,9 +222,7 @@ async def opt_in(run: Run, tracks: list[int]) -> None:
 
 
 async def serve(args: argparse.Namespace) -> None:
-    recommender = Recommender(
-        args.listens, args.model, np.random.default_rng(args.seed)
-    )
+    recommender = Recommender(args.listens, args.model, np.random.default_rng(args.seed))
     requests, chance = (
         recommender.requests(round(args.rate * (args.history + args.flight))),
         random.Random(args.seed),
@@ -271,10 +231,7 @@ async def serve(args: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack:
         addresses = stack.enter_context(cluster(args.program, args.port))
         set_limit(args.program, addresses[0], args.limit)
-        clients = [
-            await stack.enter_async_context(AsyncClient([address]))
-            for address in addresses
-        ]
+        clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
         service = Service(
             clients,
             await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES)),
@@ -284,23 +241,17 @@ async def serve(args: argparse.Namespace) -> None:
             clients[0],
             args,
         )
-        earlier = [
-            run.spec(f"earlier-{n}", [tracks.pop() for _ in range(5)], time.time())
-            for n in range(EARLIER)
-        ]
+        earlier = [run.spec(f"earlier-{n}", [tracks.pop() for _ in range(5)], time.time()) for n in range(EARLIER)]
         for spec in earlier:
             spec.budget_micros = len(requests.items) // 80 * PRICE_MICROS
         await run.book(earlier)
 
         async def play(row: int) -> None:
             await service.play(requests, row, "radio")
+            service.counts["in flight"] += run.start_s <= time.time() < run.end_s
 
         async def traffic() -> None:
-            late_s = (
-                await each(len(requests.items), play, args.rate)
-                - args.history
-                - args.flight
-            )
+            late_s = await each(len(requests.items), play, args.rate) - args.history - args.flight
             show(
                 "delay of the last request",
                 f"{late_s:.1f} s",
@@ -310,9 +261,7 @@ async def serve(args: argparse.Namespace) -> None:
         quarter = list(range(1, recommender.item_count, 4))
         await asyncio.gather(
             traffic(),
-            opt_in(run, quarter)
-            if args.mode == "opt-in"
-            else campaigns(run, tracks, chance),
+            opt_in(run, quarter) if args.mode == "opt-in" else campaigns(run, tracks, chance),
         )
     counts = service.counts
     show(
@@ -331,28 +280,14 @@ async def cpu(args: argparse.Namespace) -> None:
     )
 
     def cpu_micros() -> NDArray:
-        pages = [
-            urlopen(f"http://127.0.0.1:{port + 1}/metrics").read().decode()
-            for port in ports
-        ]
-        return np.array(
-            [
-                float(page.split("\nandante_process_cpu_micros_total ")[1].split()[0])
-                for page in pages
-            ]
-        )
+        pages = [urlopen(f"http://127.0.0.1:{port + 1}/metrics").read().decode() for port in ports]
+        return np.array([float(page.split("\nandante_process_cpu_micros_total ")[1].split()[0]) for page in pages])
 
     async def score(number: int) -> None:
-        others = np.searchsorted(
-            popularity, chance.random(CPU_CANDIDATES - CPU_PROMOTED) * popularity[-1]
-        )
-        request = ScoreRequest(
-            listener_id=f"u{number}", surface="radio", market="SE", offers=True
-        )
+        others = np.searchsorted(popularity, chance.random(CPU_CANDIDATES - CPU_PROMOTED) * popularity[-1])
+        request = ScoreRequest(listener_id=f"u{number}", surface="radio", market="SE", offers=True)
         request.slate_length = SLATE_LENGTH
-        request.track_ids.extend(
-            [f"track-{track:016}" for track in others.tolist()] + promoted
-        )
+        request.track_ids.extend([f"track-{track:016}" for track in others.tolist()] + promoted)
         # Every candidate is within reach of the highest boost, so none is left out of the counts.
         request.relevances.extend(chance.uniform(0.2, 1, CPU_CANDIDATES).tolist())
         for client in clients if number % 2 else clients[::-1]:
@@ -360,9 +295,7 @@ async def cpu(args: argparse.Namespace) -> None:
 
     with ExitStack() as nodes:
         off = [] if args.baseline else ["--set=settings.forecast_rows=0"]
-        (without,) = nodes.enter_context(
-            cluster(args.baseline or args.program, ports[0], 1, off)
-        )
+        (without,) = nodes.enter_context(cluster(args.baseline or args.program, ports[0], 1, off))
         (counting,) = nodes.enter_context(cluster(args.program, ports[1], 1))
         async with AsyncClient([without]) as first, AsyncClient([counting]) as second:
             clients = [first, second]
@@ -379,9 +312,7 @@ async def cpu(args: argparse.Namespace) -> None:
                 seconds = await each(count, score, args.rate)
                 micros = (cpu_micros() - before) / count
                 figure = f"{micros[0]:.0f} and {micros[1]:.0f} us at {count / seconds:.0f} requests a second"
-                show(
-                    f"{title}: CPU time of a score without and with the counts", figure
-                )
+                show(f"{title}: CPU time of a score without and with the counts", figure)
     show(
         "CPU time of a score with the counts",
         f"{micros[1] / micros[0]:.3f}",
@@ -393,23 +324,15 @@ def main() -> int:
     def program(path: str) -> Path:
         return Path(path).resolve()
 
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "program", type=program, help="the path of the program `andante`"
-    )
-    parser.add_argument(
-        "mode", nargs="?", choices=["campaigns", "opt-in", "cpu"], default="campaigns"
-    )
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=program, help="the path of the program `andante`")
+    parser.add_argument("mode", nargs="?", choices=["campaigns", "opt-in", "cpu"], default="campaigns")
     parser.add_argument(
         "--listens",
         type=Path,
         help="a file with rows of a listener, an item and its plays",
     )
-    parser.add_argument(
-        "--model", choices=["als", "knn"], default="als", help="default: als"
-    )
+    parser.add_argument("--model", choices=["als", "knn"], default="als", help="default: als")
     parser.add_argument(
         "--limit",
         type=float,
@@ -450,9 +373,7 @@ def main() -> int:
         default=1,
         help="the seed of the traffic and the campaigns (default: 1)",
     )
-    parser.add_argument(
-        "--verbose", action="store_true", help="also print each campaign"
-    )
+    parser.add_argument("--verbose", action="store_true", help="also print each campaign")
     args = parser.parse_args()
     args.rate = args.rate or (1_000 if args.mode == "cpu" else 120)
     if args.mode != "cpu" and args.listens is None:

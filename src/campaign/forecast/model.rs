@@ -120,11 +120,11 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     let (solver, asked) = (Solver::new(evidence, market), &market.campaigns[..market.asked]);
     let is_booking = market.question == Question::Booking;
     let has_others = market.campaigns.len() > market.asked || !market.bystanders.is_empty();
-    let without = (is_booking && has_others).then(|| solver.solve(Scenario::Without, None));
-    let with = solver.solve(Scenario::With, without.as_ref());
+    let without = (is_booking && has_others).then(|| solver.solve(Scenario::Without, None, None));
+    let with = solver.solve(Scenario::With, without.as_ref(), without.as_ref());
     let is_paced = |(campaign, standing): (&Campaign, &Standing)| campaign.goal_plays < standing.plays;
     let unlimited = (is_booking && asked.iter().zip(&with.standings).any(is_paced))
-        .then(|| solver.solve(Scenario::Unlimited, without.as_ref()));
+        .then(|| solver.solve(Scenario::Unlimited, Some(&with), without.as_ref()));
 
     let has_traffic = evidence.samples() >= REQUESTS_MIN && evidence.observed_ms() >= OBSERVED_MIN_MS;
     let prediction = |number: usize| {

@@ -139,15 +139,16 @@ impl Replay {
                     }
                     for bidder in holders_of(track).take(BIDDERS_MAX) {
                         let is_admitted = bidders[bidder].admits(value, sampled.typical_relevance);
-                        if bidder < campaigns && (!has_slate || f64::from(needed) < bidders[bidder].boost_cap) {
+                        let is_in_reach = !has_slate || f64::from(needed) < bidders[bidder].boost_cap;
+                        if bidder < campaigns && is_in_reach {
                             floors[bidder][0] += 1.0;
                             floors[bidder][1] += f32::from(is_admitted);
                         }
-                        if !is_admitted {
-                            continue;
-                        }
-                        if bidder < campaigns {
+                        if bidder < campaigns && is_admitted {
                             replay.bids[bidder].entry(number).or_default()[band] += 1.0;
+                        }
+                        if !(is_admitted && is_in_reach) {
+                            continue;
                         }
                         let spread = 1.0 + SPREAD * (2.0 * draw(seed, track) - 1.0);
                         let is_assumed = at_ms >= bidders[bidder].end_ms;

@@ -14,10 +14,10 @@ use super::{
 use crate::proto::RepeatSketch;
 
 /// The most passes, and the fewer ones of a market with very many lots.
-const PASSES_MAX: usize = 24;
+const PASSES_MAX: usize = 16;
 const LARGE: (usize, usize) = (20_000, 10);
 /// The market has settled when no logarithm of a boost or a ceiling moves by more.
-const SETTLED: f32 = 0.01;
+const SETTLED: f32 = 0.015;
 /// The lowest boost or ceiling. It lets nothing pass.
 const LOWEST: f32 = 1e-5;
 /// A ceiling that lowers no boost, even at a hundredth of the usual price.
@@ -57,6 +57,7 @@ pub(super) struct Solution {
     pub(super) reaches: Vec<Reach>,
     /// The placements for each request of the bystanders that can raise their boosts, and of those that cannot.
     pub(super) bystanders: [f64; 2],
+    state: State,
 }
 
 /// A number that is steered towards a target. Its steps shrink each time that it overshoots.
@@ -146,8 +147,9 @@ impl<'a> Solver<'a> {
         Self { market, history, sources, supplies, replay, alone, bidders, prices, surfaces, repeats }
     }
 
-    /// Settles the market. The bystanders try to keep the placements that they have in an `earlier` solution.
-    pub(super) fn solve(&self, scenario: Scenario, earlier: Option<&Solution>) -> Solution {
+    /// Settles the market, beginning with the boosts of a `similar` one. The bystanders try to keep the placements that they
+    /// have in an `earlier` one.
+    pub(super) fn solve(&self, scenario: Scenario, similar: Option<&Solution>, earlier: Option<&Solution>) -> Solution {
         let Market { asked, campaigns, bystanders, .. } = self.market;
         let is_present = |number: usize| match scenario {
             Scenario::Without => number >= *asked,
@@ -161,6 +163,11 @@ impl<'a> Solver<'a> {
             ceilings: vec![[Dial::at(OPEN), Dial::at(OPT_IN_START)]; self.sources.len()],
             response: Dial::at(1.0),
         };
+        if let Some(Solution { state: similar, .. }) = similar {
+            state.boosts.clone_from(&similar.boosts);
+            state.allowed.clone_from(&similar.allowed);
+            state.ceilings = similar.ceilings.iter().map(|dials| dials.map(|dial| Dial::at(dial.value))).collect();
+        }
         let is_large = self.supplies.iter().map(|supply| supply.lots.len()).sum::<usize>() > LARGE.0;
         let (mut passes, passes_max) = (0, if is_large { LARGE.1 } else { PASSES_MAX });
         loop {
@@ -174,7 +181,7 @@ impl<'a> Solver<'a> {
             }
             passes += 1;
             if passes > 2 && moved < SETTLED || passes == passes_max {
-                return Solution { standings, reaches: pass.reaches, bystanders: pass.bystanders };
+                return Solution { standings, reaches: pass.reaches, bystanders: pass.bystanders, state };
             }
         }
     }
@@ -277,7 +284,9 @@ impl<'a> Solver<'a> {
             let top = if has_slates { (2.0 * campaign.bidder.boost_cap as f32).min(TOP) } else { TOP };
             let wanted = boost_for(&curve, goal as f32).unwrap_or(top).clamp(LOWEST, top);
             let before = state.boosts[number];
-            standing.boost = if before > 0.0 { (before * wanted).sqrt() } else { wanted };
+            // Half a step keeps rivals from overtaking each other in turns. A campaign that lacks plays takes a whole one.
+            standing.boost =
+                if before > 0.0 && goal < 2.0 * standing.plays { (before * wanted).sqrt() } else { wanted };
             let allowed = (standing.within_frequency as f32).max(LOWEST);
             moved = moved.max((standing.boost / before).ln().abs()).max((allowed / state.allowed[number]).ln().abs());
             (state.boosts[number], state.allowed[number]) = (standing.boost, allowed);

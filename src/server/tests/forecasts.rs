@@ -81,8 +81,11 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     };
     let all = tokio::time::timeout(TIMEOUT, complete()).await.expect("all nodes answer");
     let limits: Vec<_> = all.iter().map(v1::Forecast::limit).collect();
-    use ForecastLimit::*;
-    assert_eq!(limits[1..4], [BoostCap, TooLittleTraffic, Surfaces], "{all:?}");
+    assert_eq!(
+        limits[1..4],
+        [ForecastLimit::BoostCap, ForecastLimit::TooLittleTraffic, ForecastLimit::Surfaces],
+        "{all:?}"
+    );
     assert!(all[0].low_plays > 0 && all[0].deliverable_micros == all[0].low_plays * 1_000, "{:?}", all[0]);
     let gaps: Vec<_> = all.iter().map(|one| one.gaps.clone().unwrap_or_default()).collect();
     assert_eq!((&gaps[2].unseen_tracks[0][..], &gaps[3].unseen_surfaces[0][..]), ("naer", "raido"));
