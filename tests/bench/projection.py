@@ -1,7 +1,7 @@
 """Compares the projections of running campaigns with what they deliver, and with a straight line through their spend.
 
-Three nodes serve a recommender. After some traffic, campaigns begin whose budgets range from a quarter of what their
-tracks can get to four times that. Outcomes arrive a little later than their placements. The errors are in points of the
+Three nodes serve a recommender. After some traffic, campaigns begin whose budgets range from a third of what their
+tracks can get to three times that. Outcomes arrive a little later than their placements. The errors are in points of the
 budget. The exit code is 1 if the projection is not better than the line at a quarter and at half of the flight.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
@@ -28,8 +28,8 @@ from recommender import SLATE_LENGTH, Recommender, Requests
 from andante import AsyncClient, AsyncOutcomeBatcher
 
 CAMPAIGNS, TRACKS_EACH, FIRST_TRACK = 40, 4, 20
-# What a campaign can get is guessed as the streams that this boost would gain.
-BOOST = 0.3
+# What a campaign can get is guessed as this share of the streams that its boost cap would gain without rivals.
+BOOST, REACHED_SHARE = 0.3, 0.25
 # The share of the flight that a play lasts, and the time from the creation of the campaigns to their start.
 PLAY_SHARE, LEAD_S = 0.02, 4
 
@@ -55,7 +55,7 @@ def plans(requests: Requests, item_count: int, chance: np.random.Generator) -> d
     is_near[:, :SLATE_LENGTH] = False
     reach = np.bincount(requests.items[is_near], requests.stream_chances[is_near], item_count)
     groups = FIRST_TRACK + chance.permutation(CAMPAIGNS * TRACKS_EACH).reshape(CAMPAIGNS, TRACKS_EACH)
-    goals = reach[groups].sum(1) * np.geomspace(0.25, 4, CAMPAIGNS)
+    goals = reach[groups].sum(1) * REACHED_SHARE * np.geomspace(0.3, 3, CAMPAIGNS)
     return {
         f"c{number}": {"track_ids": [f"t{item}" for item in group], "goal_plays": max(10, round(goal))}
         for number, (group, goal) in enumerate(zip(groups, goals, strict=True))

@@ -23,6 +23,8 @@ const DRIFT: f64 = 0.1;
 const FORECAST_PLAYS: (f64, f64) = (4.0, 16.0);
 /// This many plays say enough by themselves.
 const PLAYS_ENOUGH: f64 = 10.0;
+/// This many plays outweigh any forecast.
+const PLAYS_DECISIVE: f64 = 300.0;
 /// Fewer plays say enough if the plan has wanted this many, and an hour or this share of the flight has been observed.
 const WANTED_ENOUGH: f64 = 5.0;
 const FLIGHT_SHARE_ENOUGH: f64 = 0.05;
@@ -105,6 +107,15 @@ impl Delivery {
         Some((more.with(most, |more, most| (done + more).min(most)), basis))
     }
 
+    /// Whether a forecast could change the projection much.
+    pub fn needs_forecast(&self) -> bool {
+        let is_settled = || match self.project(None) {
+            Some((_, Basis::Pace)) => !self.is_limited,
+            _ => self.is_limited,
+        };
+        !(self.is_stopped || self.recent >= PLAYS_DECISIVE && is_settled())
+    }
+
     fn further_plays(&self, left: f64, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
         let Self { recent, recent_ms, left_ms, .. } = *self;
         if recent_ms <= 0.0 || left_ms <= 0.0 {
@@ -117,7 +128,9 @@ impl Delivery {
         let recovers =
             !self.is_limited && forecast.map_or(pace >= PACE_RECOVERABLE, |offered| offered.expected >= left);
         if says_enough && (pace >= PACE_KEPT || recovers && pace >= PACE_RECOVERABLE / 2.0) {
-            let low = own.low.max(forecast.map_or(0.0, |forecast| forecast.low)).min(left);
+            let has_room = !self.is_limited && pace >= PACE_KEPT;
+            let offered = forecast.map_or(if has_room { PACE_KEPT * left } else { 0.0 }, |forecast| forecast.low);
+            let low = own.low.max(offered).min(left);
             return Some((Interval { low, ..Interval::exactly(left) }, Basis::Pace));
         }
         let Some(forecast) = forecast else { return says_enough.then_some((own, Basis::Delivery)) };
@@ -220,6 +233,15 @@ mod tests {
         ] {
             let projected = delivery.project(forecast).map(|(plays, basis)| (plays.expected.round() as u64, basis));
             assert_eq!(projected, expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn many_plays_need_no_forecast_unless_they_contradict_the_diagnosis() {
+        for (billed, is_limited, expected) in
+            [(20.0, true, true), (300.0, true, false), (300.0, false, true), (500.0, false, false), (500.0, true, true)]
+        {
+            assert_eq!(Delivery { is_limited, ..at(0.5, billed) }.needs_forecast(), expected, "{billed} {is_limited}");
         }
     }
 

@@ -48,7 +48,7 @@ const PROJECT_EVERY_MS: u64 = 300_000;
 /// A round projects campaigns up to these limits. The next round continues after them.
 const PROJECTED_MAX: usize = 500;
 const PROJECTED_TRACKS_MAX: usize = 20_000;
-const FORECAST_WAIT: Duration = Duration::from_secs(4);
+const FORECAST_WAIT: Duration = Duration::from_secs(10);
 /// A running campaign that has delivered this share of its plan is not projected.
 const ON_PLAN_SHARE: f64 = 0.98;
 

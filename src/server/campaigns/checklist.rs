@@ -14,7 +14,7 @@ use andante_campaign::{
     token::{TRACK_MASK, campaign_key},
 };
 use prost::Message as _;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::{
     Campaigns, Read, ReadError,
@@ -34,6 +34,8 @@ const FRESH_MS: u64 = 1_500;
 /// The longest wait for a fresh status, and the time between two looks at it.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
+/// The longest wait for the forecast that a projection uses.
+const FORECAST_WAIT: Duration = Duration::from_secs(1);
 
 impl Campaigns {
     /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
@@ -61,9 +63,12 @@ impl Campaigns {
         let read = Read::Checklist(name.to_owned());
         let found = Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote));
         let Some((mut checklist, delivery)) = found.await? else { return Ok(None) };
-        if let Some(delivery) = delivery {
-            let offered = Box::pin(self.offered_plays(std::slice::from_ref(campaign), deadline)).await.pop().flatten();
-            projection::add_projection(&mut checklist, campaign, delivery, offered);
+        if let Some(delivery) = delivery.filter(Delivery::needs_forecast) {
+            // The checklist must not fail or be late for the sake of the forecast.
+            let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
+            let offered =
+                timeout_at(until, Box::pin(self.offered_plays(std::slice::from_ref(campaign), deadline))).await;
+            projection::add_projection(&mut checklist, campaign, delivery, offered.unwrap_or_default().pop().flatten());
         }
         Ok(Some(checklist))
     }
@@ -147,7 +152,7 @@ impl Campaigns {
         };
         let delivery = is_open.then(|| self.delivery(&campaign, shard, now_ms));
         if let Some(delivery) = delivery {
-            // A node of an earlier release passes this on without adding the forecast.
+            // The node that answers the caller may replace this with a projection that uses the forecast.
             projection::add_projection(&mut checklist, &pacing.view.campaign, delivery, None);
         }
         Some((checklist, delivery))

@@ -489,6 +489,7 @@ mod tests {
         metrics.build.get_or_create(&[("version", "1")]).set(1);
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_table_fill("nodes", 0.5);
+        metrics.set_attention(|_| 0);
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
         metrics.set_listener_costs(&[SurfaceCost { surface: "radio".into(), ..SurfaceCost::default() }]);
