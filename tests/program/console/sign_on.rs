@@ -47,6 +47,8 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
 
     raise(&mut cluster, &["--feature-level", "4"], 4);
     until("the person's node to know the level", || (label.get("/campaigns").status == 200).then_some(()));
+    let feed = |cluster: &Cluster| String::from_utf8(cluster.command(0, &["feed", "read", "audit"]).stdout);
+    assert_eq!(feed(&cluster).as_deref(), Ok(""));
     // These names lie on several shards, so the node forwards some of the changes.
     for number in 0..4 {
         let (own, other) = (format!("own-{number}"), format!("hidden-{number}"));
@@ -59,13 +61,14 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
         assert_eq!([&changes["changes"][0]["author"], &changes["changes"][1]["author"]], [AUTHOR, AUTHOR]);
     }
     assert_ne!(create("foreign", "rival", "10.00", "0.02").status, 303);
+    assert_eq!(feed(&cluster).expect("text").matches(AUTHOR).count(), 8);
     let list = label.get("/campaigns").body;
     assert!(list.contains("own-3") && !list.contains("hidden-3"), "{list}");
     assert_eq!([&label, &both].map(|person| person.get("/cluster").status), [403, 200]);
     assert!(both.get("/operations").body.contains("none of your groups"));
 
     raise(&mut cluster, &[], 5);
-    run(&cluster, "owner set-terms northlight --min-price 0.05");
+    run(&cluster, "owner set-terms northlight --set min-price=0.05");
     run(&cluster, "owner set-credit northlight 100.00");
     until("the terms to arrive", || both.get("/owner/terms?name=northlight").body.contains("100.00").then_some(()));
     let statuses = [("10.00", "0.02"), ("70.00", "0.05"), ("60.00", "0.05")]
