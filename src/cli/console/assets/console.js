@@ -159,6 +159,7 @@ function enliven(form) {
   form.addEventListener("submit", (event) => {
     const button = event.submitter;
     if (button?.value === "review") {
+      sessionStorage.setItem(location.href, new FormData(form).getAll("market").filter(Boolean).join(", "));
       if (waiting === 0) return;
       // The review must have the track that was added a moment ago.
       queue.then(() => form.requestSubmit(button));
@@ -177,9 +178,13 @@ function enliven(form) {
   });
 
   // The browser's Back button then restores what was typed, and the lists and the forecast follow.
-  for (const input of form.querySelectorAll("[autocomplete]:not(#name, #owner, #find)")) input.removeAttribute("autocomplete");
+  form.querySelectorAll("[autocomplete]:not(#name, #owner)").forEach((input) => input.removeAttribute("autocomplete"));
   addEventListener("pageshow", () => {
-    if (performance.getEntriesByType("navigation")[0]?.type === "back_forward") [search, updateForecast].forEach(soon);
+    if (performance.getEntriesByType("navigation")[0]?.type !== "back_forward") return;
+    // The browser does not restore the boxes that this script has added.
+    const markets = sessionStorage.getItem(location.href);
+    if (markets) updateLists({ id: "add-market", name: "market", value: markets });
+    queue.then(() => [search, updateForecast].forEach(soon));
   });
   document.getElementById("update-forecast").hidden = true;
   const [zones, own] = [document.getElementById("time-zone"), Intl.DateTimeFormat().resolvedOptions().timeZone];

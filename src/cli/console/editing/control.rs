@@ -81,9 +81,15 @@ impl Message {
     }
 }
 
-/// A message with quotation marks in place of the backticks that a terminal shows.
+/// A message with quotation marks in place of the backticks that a terminal shows, and without the micros that follow an
+/// amount for programmers.
 pub(crate) fn in_form(message: &str) -> String {
-    message.replace('`', "\"")
+    let mut plain = String::new();
+    for part in message.split_inclusive(" micros)") {
+        let amount = part.strip_suffix(" micros)").and_then(|rest| rest.rsplit_once(" ("));
+        plain += amount.filter(|(_, micros)| micros.parse::<u64>().is_ok()).map_or(part, |(before, _)| before);
+    }
+    plain.replace('`', "\"")
 }
 
 /// The list of errors above a form. It gets the focus, and links to the inputs.
@@ -139,6 +145,7 @@ mod tests {
                 "Too many. Or wait.",
                 "Raise the term max-opt-in-tracks.",
             ),
+            ("at most 0.10 (100000 micros) here (in micros)", "At most 0.10 here (in micros).", ""),
             ("run `andante status`", "Run \"andante status\".", ""),
             ("write `all`. It costs 0.02", "Write \"all\". It costs 0.02.", ""),
         ] {

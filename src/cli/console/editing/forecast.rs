@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{
-    CampaignSpec, Forecast, ForecastCampaignsRequest, ForecastCampaignsResponse, ForecastLimit, ForecastLoss,
-    ForecastOptInResponse, PlannedOptIn,
+    CampaignSpec, Forecast, ForecastBasis, ForecastCampaignsRequest, ForecastCampaignsResponse, ForecastLimit,
+    ForecastLoss, ForecastOptInResponse, PlannedOptIn,
 };
 use andante_files::value::money_text;
 use askama::Template;
 
 use super::{
-    control::Message,
+    control::{Message, in_form},
     draft::{Context, Draft},
     tracks,
     words::{self, counted},
@@ -49,7 +49,7 @@ pub(super) struct Panel {
 
 impl Panel {
     fn saying(note: &str) -> Self {
-        Self { notes: vec![text::sentence(note)], ..Self::default() }
+        Self { notes: vec![text::sentence(&in_form(note))], ..Self::default() }
     }
 
     fn failed(problem: &Problem) -> Self {
@@ -59,7 +59,7 @@ impl Panel {
         match invalid.first() {
             Some(why) => Self::saying(&format!("a forecast needs valid settings. {why}")),
             None if problem.needs_upgrade() => Self::saying("the service does not offer forecasts yet"),
-            None => Self::saying("no forecast is available at the moment. You can go on without one"),
+            None => Self::saying(UNAVAILABLE),
         }
     }
 
@@ -73,9 +73,13 @@ impl Panel {
         let (like_track_id, like_note) = older_track(visit, &spec.owner, draft.typed.get("like")).await;
         request.like_track_id = like_track_id;
         let mut panel = match within(WAIT, visit.client.forecast_campaigns(Arc::from([request]))).await {
+            Ok(answer) if is_blind(answer.basis.as_ref()) => Self::saying(UNAVAILABLE),
             Ok(answer) => Self::of_campaign(answer, &spec, draft.affordable_micros(), &visit.info.currency),
             Err(problem) => Self::failed(&problem),
         };
+        if draft.affordable_micros().is_some_and(|micros| micros < spec.budget_micros) {
+            panel.warnings.insert(0, Message::new("this budget is more than your credit allows"));
+        }
         let gaps = panel.answer.as_ref().and_then(|answer| answer.forecasts.first()?.gaps.clone());
         match like_note {
             Ok(None) => {}
@@ -110,7 +114,7 @@ impl Panel {
         panel.warnings = Message::all(&forecast.gaps.clone().unwrap_or_default().warnings);
         panel.basis = basis(answer.basis.as_ref()).join(" ");
         if forecast.limit() != ForecastLimit::Budget {
-            panel.notes.push(text::sentence(&forecast.explanation));
+            panel.notes.push(explained(&forecast.explanation));
         }
         if is_known(forecast.limit()) {
             panel.add_figures(&forecast, spec, affordable, currency);
@@ -137,15 +141,15 @@ impl Panel {
         let amount = Some(rounded_down(amount)).filter(|rounded| *rounded >= least).unwrap_or(amount);
         let (amount, hint) = match affordable {
             Some(micros) if micros < amount && !has_goal => {
-                (micros, "that your credit allows. More could be delivered")
+                (micros, format!("that your credit allows. The tracks could deliver {}", text::money(amount, currency)))
             }
-            _ => (amount, "that is likely to be delivered"),
+            _ => (amount, "that is likely to be delivered".to_owned()),
         };
         let (typed, shown) = match has_goal {
             true => (amount.to_string(), counted(amount, "play")),
             false => (money_text(amount), text::money(amount, currency)),
         };
-        self.figures.push([format!("Largest {noun}"), shown, hint.to_owned()]);
+        self.figures.push([format!("Largest {noun}"), shown, hint]);
         if amount >= least && amount / unit != forecast.goal_plays {
             self.offer = Some((format!("{input}={typed}"), format!("Use this {noun}")));
         }
@@ -154,13 +158,14 @@ impl Panel {
     /// Forecasts the tracks that a change of a selection adds, or those that it withdraws.
     pub(super) async fn of_opt_in(visit: &Visit, planned: PlannedOptIn, ids: Vec<String>, is_withdrawn: bool) -> Self {
         match within(LONG_WAIT, visit.client.forecast_opt_in(planned, Arc::from(ids))).await {
+            Ok(answer) if is_blind(answer.basis.as_ref()) => Self::saying(UNAVAILABLE),
             Ok(answer) => Self::of_selection(answer, is_withdrawn),
             Err(problem) => Self::failed(&problem),
         }
     }
 
     fn of_selection(answer: ForecastOptInResponse, is_withdrawn: bool) -> Self {
-        let mut panel = Self::saying(&answer.explanation);
+        let mut panel = Self::saying(&explained(&answer.explanation));
         if !is_known(answer.limit()) {
             panel.verdict = TOO_LITTLE.to_owned();
         } else {
@@ -186,6 +191,7 @@ impl Panel {
         });
         let is_cut = is_cut || campaigns.len() < count;
         let answer = match within(LONG_WAIT, visit.client.forecast_campaigns(Arc::from(campaigns))).await {
+            Ok(answer) if is_blind(answer.basis.as_ref()) => return Self::saying(UNAVAILABLE),
             Ok(answer) => answer,
             Err(problem) => return Self::failed(&problem),
         };
@@ -212,10 +218,10 @@ impl Panel {
         Self { answer: Some(answer), ..panel }
     }
 
-    /// The forecast of one campaign of a sheet in a few sentences. It is empty if there is none.
-    pub(super) fn of_row(&self, name: &str, currency: &str) -> String {
+    /// The forecast of one campaign of a sheet in a few sentences, and whether it has a doubt.
+    pub(super) fn of_row(&self, name: &str, currency: &str) -> Option<(String, bool)> {
         let mut forecasts = self.answer.iter().flat_map(|answer| &answer.forecasts);
-        let Some(forecast) = forecasts.find(|forecast| forecast.name == name) else { return String::new() };
+        let forecast = forecasts.find(|forecast| forecast.name == name)?;
         let (plays, range) = (
             counted(forecast.expected_plays, "play"),
             likely(forecast.low_plays, forecast.high_plays, forecast.goal_plays),
@@ -230,16 +236,29 @@ impl Panel {
             parts.push(format!("the largest budget that is likely to be delivered is {largest}"));
         }
         parts.extend(forecast.gaps.clone().unwrap_or_default().warnings);
-        parts.iter().map(|part| text::sentence(part)).collect::<Vec<_>>().join(" ")
+        let has_doubt = forecast.limit() != ForecastLimit::Budget || parts.len() > 1;
+        Some((parts.iter().map(|part| text::sentence(part)).collect::<Vec<_>>().join(" "), has_doubt))
     }
 }
 
+const UNAVAILABLE: &str = "No forecast is available at the moment. You can go on without one.";
 const TOO_LITTLE: &str = "There is too little traffic to tell.";
+
+/// Whether an answer has no counts because nodes are missing. It then says nothing about the traffic of the tracks.
+fn is_blind(basis: Option<&ForecastBasis>) -> bool {
+    basis.is_some_and(|basis| basis.observed_ms == 0 && !basis.missing_nodes.is_empty())
+}
+
+/// The API's explanation, without the sentence that the verdict already has.
+fn explained(explanation: &str) -> String {
+    text::sentence(explanation.trim_start_matches(TOO_LITTLE))
+}
 
 /// The tone and the text of the conclusion about a campaign.
 fn verdict(forecast: &Forecast, noun: &str) -> (&'static str, String) {
     match forecast.limit() {
         ForecastLimit::TooLittleTraffic => ("warn", TOO_LITTLE.to_owned()),
+        _ if forecast.high_plays == 0 => ("warn", "No plays are expected.".to_owned()),
         _ if forecast.goal_plays == 0 => ("", String::new()),
         _ if forecast.goal_plays <= forecast.deliverable_plays => {
             ("ok", format!("This {noun} is likely to be delivered."))
@@ -254,7 +273,11 @@ fn verdict(forecast: &Forecast, noun: &str) -> (&'static str, String) {
 
 fn likely(low: u64, high: u64, goal: u64) -> String {
     let [low, high] = [low, high].map(|count| about(count, goal));
-    if low == high { "with little doubt".to_owned() } else { format!("probably {low} to {high}") }
+    match low == high {
+        true if goal > 0 && low == about(goal, goal) => "all that are booked".to_owned(),
+        true => format!("probably {low}"),
+        false => format!("probably {low} to {high}"),
+    }
 }
 
 /// The number with only its first two digits, because a forecast is not more exact than that.
@@ -298,6 +321,7 @@ mod tests {
         let forecast = Forecast {
             limit: limit.into(),
             expected_plays: goal_plays.min(1_500),
+            high_plays: goal_plays.min(1_800),
             goal_plays,
             deliverable_plays: 1_234,
             deliverable_micros: 24_680_000,

@@ -238,7 +238,11 @@ fn control(setting: &Setting, draft: &Draft, terms: Option<OwnerTerms>, errors: 
             Kind::Money(_) if !currency.is_empty() => format!("{} ({currency})", words::label(setting)),
             _ => words::label(setting).to_owned(),
         },
-        hint: if setting.field == "price_micros" && terms.is_some() { "" } else { words::hint(setting) },
+        hint: match setting.field {
+            "price_micros" if terms.is_some() => "",
+            "start_ms" if !is_new => "",
+            _ => words::hint(setting),
+        },
         note,
         input: match setting.kind {
             Kind::Tracks(_) => Input::Lines,
@@ -265,6 +269,7 @@ fn limit(setting: &Setting, terms: &OwnerTerms, currency: &str) -> String {
         "frequency_window_ms" if terms.max_frequency_cap() > 0 => {
             format!("{} or more", time::length(terms.min_frequency_window_ms()))
         }
+        field if SET_BY_TERMS.contains(&field) => return "Your terms set this.".to_owned(),
         "boost_cap" => format!("at most {}", terms.max_boost_cap()),
         "relevance_floor" if terms.min_relevance_floor() > 0.0 => format!("{} or more", terms.min_relevance_floor()),
         "relative_floor" if terms.min_relative_floor() > 0.0 => format!("{} or more", terms.min_relative_floor()),

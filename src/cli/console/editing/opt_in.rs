@@ -37,7 +37,7 @@ const TEXT_BYTES_MAX: u64 = 16 << 20;
 const TITLE: &str = "Opt in from a file";
 const CALL_MAX: Duration = Duration::from_secs(90);
 const ACTIONS: [(&str, &str, SelectionAction); 3] = [
-    ("replace", "Opt in these, and withdraw all others", SelectionAction::Replace),
+    ("replace", "Opt in only these", SelectionAction::Replace),
     ("add", "Opt in these as well", SelectionAction::Add),
     ("withdraw", "Withdraw them", SelectionAction::Remove),
 ];

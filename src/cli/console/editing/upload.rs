@@ -100,8 +100,8 @@ struct Row {
     verdict: &'static str,
     tone: &'static str,
     text: String,
-    /// It is empty if the campaign has no forecast.
-    forecast: String,
+    /// The campaign's forecast, and whether it has a doubt.
+    forecast: Option<(String, bool)>,
 }
 
 impl Page<'_> {
@@ -217,9 +217,9 @@ async fn import(
         rows.extend(remarks.into_iter().take(LISTED_MAX).map(|Remark { index, name, text }| {
             let exists = versions.get(name).is_some_and(Option::is_some) || verdict == "Created";
             let (line, link) = (lines.get(index as usize).copied().unwrap_or(0), exists.then(|| campaign_link(name)));
-            let outlook = forecast.as_ref().map(|panel| panel.of_row(name, &visit.info.currency)).unwrap_or_default();
+            let panel = forecast.as_ref().filter(|_| matches!(tone, "ok" | "info"));
+            let forecast = panel.and_then(|panel| panel.of_row(name, &visit.info.currency));
             let (name, text) = (shortened(name).into_owned(), in_form(&text));
-            let forecast = if matches!(tone, "ok" | "info") { outlook } else { String::new() };
             Row { line, name, link: link.unwrap_or_default(), verdict, tone, text, forecast }
         }));
     }

@@ -19,16 +19,17 @@ const MARKETS_SHOWN: usize = 30;
 
 /// The field, the label and the hint of the settings whose inputs are more than a line of text, or whose usual words
 /// need the manual.
-const WORDS: [(&str, &str, &str); 10] = [
+const WORDS: [(&str, &str, &str); 11] = [
     ("display_name", "Name", "Such as Spring Single. Listeners never see it."),
     ("name", "Id", "It appears in statements and cannot be changed. If it is empty, it is made from the name."),
     ("track_ids", "Tracks", "The ids or ISRCs of up to 500 tracks, one on each line."),
-    ("start_ms", "First day", "A new campaign starts at once if this is empty."),
+    ("start_ms", "First day", "Empty means at once."),
     ("end_ms", "Last day", "The campaign also runs on this day."),
     ("time_zone", "Time zone", "Days begin and end at midnight there."),
     ("price_micros", "Price per play", "What you pay for one promoted play, such as 0.02."),
     ("markets", "Markets", "The countries of the listeners. If you choose none, all countries count."),
     ("surfaces", "Surfaces", "Where the service recommends tracks. If you choose none, all surfaces count."),
+    ("labels", "Tags", "For finding and grouping campaigns, such as genre=folk, lang=sv."),
     ("frequency_cap", "Frequency cap", "How often one listener gets these tracks at most, normally in a day."),
 ];
 
