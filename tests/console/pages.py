@@ -140,6 +140,7 @@ class Console(unittest.TestCase):
         tab = self.open()
         andante("campaign", "update", "ep-047", "--market", "DE", "--surface", "mix")
         tab.page.goto("/campaign?name=ep-047")
+        tab.page.get_by_text("For engineers").press("Enter")
         tab.press("Try a request with its tracks")
         filled = [tab.page.input_value(f"[name={name}]") for name in ("market", "surface", "candidate")]
         self.assertEqual(filled, ["DE", "mix", "track-7:0.9"])

@@ -27,7 +27,8 @@ const ROUNDS: usize = 15;
 const RESTORE_FLUSHED: Duration = Duration::from_secs(80);
 /// The campaigns that the load asks for, beside those with a history.
 const SCORED_CAMPAIGNS: usize = 200;
-const TIMED: [(&str, &str); 5] = [
+const TIMED: [(&str, &str); 6] = [
+    ("the overview", "/overview"),
     ("the list", "/campaigns"),
     ("a search", "/campaigns?search=0042"),
     ("a campaign's page", "/campaign?name=release-0000001"),

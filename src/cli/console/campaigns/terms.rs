@@ -88,7 +88,10 @@ fn rules(terms: &OwnerTerms, currency: &str) -> Vec<(&'static str, String)> {
         _ => format!("Each promoted play of at least {}. Shorter plays are free.", length_text(terms.min_stream_ms())),
     };
     let late = match terms.late_window_ms() {
-        0 => "A play that is reported late is free.".to_owned(),
+        0 => format!(
+            "A play is free if the service reports it more than {} after promoting it.",
+            length_text(terms.hold_ms())
+        ),
         ms => format!("A play that is reported up to {} late is billed if budget is left.", length_text(ms)),
     };
     let tracks = match terms.own_tracks_only() {

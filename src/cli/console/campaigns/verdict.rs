@@ -95,6 +95,7 @@ fn of_open(
             // The owner of an opt-in has no settings to change.
             _ if is_opt_in => told("info", cause, ""),
             Some(Pace::Behind) => told("warn", "The campaign is behind its plan.", &format!("{cause} {remedy}")),
+            Some(_) if progress(campaign).0 == 0 => told("info", cause, remedy),
             Some(_) => told("info", "The campaign has kept up with its plan so far.", &format!("{cause} {remedy}")),
             None => told("warn", cause, remedy),
         };
