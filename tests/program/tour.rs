@@ -62,6 +62,8 @@ fn the_tour_bills_one_stream_once_and_prints_what_the_readme_shows() {
     let transcript = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{transcript}");
 
+    assert!(stdout.lines().any(|line| line.starts_with("Expect ")), "expected a forecast:\n{transcript}");
+
     let printed: Vec<&str> = stdout.lines().filter(|line| line.starts_with('{')).collect();
     let replies: Vec<Value> = printed.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let [score, claim, first, second, read] = &replies[..] else { panic!("expected five replies:\n{transcript}") };
