@@ -60,7 +60,9 @@ def set_limit(program: Path, address: str, limit: float) -> None:
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
-async def each(count: int, call: Callable[[int], Awaitable[None]], per_s: float = float("inf")) -> float:
+async def each(
+    count: int, call: Callable[[int], Awaitable[None]], per_s: float = float("inf"), at_once: int = IN_FLIGHT
+) -> float:
     """Makes the calls in order, a few at a time and at most at this rate. Returns the seconds that they took."""
     numbers, start = iter(range(count)), time.monotonic()
 
@@ -69,7 +71,7 @@ async def each(count: int, call: Callable[[int], Awaitable[None]], per_s: float 
             await asyncio.sleep(start + number / per_s - time.monotonic())
             await call(number)
 
-    await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
+    await asyncio.gather(*(work() for _ in range(at_once)))
     return time.monotonic() - start
 
 

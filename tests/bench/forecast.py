@@ -5,8 +5,8 @@
   opt-in     In place of the sheet, a quarter of the catalogue is forecast and opted in. It needs `--limit`.
   cpu        Two single nodes get the same requests with 500 candidates. One of them does not count for forecasts.
 
-The first two modes need `--listens`, as `allocation.py` does. A forecast is about time, so the machine must keep up with
-`--rate`. Install `./src/client/python`, numpy and scipy with pip, then run `python tests/bench/forecast.py PROGRAM`.
+The first two modes need `--listens`, as `allocation.py` does. A forecast is about time, so the machine must keep up
+with `--rate`. Install `./src/client/python`, numpy and scipy with pip, then run this file.
 """
 
 from __future__ import annotations
@@ -48,11 +48,13 @@ from andante.v1.forecast_pb2_grpc import ForecastServiceStub
 from andante.v1.score_pb2 import ScoreRequest
 
 PRICE_MICROS = 20_000
-# The campaigns that run from the start, and those of each half of the sheet. All take their tracks from the popular ones.
+# The campaigns that run from the start, and those of each half of the sheet. All have popular tracks.
 EARLIER, HALF, POPULAR_TRACKS = 10, 20, 600
 TRACK_COUNTS, BOOST_CAPS = (2, 4, 8, 12), (1.0, 1.0, 0.5, 0.25)
 # The sheet is forecast and booked this long before its flight.
 LEAD_S = 8
+# Claims that wait for an allowance must not hold up the traffic.
+IN_FLIGHT = 64
 CPU_CANDIDATES, CPU_PROMOTED, CPU_CATALOGUE = 500, 20, 1_000_000
 
 
@@ -251,12 +253,9 @@ async def serve(args: argparse.Namespace) -> None:
             service.counts["in flight"] += run.start_s <= time.time() < run.end_s
 
         async def traffic() -> None:
-            late_s = await each(len(requests.items), play, args.rate) - args.history - args.flight
-            show(
-                "delay of the last request",
-                f"{late_s:.1f} s",
-                late_s < args.flight / 20,
-            )
+            await each(len(requests.items), play, args.rate, IN_FLIGHT)
+            share = service.counts["in flight"] / (args.rate * args.flight)
+            show("requests during the flight against the rate", f"{share:.2f}", abs(share - 1) < 0.05)
 
         quarter = list(range(1, recommender.item_count, 4))
         await asyncio.gather(
@@ -264,6 +263,7 @@ async def serve(args: argparse.Namespace) -> None:
             opt_in(run, quarter) if args.mode == "opt-in" else campaigns(run, tracks, chance),
         )
     counts = service.counts
+    show("offers that became placements", f"{counts['placed']} of {counts['offers']}")
     show(
         "failed requests",
         f"{counts['failed']} of {counts['requests']}",
