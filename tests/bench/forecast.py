@@ -101,17 +101,18 @@ class Run:
     async def project(self, specs: list[CampaignSpec], part: float) -> NDArray:
         """Returns each campaign's projected plays at this part of the flight, and those of a straight line."""
         await self.until(self.start_s + part * self.args.flight)
-        rows = []
-        for spec in specs:
-            elapsed = (time.time() - self.start_s) / self.args.flight
-            explained = await self.campaigns.ExplainCampaign(ExplainCampaignRequest(name=spec.name))
-            rows.append(
-                [
-                    explained.projected_micros,
-                    min(explained.settled_micros / elapsed, spec.budget_micros),
-                ]
-            )
-        return np.array(rows) / PRICE_MICROS
+        rows, moments = np.zeros((len(specs), 2)), np.zeros(len(specs))
+
+        async def explain(at: int) -> None:
+            before_s = time.time()
+            explained = await self.campaigns.ExplainCampaign(ExplainCampaignRequest(name=specs[at].name))
+            moments[at] = ((before_s + time.time()) / 2 - self.start_s) / self.args.flight
+            rows[at] = explained.projected_micros, min(explained.settled_micros / moments[at], explained.budget_micros)
+
+        await each(len(specs), explain, at_once=8)
+        figure = f"{moments.min():.2f} to {moments.max():.2f}"
+        show("parts of the flight at which the projections were read", figure, moments.max() < part + 0.1)
+        return rows / PRICE_MICROS
 
 
 async def milliseconds(call: Callable[[], Awaitable[object]], times: int) -> float:
@@ -172,8 +173,9 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
         "their intervals that hold",
         f"{((low <= plays) & (plays <= high))[is_short].sum()} of {HALF}",
     )
-    delivered = (plays / goals)[~is_short]
-    figure = f"{(delivered >= 0.95).sum()} of {HALF}, the lowest at {delivered.min():.0%}"
+    # A campaign that can get next to nothing has one play as its budget.
+    delivered = (plays / goals)[~is_short & (goals > 1)]
+    figure = f"{(delivered >= 0.95).sum()} of {len(delivered)}, the lowest at {delivered.min():.0%}"
     show(
         "campaigns at 80 % of the largest budget that deliver 95 %",
         figure,

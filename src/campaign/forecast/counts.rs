@@ -27,6 +27,8 @@ const CANDIDATES_PER_REQUEST: f32 = 40.0;
 /// The weight of a request grows by one each time a window has this many more samples. A busy node then spends less, and
 /// the sums stay small enough for their 24 bits.
 const THINNING_SAMPLES: f32 = 65_536.0;
+/// It also grows by one for each such number of rows, up to a limit, because a large table misses the processor's caches.
+const THINNING_ROWS: (f32, f32) = (100_000.0, 3.0);
 const WINDOW_MIN_MS: f64 = 20_000.0;
 const WINDOW_MAX_MS: f64 = 2.0 * DAY_MS as f64;
 /// A window with fewer samples ends only at its longest length.
@@ -271,7 +273,9 @@ impl Counts {
 
     /// The factor on the weight of the next requests.
     pub fn thinning(&self) -> f32 {
-        1.0 + self.traffic.windows.last().map_or(0, |window| window.samples) as f32 / THINNING_SAMPLES
+        let samples = self.traffic.windows.last().map_or(0, |window| window.samples);
+        1.0 + samples as f32 / THINNING_SAMPLES
+            + (self.row_count() as f32 / THINNING_ROWS.0).floor().min(THINNING_ROWS.1)
     }
 
     /// Counts a request with its [weight](request_weight). `requests` have come since the previous one, including it.
@@ -403,7 +407,7 @@ impl Counts {
 
     /// The number of rows.
     pub fn row_count(&self) -> usize {
-        (0..PARTS).map(|part| self.table.part(part).len()).sum()
+        self.table.row_count()
     }
 
     /// The share of the table that is taken by rows with enough samples for a forecast. Near 1, it loses useful rows.

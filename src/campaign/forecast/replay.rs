@@ -121,7 +121,7 @@ impl Replay {
                     let is_targeted = bidder.has_surface(source.surface) && bidder.has_market(sampled.market as u16);
                     bidder.start_ms <= at_ms && lasts && is_targeted
                 };
-                let holders_of = |track: u64| holders.get(&track).into_iter().flatten().copied().filter(&takes_part);
+                let holders_of = |track: u64| holders.get(&track).into_iter().flatten().copied().filter(takes_part);
                 let mut slate = Slate::new(number, has_slate, sampled, |track| holders_of(track).collect());
                 for (candidate, (track, value)) in (0..).zip(outside(sampled, has_slate)) {
                     let (needed, band) = (need(has_slate, value, sampled.cutoff), band(sampled, value));

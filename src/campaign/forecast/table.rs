@@ -13,6 +13,7 @@ const WAYS: usize = 4;
 pub(super) struct Table {
     parts: Vec<Part>,
     part_rows_max: usize,
+    row_count: usize,
 }
 
 #[derive(Default)]
@@ -29,11 +30,19 @@ fn part_of(key: u64) -> usize {
 
 impl Table {
     pub(super) fn new(rows_max: usize) -> Self {
-        Self { parts: (0..PARTS).map(|_| Part::default()).collect(), part_rows_max: rows_max.div_ceil(PARTS) }
+        Self {
+            parts: (0..PARTS).map(|_| Part::default()).collect(),
+            part_rows_max: rows_max.div_ceil(PARTS),
+            row_count: 0,
+        }
     }
 
     pub(super) fn part(&self, number: usize) -> &[Row] {
         &self.parts[number].rows
+    }
+
+    pub(super) fn row_count(&self) -> usize {
+        self.row_count
     }
 
     pub(super) fn rows_max(&self) -> usize {
@@ -63,6 +72,7 @@ impl Table {
                 part.rows.reserve_exact(count.max(WAYS).min(self.part_rows_max - count));
             }
             part.rows.push(new);
+            self.row_count += 1;
             count
         } else {
             let (rarest, rarest_weight) = part.rarest(ageing)?;
