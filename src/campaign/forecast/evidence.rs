@@ -23,6 +23,8 @@ const ASSUMED_DRIFT_PER_MS: f64 = 0.15 * 0.15 / (7.0 * DAY_MS as f64);
 const MOMENT_VARIANCE: f64 = 0.35 * 0.35;
 /// A track's own change counts if its square exceeds this multiple of what sampling explains.
 const SIGNIFICANT: f64 = 9.0;
+/// The rate of a track that has just come out is as uncertain as one from this many samples.
+const NEW_TRACK_SAMPLES: f64 = 2.0;
 /// A node's recent rate counts in full once it has observed this time.
 const WARM_UP_MS: f64 = 60_000.0;
 /// An assumed share weighs as much as this many observations.
@@ -310,7 +312,12 @@ impl History {
             level.lag_ms += weight * (weight * lag_ms(at) + 2.0 * weights[..at].iter().sum::<f64>() / sum * age_ms(at));
         }
         let samples = level.count / (rate * period.flight * variance).max(f64::MIN_POSITIVE);
-        Level { samples: samples.min(self.samples(counts.map(|count| count as f32))), ..level }
+        let counted = self.samples(counts.map(|count| count as f32));
+        if counts[0] + counts[1] <= 0.0 && times[0] + times[1] >= times[2] && counted > SIGNIFICANT {
+            // The track has come out at some time in the current window, on average in its middle.
+            return Level { count: 2.0 * level.count, samples: NEW_TRACK_SAMPLES, ..level };
+        }
+        Level { samples: samples.min(counted), ..level }
     }
 
     /// The relative variances that drift adds to a forecast: that of all tracks together, and that of each one.

@@ -324,6 +324,28 @@ fn a_sudden_hit_is_forecast_from_its_latest_traffic() {
 }
 
 #[test]
+fn the_interval_of_a_track_that_has_just_come_out_allows_for_its_unknown_start() {
+    let mut world = World::new(200_000, 0.0);
+    world.popularity[0] = 0.0;
+    // The current window then has the last 700 requests or so.
+    world.count(3_000, SLATE);
+    while world.nodes[0].stored().windows[2].samples > 20 {
+        world.count(10, SLATE);
+    }
+    world.count(350, SLATE);
+    world.popularity[0] = world.popularity[1];
+    world.count(350, SLATE);
+    let answer = predict(&world.evidence(), &world.market(vec![world.campaign([0], 4_000)]));
+    let (supply, (plays, _)) =
+        (answer.predictions[0].supply.expect("is known"), world.run(4_000, |track| track == 0, 0.3));
+    assert!(
+        (supply.low..supply.high).contains(&plays[0]) && supply.high > 3.0 * supply.low,
+        "{supply:?}, {}",
+        plays[0]
+    );
+}
+
+#[test]
 fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_now() {
     let (mut counts, relevances, organic) = (Counts::new(2_048), [1.0; 40], Organic::default());
     let frequent = |quarter: u64, number: u64| chance(quarter, number % 300);
