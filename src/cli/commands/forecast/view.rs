@@ -14,7 +14,7 @@ use crate::shared::{
 const TRACKS_SHOWN: usize = 10;
 /// The warnings that are shown for a file.
 const WARNINGS_SHOWN: usize = 20;
-const LIKE_ADVICE: &str = "To forecast a new release like an older track, add --like TRACK.";
+const LIKE_ADVICE: &str = "Name the older track with --like.";
 
 /// The forecast of a single campaign.
 pub(super) fn one(response: &ForecastCampaignsResponse) -> String {
@@ -53,10 +53,12 @@ pub(super) fn many(response: &ForecastCampaignsResponse, file_lines: &[u64]) -> 
     look::align_right(&mut table, 1..=5);
     let count = |is: fn(&Forecast) -> bool| response.forecasts.iter().filter(|one| is(one)).count();
     let (all, short, unknown) = (count(|_| true), count(forecast::falls_short), count(|one| !is_known(one.limit())));
+    let open = count(|one| is_known(one.limit()) && one.goal_plays == 0);
+    let without = if open > 0 { format!(", {open} without a budget") } else { String::new() };
     let summary = format!(
-        "{}: {} likely to deliver, {short} likely to fall short, {unknown} with too little traffic to tell.",
+        "{}: {} likely to deliver, {short} likely to fall short, {unknown} with too little traffic to tell{without}.",
         counted(all as u64, "campaign"),
-        all - short - unknown
+        all - short - unknown - open
     );
     let mut lines = vec![table.to_string(), summary];
     let mut doubts = response.forecasts.iter().zip(file_lines).flat_map(|(one, line)| {
