@@ -2486,33 +2486,37 @@ pub struct CountedTraffic {
     /// For the latest of those ends, the share of the older counts that was kept.
     #[prost(float, repeated, tag = "3")]
     pub decays: ::prost::alloc::vec::Vec<f32>,
-    /// The time up to which the windows have been observed, and the whole observed time.
+    /// The time up to which the windows have been observed.
     #[prost(uint64, tag = "4")]
     pub until_ms: u64,
+    /// The whole observed time.
     #[prost(uint64, tag = "5")]
     pub observed_ms: u64,
-    /// The requests of about the last hour, and the time in which they came.
+    /// The requests of about the last hour.
     #[prost(double, tag = "6")]
     pub recent_requests: f64,
+    /// The time in which they came.
     #[prost(double, tag = "7")]
     pub recent_ms: f64,
     /// The kinds of request, by their key.
     #[prost(btree_map = "fixed64, message", tag = "8")]
     pub sources: ::prost::alloc::collections::BTreeMap<u64, CountedSource>,
-    /// What became of offers and placements, by the slot of their surface, and the time up to which they have faded.
+    /// What became of offers and placements, by the slot of their surface.
     #[prost(btree_map = "uint32, message", tag = "9")]
     pub outcomes: ::prost::alloc::collections::BTreeMap<u32, SurfaceOutcomes>,
+    /// The time up to which those counts have faded.
     #[prost(uint64, tag = "10")]
     pub outcomes_ms: u64,
-    /// How often the same listener returns, and how often it gets the same candidate again.
+    /// How often the same listener returns.
     #[prost(message, optional, tag = "11")]
     pub listeners: ::core::option::Option<RepeatSketch>,
+    /// How often the same listener gets the same candidate again.
     #[prost(message, optional, tag = "12")]
     pub candidates: ::core::option::Option<RepeatSketch>,
-    /// The relative variance by which a track's share of the requests changes in a millisecond, and the weight of that
-    /// estimate. Only a reply has them.
+    /// The relative variance by which a track's share of the requests changes in a millisecond. Only a reply has it.
     #[prost(double, tag = "13")]
     pub drift_per_ms: f64,
+    /// The weight of that estimate.
     #[prost(double, tag = "14")]
     pub drift_weight: f64,
 }
@@ -2522,33 +2526,38 @@ pub struct CountedWindow {
     /// The observed milliseconds of each hour of the week.
     #[prost(double, repeated, tag = "1")]
     pub hours: ::prost::alloc::vec::Vec<f64>,
-    /// The mean and the end of the observed times.
+    /// The mean of the observed times.
     #[prost(double, tag = "2")]
     pub center_ms: f64,
+    /// Their end.
     #[prost(uint64, tag = "3")]
     pub until_ms: u64,
-    /// All requests, and those that were counted.
+    /// All requests.
     #[prost(double, tag = "4")]
     pub requests: f64,
+    /// The requests that were counted.
     #[prost(uint64, tag = "5")]
     pub samples: u64,
-    /// The sum of the counted requests' weights, and that of their squares.
+    /// The sum of their weights.
     #[prost(double, tag = "6")]
     pub weight: f64,
+    /// The sum of the squares of their weights.
     #[prost(double, tag = "7")]
     pub weight_squares: f64,
 }
 /// The requests of one surface that follow the same rules.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CountedSource {
+    /// The name of the surface.
     #[prost(string, tag = "1")]
     pub surface: ::prost::alloc::string::String,
     /// The place of the surface in the cluster's list, or 0 if it has none.
     #[prost(uint32, tag = "2")]
     pub slot: u32,
-    /// Whether the requests say where their slate ends, and whether they ask for offers instead of slots.
+    /// Whether the requests say where their slate ends.
     #[prost(bool, tag = "3")]
     pub has_slate: bool,
+    /// Whether they ask for offers instead of slots.
     #[prost(bool, tag = "4")]
     pub has_offers: bool,
     /// The weight of the requests by the two bytes of their market.
@@ -2561,44 +2570,53 @@ pub struct CountedSource {
 /// The candidates of one request. It has no listener and no time.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SampledSlate {
+    /// The two bytes of its market.
     #[prost(uint32, tag = "1")]
     pub market: u32,
     /// The typical relevance of the request's model. The cutoff and the values are multiples of it.
     #[prost(double, tag = "2")]
     pub typical_relevance: f64,
+    /// The lowest value in the slate.
     #[prost(float, tag = "3")]
     pub cutoff: f32,
-    /// The length of the slate, and the most tracks that promotion may move into it.
+    /// The length of the slate.
     #[prost(uint32, tag = "4")]
     pub length: u32,
+    /// The most tracks that promotion may move into it.
     #[prost(uint32, tag = "5")]
     pub room: u32,
     /// The number of the first candidates that are in the slate without promotion, best first. The others can be promoted.
     #[prost(uint32, tag = "6")]
     pub organic: u32,
+    /// The hash of each candidate.
     #[prost(fixed64, repeated, tag = "7")]
     pub tracks: ::prost::alloc::vec::Vec<u64>,
+    /// The value of each candidate.
     #[prost(float, repeated, tag = "8")]
     pub values: ::prost::alloc::vec::Vec<f32>,
 }
 /// The offers, placements and outcomes of one surface. The counts fade with time.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct SurfaceOutcomes {
+    /// The offers.
     #[prost(double, tag = "1")]
     pub offers: f64,
-    /// The placements from claims, and those from slots.
+    /// The placements from claims.
     #[prost(double, tag = "2")]
     pub claims: f64,
+    /// The placements from slots.
     #[prost(double, tag = "3")]
     pub slots: f64,
-    /// The placements that billed as a stream, and those that billed as an impression.
+    /// The placements that billed as a stream.
     #[prost(double, tag = "4")]
     pub streams: f64,
+    /// The placements that billed as an impression.
     #[prost(double, tag = "5")]
     pub impressions: f64,
-    /// The placements that were skipped, and those that the caller did not use.
+    /// The placements that were skipped.
     #[prost(double, tag = "6")]
     pub skips: f64,
+    /// The placements that the caller did not use.
     #[prost(double, tag = "7")]
     pub unused: f64,
 }
@@ -2608,9 +2626,10 @@ pub struct RepeatSketch {
     /// Each item adds 1 or -1 to the sum that its hash chooses.
     #[prost(float, repeated, tag = "1")]
     pub sums: ::prost::alloc::vec::Vec<f32>,
-    /// The number of items, and the part of the squared sums that they would cause without any repeat.
+    /// The number of items.
     #[prost(double, tag = "2")]
     pub items: f64,
+    /// The part of the squared sums that they would cause without any repeat.
     #[prost(double, tag = "3")]
     pub squares: f64,
 }
