@@ -105,7 +105,8 @@ class Run:
 
         async def explain(at: int) -> None:
             before_s = time.time()
-            explained = await self.campaigns.ExplainCampaign(ExplainCampaignRequest(name=specs[at].name))
+            request = ExplainCampaignRequest(name=specs[at].name)
+            explained = await self.campaigns.ExplainCampaign(request, timeout=PATIENCE_S)
             moments[at] = ((before_s + time.time()) / 2 - self.start_s) / self.args.flight
             rows[at] = explained.projected_micros, min(explained.settled_micros / moments[at], explained.budget_micros)
 
