@@ -34,7 +34,8 @@ fn during_an_upgrade_each_page_works_or_names_what_has_to_wait() {
         ("/operations/preview?kind=rebalance", 200, "Nothing to do", 0),
     ] {
         // On a slow machine, a part of a page can miss its time limit.
-        let reply = until(target, || Some(visitor.get(target)).filter(|reply| !reply.body.contains("did not answer")));
+        let is_late = |body: &str| body.contains("did not answer within") || body.contains("Shard 0 did not answer");
+        let reply = until(target, || Some(visitor.get(target)).filter(|reply| !is_late(&reply.body)));
         let found = (reply.status, reply.body.contains(shown), reply.body.matches(UPGRADE_FIRST).count());
         assert_eq!(found, (status, true, notices), "{target}: {}", reply.body);
         assert!(!reply.body.contains("aria-invalid"), "{target} blames the visitor's input");
