@@ -18,8 +18,7 @@ use tokio::time::Instant;
 
 use super::{Campaigns, daily_cap::LowCap, explanation::why_blocked, reads::part_of};
 use crate::{
-    calendar, cell::HolderState, feature, peer::v1::RecentDelivery, register::is_visible, shard::Shard,
-    work::checkpoint,
+    calendar, cell::HolderState, peer::v1::RecentDelivery, register::is_visible, shard::Shard, work::checkpoint,
 };
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
@@ -118,8 +117,8 @@ impl Campaigns {
         campaigns: &[Arc<proto::Campaign>],
         deadline: Instant,
     ) -> Vec<Option<Interval>> {
-        if campaigns.is_empty() || self.feature_level() < feature::ATTENTION {
-            return vec![None; campaigns.len()];
+        if campaigns.is_empty() {
+            return Vec::new();
         }
         let specs: Vec<&proto::Spec> = campaigns.iter().flat_map(|campaign| &campaign.spec).collect();
         let ids: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();

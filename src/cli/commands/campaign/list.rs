@@ -79,11 +79,14 @@ impl From<Order> for CampaignOrder {
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let Args { with_opt_ins, needs_attention, descending, .. } = args;
-    let is_newer = needs_attention || descending || !matches!(args.sort, Order::Name | Order::Behind);
-    // An older cluster would ignore these options.
-    if is_newer && older::level(&client).await? < feature::ATTENTION {
+    let is_newer = descending || !matches!(args.sort, Order::Name | Order::Behind);
+    // An older program ignores these options, and so does a cluster whose upgrade is not finished.
+    let too_old = || {
         let why = "--needs-attention, --descending and this --sort need a cluster of feature level 5";
-        return Err(Failure::new(REFUSED, format!("{why}. {}", feature::FINISH_UPGRADE)).into());
+        Failure::new(REFUSED, format!("{why}. {}", feature::FINISH_UPGRADE))
+    };
+    if needs_attention && older::level(&client).await? < feature::ATTENTION {
+        return Err(too_old().into());
     }
     let mut pages = Pages::new(&client, Filter { with_opt_ins, ..args.filter });
     (pages.order, pages.descending, pages.needs_attention) = (args.sort.into(), descending, needs_attention);
@@ -96,6 +99,9 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     while (campaigns.len() < kept || is_sorted && pages.order != CampaignOrder::Behind)
         && let Some(mut page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
     {
+        if is_newer && (pages.order, pages.descending) != (CampaignOrder::from(args.sort), descending) {
+            return Err(too_old().into());
+        }
         bar.inc(page.len() as u64);
         if pages.order != CampaignOrder::Name {
             // A campaign that delivers between two pages may be on both.
