@@ -83,9 +83,9 @@ class Label(unittest.TestCase):
         expect(forecast).to_contain_text("of this budget is expected")
         self.check(tab, "Chosen: 2 tracks", "Not eligible: a sample is not cleared", "Largest budget")
 
-        tab.enter({"surface": "raido"})
+        page.fill("#surface", "raido")
         expect(forecast).to_contain_text("raido")
-        tab.enter({"surface": ""})
+        page.fill("#surface", "")
         page.get_by_role("button", name="Use this budget").press("Enter")
         expect(page.locator("#budget")).not_to_have_value("900000000")
         budget = page.input_value("#budget")
@@ -148,7 +148,8 @@ class Label(unittest.TestCase):
         self.assertIn("Largest budget", tab.text())
         tab.press("Use this budget")
         tab.page.get_by_text("Paste ids").press("Enter")
-        tab.enter({"track": "SE-FJ1-26-00002\nfj-l", "surface": "raido"})
+        tab.enter({"track": "SE-FJ1-26-00002\nfj-l"})
+        tab.page.fill("#surface", "raido")
         tab.press("Review")
         self.assertRegex(tab.text(), r"(?s)Warning:[^\n]*fj-l.*Warning:[^\n]*raido.*Under isen by Mörk Älv")
 
