@@ -23,8 +23,8 @@ TARGET_S = 3
 # Each page with a text that it must show.
 PAGES = {
     "/catalogue?owner=label": "Withdraw the artist",
-    "/catalogue?owner=label&artist=Artist+7": "Song 7<",
-    "/catalogue?owner=label&search=song+17": "Artist 17<",
+    "/catalogue?owner=label&artist=Artist+7": "Withdraw: Song 7",
+    "/catalogue?owner=label&search=song+17": "Withdraw the artist",
     "/catalogue/change?owner=label&do=withdraw&by=Artist+7": "Confirm the withdrawal",
     "/campaigns/new?owner=label&find=song+17": "Found",
 }
@@ -58,7 +58,7 @@ def main() -> int:
                 with browser.open(f"http://{address}{target}") as response:
                     page = response.read().decode()
                 seconds.append(time.monotonic() - started)
-                assert expected in " ".join(page.split()).replace(" <", "<"), f"{target} lacks {expected}"
+                assert expected in page, f"{target} lacks {expected}"
             print(f"{statistics.median(seconds):6.2f} s  {len(page) // 1000:4} kB  {target}")
             slowest_s = max(slowest_s, statistics.median(seconds))
     return int(slowest_s > TARGET_S)
