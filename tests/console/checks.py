@@ -118,7 +118,7 @@ class Tab:
     def enter(self, fields: dict[str, str]) -> None:
         """Types values into the fields with these names."""
         for name, value in fields.items():
-            self.page.locator(f"main [name={name}]:not([type=hidden])").first.fill(value)
+            self.page.locator(f"main [name={name}]:not([type=hidden], [type=checkbox])").first.fill(value)
 
     def press(self, name: str) -> None:
         """Uses the first button or link whose name contains this text, with the keyboard."""
