@@ -23,6 +23,8 @@ const DRIFT: f64 = 0.1;
 const FORECAST_PLAYS: (f64, f64) = (4.0, 16.0);
 /// This many plays say enough by themselves.
 const PLAYS_ENOUGH: f64 = 10.0;
+/// With fewer plays, a campaign may keep pace by chance, so a forecast that expects it to fall short still counts.
+const PLAYS_OVERRULING: f64 = 40.0;
 /// This many plays outweigh any forecast.
 const PLAYS_DECISIVE: f64 = 300.0;
 /// Fewer plays say enough if the plan has wanted this many, and an hour or this share of the flight has been observed.
@@ -123,7 +125,11 @@ impl Delivery {
         }
         let (own, wanted) = (self.at_own_rate(), left * recent_ms / left_ms);
         let is_long = self.elapsed_ms >= (FLIGHT_SHARE_ENOUGH * (self.elapsed_ms + left_ms)).min(HOUR_MS as f64);
-        let says_enough = recent >= PLAYS_ENOUGH || forecast.is_none() && is_long && wanted >= WANTED_ENOUGH;
+        let says_enough = match forecast {
+            Some(offered) if offered.expected < left => recent >= PLAYS_OVERRULING,
+            Some(_) => recent >= PLAYS_ENOUGH,
+            None => recent >= PLAYS_ENOUGH || is_long && wanted >= WANTED_ENOUGH,
+        };
         let pace = (recent + 0.5 * recent.sqrt()) / wanted;
         let recovers =
             !self.is_limited && forecast.map_or(pace >= PACE_RECOVERABLE, |offered| offered.expected >= left);
@@ -224,6 +230,7 @@ mod tests {
             ("the forecast was too high", at(0.5, 150.0), offers(300.0), Some((308, Basis::Delivery))),
             ("the forecast was far too low", at(0.5, 300.0), offers(1.0), Some((585, Basis::Delivery))),
             ("on plan against the forecast", at(0.25, 245.0), offers(300.0), Some((1_000, Basis::Pace))),
+            ("on plan by chance", at(0.02, 20.0), offers(490.0), Some((782, Basis::Delivery))),
             ("on plan with awaited plays", awaiting, None, Some((1_000, Basis::Pace))),
             ("lagging", at(0.25, 210.0), None, Some((840, Basis::Delivery))),
             ("catching up", free(at(0.25, 210.0)), None, Some((1_000, Basis::Pace))),
