@@ -80,6 +80,7 @@ struct Page {
     forecast: Panel,
     like: Vec<Control>,
     more: Vec<Control>,
+    is_more_open: bool,
 }
 
 /// Markets or surfaces as check boxes.
@@ -106,10 +107,6 @@ impl Page {
 
     fn has_like(&self) -> bool {
         is_filled(&self.like)
-    }
-
-    fn has_more_errors(&self) -> bool {
-        self.more.iter().any(|control| !control.error.is_empty())
     }
 }
 
@@ -217,6 +214,9 @@ fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors)
             _ => page.more.push(control),
         }
     }
+    // A copy must not hide a setting that limits it. The frequency cap may come from the terms.
+    let is_chosen = |one: &Control| is_new && one.name != "frequency-cap" && !matches!(&*one.value, "" | "stream");
+    page.is_more_open = page.more.iter().any(|one| !one.error.is_empty() || is_chosen(one));
     page.billing = terms.map(billing).unwrap_or_default();
     page.like.push(Control {
         name: "like",
