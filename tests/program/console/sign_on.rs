@@ -47,8 +47,11 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
 
     raise(&mut cluster, &["--feature-level", "4"], 4);
     until("the person's node to know the level", || (label.get("/campaigns").status == 200).then_some(()));
-    let feed = |cluster: &Cluster| String::from_utf8(cluster.command(0, &["feed", "read", "audit"]).stdout);
-    assert_eq!(feed(&cluster).as_deref(), Ok(""));
+    let feed = |cluster: &Cluster, args: &[&str]| {
+        let read = until("the feed", || Some(cluster.try_command(0, args)).filter(|read| read.status.success()));
+        String::from_utf8(read.stdout).expect("text")
+    };
+    assert_eq!(feed(&cluster, &["feed", "read", "audit"]), "");
     // These names lie on several shards, so the node forwards some of the changes.
     for number in 0..4 {
         let (own, other) = (format!("own-{number}"), format!("hidden-{number}"));
@@ -61,7 +64,7 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
         assert_eq!([&changes["changes"][0]["author"], &changes["changes"][1]["author"]], [AUTHOR, AUTHOR]);
     }
     assert_ne!(create("foreign", "rival", "10.00", "0.02").status, 303);
-    assert_eq!(feed(&cluster).expect("text").matches(AUTHOR).count(), 8);
+    assert_eq!(feed(&cluster, &["feed", "read", "audit", "--peek"]).matches(AUTHOR).count(), 8);
     let list = label.get("/campaigns").body;
     assert!(list.contains("own-3") && !list.contains("hidden-3"), "{list}");
     assert_eq!([&label, &both].map(|person| person.get("/cluster").status), [403, 200]);
