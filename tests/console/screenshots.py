@@ -33,8 +33,12 @@ def main() -> None:
             if args.all:
                 save_all(page, console, args.all)
             else:
-                page.goto(f"{console}/campaign?name=tidal-librarians")
-                page.locator("h1 + .badge.ok").wait_for(timeout=PATIENCE_S * 1000)
+                # Which of the demo's campaigns keep up with their plans depends on the machine's load.
+                page.set_default_timeout(PATIENCE_S * 1000)
+                page.goto(f"{console}/campaigns?order=-streams")
+                page.locator("tbody tr:has(.badge.ok) a").first.click()
+                page.locator("#projection").wait_for()
+                page.mouse.move(0, 0)
                 page.screenshot(path=README_PICTURE)
         finally:
             demo.stop()
