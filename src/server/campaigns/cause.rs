@@ -21,7 +21,7 @@ pub(super) fn describe(reason: LostReason) -> (Condition, &'static str, &'static
     match reason {
         NoTraffic => (
             Condition::TracksRequested,
-            "a lack of requests for its tracks in its markets and on its surfaces",
+            "that its tracks seldom come up for listeners in its markets and on its surfaces",
             "Check the track ids, the markets and the surfaces.",
         ),
         OnlyPreviews => (Condition::BillableRequests, "requests that cannot be billed", ASK_SERVICE),
@@ -118,14 +118,14 @@ impl Campaigns {
                 "Choose a higher daily cap or a longer flight.",
             )
         } else if campaign.state == State::Ended {
-            plain(Condition::Active, "It was ended before its flight was over.", "")
+            plain(Condition::Active, "It was ended before its planned end.", "")
         } else {
-            plain(Condition::Active, "It was paused before its flight was over.", "")
+            plain(Condition::Active, "It was paused before its planned end.", "")
         };
         let share = percent::<0>(settled_micros as f64 / spec.budget_micros as f64);
         let mut reason = format!("It delivered {share} of its {}. {cause}", whole(campaign));
         if condition != Condition::Active && stopped_ms < spec.end_ms {
-            reason += " It was also stopped before its flight was over.";
+            reason += " It was also stopped before its planned end.";
         }
         if campaign.ledger.open_micros() > 0 {
             reason += " Its last placements can still be billed.";

@@ -69,7 +69,8 @@ impl Budget {
             None if looks_ahead(campaign) => vec!["It is not known yet how much the campaign will deliver.".to_owned()],
             None => Vec::new(),
         };
-        let has_plan = matches!(campaign.phase(), CampaignPhase::Running | CampaignPhase::Paused) && planned > 0;
+        let has_plan = matches!(campaign.phase(), CampaignPhase::Running | CampaignPhase::Paused)
+            && planned >= spec.price_micros.max(1);
         Self {
             title,
             meter: Meter::progress(delivered, has_plan.then_some(planned), expected, whole),

@@ -108,7 +108,10 @@ fn rules(terms: &OwnerTerms, currency: &str) -> Vec<(&'static str, String)> {
     };
     let opt_ins = match terms.max_opt_in_tracks() {
         0 => "Not included. Ask the music service if you want to opt in tracks.".to_owned(),
-        most => format!("Up to {} tracks. They are promoted without a budget, after paid campaigns.", count(most)),
+        most => format!(
+            "Up to {} tracks. They are promoted after paid campaigns, on the terms of your contract.",
+            count(most)
+        ),
     };
     let mut rules = vec![
         ("Price", price),

@@ -13,7 +13,7 @@ use crate::shared::campaign::list::{counts_plays, pace, progress};
 
 /// A campaign falls short if even the upper end of its projection is below this share of its budget.
 const SHORT_BELOW: f64 = 0.9;
-const WIDEN: &str = "Add tracks or markets, set a later last day, or lower the budget.";
+const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
 const TELL: &str = "You cannot change this yourself. Tell the music service if it lasts.";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -75,7 +75,8 @@ fn of_open(
     let (is_opt_in, pace) = (campaign.opt_in_artist.is_some(), pace(campaign));
     let checks = explained.iter().flat_map(|explained| &explained.checks);
     let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
-    let obstacle = blocking.find(|condition| *condition != DeliveryCondition::InFlight).map(obstacle);
+    let condition = blocking.find(|condition| *condition != DeliveryCondition::InFlight);
+    let (obstacle, lacks_listeners) = (condition.map(obstacle), condition == Some(DeliveryCondition::TracksRequested));
     if let Some(attention) = &campaign.attention {
         let general = if attention.kind() == AttentionKind::Blocked { "" } else { WIDEN };
         let remedy = obstacle.map_or(general, |(_, remedy)| remedy);
@@ -95,6 +96,9 @@ fn of_open(
             // The owner of an opt-in has no settings to change.
             _ if is_opt_in => told("info", cause, ""),
             Some(Pace::Behind) => told("warn", "The campaign is behind its plan.", &format!("{cause} {remedy}")),
+            Some(_) if progress(campaign).0 == 0 && lacks_listeners => {
+                told("info", "The campaign is booked, and waits for its first listeners.", "")
+            }
             Some(_) if progress(campaign).0 == 0 => told("info", cause, remedy),
             Some(_) => told("info", "The campaign has kept up with its plan so far.", &format!("{cause} {remedy}")),
             None => told("warn", cause, remedy),
@@ -222,6 +226,19 @@ mod tests {
             assert!(found.0 == tone && found.1.starts_with(start), "{found:?}");
         }
         assert_eq!(verdict(Running, None), None);
+    }
+
+    #[test]
+    fn a_new_campaign_is_not_blamed_for_its_tracks_until_it_is_behind() {
+        let spec = CampaignSpec { budget_micros: 1_000, price_micros: 1, ..Default::default() };
+        let (condition, result) = (DeliveryCondition::TracksRequested.into(), CheckResult::Blocks.into());
+        let checks = vec![DeliveryCheck { condition, result, ..Default::default() }];
+        let explained = ExplainCampaignResponse { checks, ..Default::default() };
+        for (planned, start) in [(1, "The campaign is booked"), (2, "The campaign is behind")] {
+            let (phase, planned_micros) = (CampaignPhase::Running.into(), Some(planned));
+            let campaign = Campaign { spec: Some(spec.clone()), phase, planned_micros, ..Default::default() };
+            assert!(of(&campaign, &spec, Some(&explained), false).unwrap().headline.starts_with(start));
+        }
     }
 
     #[test]

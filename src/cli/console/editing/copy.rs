@@ -81,6 +81,8 @@ fn next_flight(spec: &CampaignSpec, is_over: bool, now_ms: u64) -> RangeInclusiv
     let is_month = first_day.day() == 1 && first_day.last_of_month() == calendar::date(last) && next_day.day() == 1;
     let days = match is_month {
         true => next_day.last_of_month().day() as u32,
+        // The form lets a flight begin at once and end at midnight, and its owner counts the first day in full.
+        false if calendar::day_at(&zone, spec.end_ms) > last => last.saturating_sub(first) + 1,
         false => ((spec.end_ms.saturating_sub(spec.start_ms) + DAY_MS / 2) / DAY_MS).max(1) as u32,
     };
     next..=next + days - 1
@@ -94,6 +96,13 @@ mod tests {
     #[test]
     fn a_copy_gets_the_next_number() {
         assert_eq!(["a", "a (2)", "Hits (1999)"].map(next_title), ["a (2)", "a (3)", "Hits (1999) (2)"]);
+    }
+
+    #[test]
+    fn a_copy_counts_a_first_day_that_began_late() {
+        let (start_ms, end_ms) = (100 * DAY_MS + DAY_MS * 3 / 4, 107 * DAY_MS);
+        let days = |end_ms| next_flight(&CampaignSpec { start_ms, end_ms, ..Default::default() }, false, 0).count();
+        assert_eq!([end_ms, start_ms + 7 * DAY_MS].map(days), [7, 7]);
     }
 
     #[test]

@@ -26,6 +26,8 @@ use crate::{
 /// The longest wait for the forecast of one campaign, and for that of a sheet or an opt-in.
 const WAIT: Duration = Duration::from_secs(6);
 const LONG_WAIT: Duration = Duration::from_secs(20);
+/// The offered budget leaves out one in this many of the plays that are likely. The next forecast may be a little lower.
+const MARGIN_PARTS: u64 = 5;
 /// The losing campaigns that are named.
 const LOSERS_SHOWN: usize = 3;
 
@@ -37,7 +39,7 @@ pub(super) struct Panel {
     tone: &'static str,
     /// The title, the value and the hint of each figure.
     figures: Vec<[String; 3]>,
-    /// The value and the title of the button that takes the largest budget or goal. The value is `input=text`.
+    /// The value and the title of the button that takes a safe budget or goal. The value is `input=text`.
     offer: Option<(String, String)>,
     notes: Vec<String>,
     warnings: Vec<Message>,
@@ -129,7 +131,7 @@ impl Panel {
         if forecast.delivered_plays > 0 {
             hint += &format!(", including {} so far", text::count(forecast.delivered_plays));
         }
-        let title = if forecast.goal_plays == 0 { "Plays without a limit" } else { "Expected plays" };
+        let title = if forecast.goal_plays == 0 { "Plays with any budget" } else { "Expected plays" };
         self.figures.push([title.to_owned(), about(forecast.expected_plays, forecast.goal_plays), hint]);
         let (input, noun, amount, unit) = match price_micros {
             0 if has_goal => ("goal-plays", "goal", forecast.deliverable_plays, 1),
@@ -138,20 +140,21 @@ impl Panel {
         };
         // A budget must pay for one more play than the campaign has delivered.
         let least = (forecast.delivered_plays + 1).saturating_mul(unit);
-        let amount = Some(rounded_down(amount)).filter(|rounded| *rounded >= least).unwrap_or(amount);
-        let (amount, hint) = match affordable {
-            Some(micros) if micros < amount && !has_goal => {
+        let rounded = |amount| Some(rounded_down(amount)).filter(|rounded| *rounded >= least).unwrap_or(amount);
+        let delivered = forecast.delivered_plays.saturating_mul(unit).min(amount);
+        let safe = rounded((amount - (amount - delivered) / unit / MARGIN_PARTS * unit).max(least.min(amount)));
+        let (amount, hint) = match (affordable, rounded(amount)) {
+            (Some(micros), amount) if micros < amount && !has_goal => {
                 (micros, format!("that your credit allows. The tracks could deliver {}", text::money(amount, currency)))
             }
-            _ => (amount, "that is likely to be delivered".to_owned()),
+            (_, amount) => (amount, "that is likely to be delivered".to_owned()),
         };
-        let (typed, shown) = match has_goal {
-            true => (amount.to_string(), counted(amount, "play")),
-            false => (money_text(amount), text::money(amount, currency)),
-        };
-        self.figures.push([format!("Largest {noun}"), shown, hint]);
-        if amount >= least && amount / unit != forecast.goal_plays {
-            self.offer = Some((format!("{input}={typed}"), format!("Use this {noun}")));
+        let shown = |amount| if has_goal { counted(amount, "play") } else { text::money(amount, currency) };
+        self.figures.push([format!("Largest {noun}"), shown(amount), hint]);
+        let safe = safe.min(amount);
+        if safe >= least && safe / unit != forecast.goal_plays {
+            let typed = if has_goal { safe.to_string() } else { money_text(safe) };
+            self.offer = Some((format!("{input}={typed}"), format!("Use a safe {noun} of {}", shown(safe))));
         }
     }
 
@@ -173,7 +176,11 @@ impl Panel {
             let title = format!("Plays {} in {period}", if is_withdrawn { "given up" } else { "gained" });
             panel.figures.push([title, about(answer.expected_plays, 0), range]);
             let organic = about(answer.organic_plays, 0);
-            panel.figures.push(["Plays without promotion".to_owned(), organic, "in the same time".to_owned()]);
+            panel.figures.push([
+                "Plays without promotion".to_owned(),
+                organic,
+                "from the same recommendations".to_owned(),
+            ]);
         }
         panel.basis = basis(answer.basis.as_ref()).join(" ");
         if !is_withdrawn {
@@ -335,11 +342,12 @@ mod tests {
     #[test]
     fn the_verdict_and_the_offered_budget_follow_the_forecast() {
         for (limit, goal, delivered, verdict, offer) in [
-            (ForecastLimit::Traffic, 250_000_000, 0, "Less than 1", Some("budget=24.00")),
-            (ForecastLimit::Traffic, 3_000, 0, "Only about 50", Some("budget=24.00")),
-            (ForecastLimit::Budget, 1_400, 0, "This budget may be", Some("budget=24.00")),
-            (ForecastLimit::Budget, 1_200, 0, "This budget is likely", None),
-            (ForecastLimit::Traffic, 3_000, 1_210, "Only about", Some("budget=24.68")),
+            (ForecastLimit::Traffic, 250_000_000, 0, "Less than 1", Some("budget=19.00")),
+            (ForecastLimit::Traffic, 3_000, 0, "Only about 50", Some("budget=19.00")),
+            (ForecastLimit::Budget, 1_400, 0, "This budget may be", Some("budget=19.00")),
+            (ForecastLimit::Budget, 1_200, 0, "This budget is likely", Some("budget=19.00")),
+            (ForecastLimit::Budget, 950, 0, "This budget is likely", None),
+            (ForecastLimit::Traffic, 3_000, 1_210, "Only about", Some("budget=24.60")),
             (ForecastLimit::NotRunning, 3_000, 1_234, "Only about", None),
             (ForecastLimit::TooLittleTraffic, 3_000, 0, "There is too little", None),
         ] {

@@ -73,7 +73,7 @@ pub(super) async fn forecast(
         let tracks = reply::Tracks::of(asker, &plan.spec, campaign, prediction).await;
         forecasts.push(v1::Forecast {
             name: name_of(request).to_owned(),
-            gaps: Some(tracks.gaps(&forecast.basis)),
+            gaps: Some(tracks.gaps(&forecast.basis, &lookup)),
             tracks: tracks.best(&lookup, reply::TRACKS_LISTED),
             ..figures(plan, campaign, prediction)
         });

@@ -77,7 +77,7 @@ pub(super) async fn opt_in(
         lift: reply::lift(plays.expected, organic_plays),
         period_ms,
         track_count: spec.tracks.len() as u64,
-        gaps: Some(tracks.gaps(&forecast.basis)),
+        gaps: Some(tracks.gaps(&forecast.basis, &lookup)),
         tracks: tracks.best(&lookup, reply::TRACKS_LISTED),
         basis: Some(reply::basis(asker, &forecast.basis, period_ms)),
     })

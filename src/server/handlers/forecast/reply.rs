@@ -4,7 +4,7 @@ use andante_api::v1::{self, ForecastLimit};
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Campaign, Limit, Prediction, REQUESTS_MIN, TrackPrediction, market_code},
-    proto::Spec,
+    proto::{Spec, Track},
     token::track_key,
 };
 
@@ -54,7 +54,7 @@ pub(super) fn explanation(prediction: &Prediction, campaign: &Campaign, is_safe:
             "There is too little traffic to tell. A new release can be forecast like an older track instead."
         }
         Limit::Traffic => {
-            "Promotion can only add plays where a track is almost recommended. More tracks or more time would bring more."
+            "Promotion adds plays only where a track comes close to being played. More tracks or time would bring more."
         }
         Limit::Markets if gets_none => "These tracks are not recommended in the chosen markets.",
         Limit::Markets => "These tracks are mostly recommended in other markets. More markets would bring more plays.",
@@ -167,12 +167,16 @@ impl<'a> Tracks<'a> {
         tracks
     }
 
-    pub(super) fn gaps(&self, basis: &Basis) -> v1::ForecastGaps {
+    pub(super) fn gaps(&self, basis: &Basis, lookup: &Lookup) -> v1::ForecastGaps {
         let is_unseen = |track: &TrackPrediction| basis.samples >= REQUESTS_MIN && !track.is_seen;
         let unseen: Vec<&String> = self.predicted.iter().filter(|(_, it)| is_unseen(it)).map(|(id, _)| *id).collect();
         let like = self.predicted.iter().filter(|(_, track)| track.is_like).count();
         let mut gaps = unseen_targets(self.spec, basis);
-        let named = |ids: &[&String]| quoted(ids.iter().copied(), ids.len());
+        let name = |id: &&String| match self.known(lookup, id).filter(|known| !known.title.is_empty()) {
+            Some(known) => format!("{} ({id})", known.title),
+            None => (*id).clone(),
+        };
+        let named = |ids: &[&String]| quoted(&Vec::from_iter(ids.iter().take(NAMED_MAX).map(name)), ids.len());
         if !unseen.is_empty() {
             let advice = if like > 0 { "The older track stands in" } else { "That is normal only for a new release" };
             gaps.warnings
@@ -194,12 +198,17 @@ impl<'a> Tracks<'a> {
         }
     }
 
+    /// The register's record of a track, if the caller may see it.
+    fn known<'b>(&self, lookup: &'b Lookup, id: &str) -> Option<&'b Track> {
+        lookup.track(id).filter(|known| register::is_visible(self.owners, known.borrowed()))
+    }
+
     /// The tracks that get the most plays.
     pub(super) fn best(&self, lookup: &Lookup, count: usize) -> Vec<v1::TrackForecast> {
         let mut best: Vec<_> = self.predicted.iter().copied().filter(|(_, track)| track.plays >= 0.5).collect();
         best.sort_by(|one, other| other.1.plays.total_cmp(&one.1.plays));
         let shown = |(id, track): (&String, &TrackPrediction)| {
-            let known = lookup.track(id).filter(|known| register::is_visible(self.owners, known.borrowed()));
+            let known = self.known(lookup, id);
             v1::TrackForecast {
                 track_id: id.clone(),
                 title: known.map(|known| known.title.clone()).unwrap_or_default(),
