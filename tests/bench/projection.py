@@ -1,8 +1,8 @@
 """Compares the projections of running campaigns with what they deliver, and with a straight line through their spend.
 
 Three nodes serve a recommender. After some traffic, campaigns begin whose budgets range from a third of what their
-tracks can get to three times that. Outcomes arrive a little later than their placements. The errors are in points of the
-budget. The exit code is 1 if the projection is not better than the line at a quarter and at half of the flight.
+tracks can get to three times that. Outcomes arrive a little later than their placements. The errors are in points of
+the budget. The exit code is 1 if the projection is not better than the line at a quarter and at half of the flight.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
 `python tests/bench/projection.py PROGRAM --listens user_artists.dat`. The machine must keep up with `--rate`.
