@@ -238,7 +238,8 @@ fn every_field_of_a_campaign_is_printed() {
     };
     // A server may leave a message out: scripts see an empty one.
     let (opt_in_artist, barred_tracks) = (Some(String::new()), vec![Default::default()]);
-    let campaign = v1::Campaign { opt_in_artist, barred_tracks, ..Default::default() };
+    let campaign =
+        v1::Campaign { opt_in_artist, barred_tracks, attention: Some(Default::default()), ..Default::default() };
     let campaign = serde_json::to_value(campaign).expect("writes");
     assert_eq!(sorted(keys(&campaign["spec"])), sorted(names("CampaignSpec")));
     assert_eq!(sorted(keys(&campaign["ledger"])), sorted(names("Ledger")));
