@@ -250,15 +250,18 @@ async def serve(args: argparse.Namespace) -> None:
         for spec in earlier:
             spec.budget_micros = len(requests.items) // 80 * PRICE_MICROS
         await run.book(earlier)
+        costs: list[float] = []
 
         async def play(row: int) -> None:
-            await service.play(requests, row, "radio")
-            service.counts["in flight"] += run.start_s <= time.time() < run.end_s
+            slate = await service.play(requests, row, "radio")
+            if run.start_s <= time.time() < run.end_s:
+                costs.append(slate.listener_cost)
 
         async def traffic() -> None:
             await each(len(requests.items), play, args.rate, IN_FLIGHT)
-            share = service.counts["in flight"] / (args.rate * args.flight)
+            share = len(costs) / (args.rate * args.flight)
             show("requests during the flight against the rate", f"{share:.2f}", abs(share - 1) < 0.05)
+            show("listener cost in each quarter of it", " ".join(f"{one.mean():.2%}" for one in np.array_split(costs, 4)))
 
         quarter = list(range(1, recommender.item_count, 4))
         await asyncio.gather(
