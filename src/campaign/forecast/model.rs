@@ -33,6 +33,8 @@ const SHARED_DRIFT: f64 = 0.2;
 const LIMITING_SHARE: f64 = 0.6;
 /// Many candidates are far from their slates, so the boost cap must leave even less.
 const LIMITING_REACH: f64 = 0.25;
+/// The ceilings are below the boost cap if they leave less than this share of what the cap allows.
+const BINDING_SHARE: f64 = 0.95;
 /// The share of the bystanders' placements within which their response is exact.
 const RESPONSE_ERROR: f64 = 0.02;
 
@@ -251,15 +253,18 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     let plays = Interval { low: standing.plays / factor, expected: standing.plays, high }.up_to(campaign.capped_plays);
 
     let [all, allowed, on_surfaces, in_markets] = supply.funnel;
+    let within_cap = ratio(sums.within_cap, sums.all) * LIMITING_SHARE / LIMITING_REACH;
     // A higher cap is of no use under a lower ceiling.
-    let within_cap = if under_ceilings < LIMITING_SHARE { 1.0 } else { ratio(sums.within_cap, sums.all) };
+    let reach = match under_ceilings < BINDING_SHARE {
+        true => (Limit::ListenerCost, under_ceilings.min(within_cap)),
+        false => (Limit::BoostCap, within_cap),
+    };
     let shares = [
         (Limit::Blocked, ratio(allowed, all)),
         (Limit::Surfaces, ratio(on_surfaces, allowed)),
         (Limit::Markets, ratio(in_markets, on_surfaces)),
         (Limit::RelevanceFloor, above_floor),
-        (Limit::BoostCap, within_cap * LIMITING_SHARE / LIMITING_REACH),
-        (Limit::ListenerCost, under_ceilings),
+        reach,
         (Limit::Rivals, left_by_others),
         (Limit::FrequencyCap, standing.within_frequency),
     ];

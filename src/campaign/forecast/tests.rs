@@ -240,6 +240,18 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 }
 
 #[test]
+fn a_boost_cap_is_not_named_as_the_limit_while_the_ceiling_is_lower() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let (mut market, evidence) = (world.market(vec![world.campaign((0..TRACKS).step_by(4), 4_000)]), world.evidence());
+    market.campaigns[0].bidder.boost_cap = 0.05;
+    assert_eq!(predict(&evidence, &market).predictions[0].limit, Limit::BoostCap);
+    let (_, cost) = world.run(4_000, |track| track.is_multiple_of(4), 0.038);
+    market.cost_limits.insert(surface_hash("radio"), cost);
+    assert_eq!(predict(&evidence, &market).predictions[0].limit, Limit::ListenerCost);
+}
+
+#[test]
 fn each_restriction_takes_its_share_and_is_named() {
     let mut world = World::new(20, 0.0);
     world.listeners = 50;
