@@ -2201,8 +2201,8 @@ pub struct ListCampaignsRequest {
     /// If set, only campaigns that contain this track are listed. This filter needs feature level 4.
     #[prost(string, tag = "6")]
     pub track_id: ::prost::alloc::string::String,
-    /// If set, only campaigns whose name, display name or owner contains this text are listed. Case does not matter. The
-    /// text may have up to 300 bytes. This filter needs feature level 4.
+    /// If set, only campaigns whose name, display name or owner contains this text are listed. Case and accents do not
+    /// matter. The text may have up to 300 bytes. This filter needs feature level 4.
     #[prost(string, tag = "7")]
     pub search: ::prost::alloc::string::String,
     /// If set, only campaigns in this phase are listed. A page may then be short or empty although more pages follow.
