@@ -261,7 +261,8 @@ async def serve(args: argparse.Namespace) -> None:
             await each(len(requests.items), play, args.rate, IN_FLIGHT)
             share = len(costs) / (args.rate * args.flight)
             show("requests during the flight against the rate", f"{share:.2f}", abs(share - 1) < 0.05)
-            show("listener cost in each quarter of it", " ".join(f"{one.mean():.2%}" for one in np.array_split(costs, 4)))
+            quarters = " ".join(f"{one.mean():.2%}" for one in np.array_split(costs, 4))
+            show("listener cost in each quarter of it", quarters)
 
         quarter = list(range(1, recommender.item_count, 4))
         await asyncio.gather(
