@@ -238,9 +238,14 @@ impl Run {
             + settings.skew_margin_ms
             + settings.close_grace_ms
             + SLACK_MS;
+        // A campaign with rare traffic renews its standby allowance for ten of its usual gaps between opportunities. No
+        // gap is longer than the time with traffic.
+        let traffic_ms = self.world.now_ms();
+        let (standby_ms, only_standbys) = (10 * traffic_ms, |world: &World| only_standbys_open(world, traffic_ms));
         if self.until(returned_ms, "all operations had ended", no_operations)
             && self.until(returned_ms, "the replicas were spread over the zones again", is_spread_again)
-            && self.until(returned_ms + unreported_ms, "all money that was set aside had returned", nothing_open)
+            && self.until(returned_ms + unreported_ms, "all money that was set aside had returned", only_standbys)
+            && self.until(returned_ms + unreported_ms + standby_ms, "the standby allowances had ended", nothing_open)
             && self.finish_clients()
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
@@ -395,6 +400,14 @@ fn nothing_open(world: &World) -> bool {
         campaign.ledger.open_micros() == 0 || campaign.open.values().all(|allowance| allowance.granted_ms > now_ms)
     };
     world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(is_returned))
+}
+
+/// Whether all that is still open is unused, and was granted after the traffic had ended at this time.
+fn only_standbys_open(world: &World, traffic_ms: u64) -> bool {
+    let has_only_standbys = |campaign: &CampaignState| {
+        campaign.open.values().all(|open| open.granted_ms > epoch_ms() + traffic_ms && open.outstanding() == open.n)
+    };
+    nothing_open(world) || world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(has_only_standbys))
 }
 
 /// Whether all replicas of each shard have applied the same commands. Replicas expire old state by commands, also
