@@ -50,9 +50,9 @@ const SAMPLED_CANDIDATES_MAX: usize = 64_000;
 const SLATE_OVERHEAD: usize = 20;
 /// A source keeps every request until it has this many.
 const SOURCE_SLATES_MIN: usize = 32;
-/// The rows of each part from which the drift and the fill of the table are estimated.
+/// This many rows of each part of the table are read to estimate how popularity drifts and how full the table is.
 const INSPECTED_ROWS: usize = 8;
-/// The samples that a row needs to show drift, and to count as useful.
+/// A row with fewer samples is too noisy to show drift, and does not count towards the fill of the table.
 const USEFUL_SAMPLES: f64 = 8.0;
 /// The relative variance of a usual drift. Rows whose noise is below it get about equal weights.
 const USUAL_DRIFT: f64 = 0.05;

@@ -22,7 +22,8 @@ const MODEL_ERROR: f64 = 0.06;
 const TRACK_ERROR: f64 = 0.10;
 /// A campaign's own placements halve the variance of its billable share when they are this many.
 const OWN_PLACEMENTS: f64 = 80.0;
-/// The error in the logarithm of the share that competition, a floor or a frequency cap leaves, relative to it.
+/// The more plays competition or a guardrail takes away, the less certain the rest is. If a share of the plays is left,
+/// the relative error is one of these factors times the logarithm of that share.
 const COMPETITION_ERROR: f64 = 0.12;
 const GUARDRAIL_ERROR: f64 = 0.25;
 /// The relative error of a track that is forecast like another.
@@ -35,7 +36,7 @@ const LIMITING_SHARE: f64 = 0.6;
 const LIMITING_REACH: f64 = 0.25;
 /// The ceilings are below the boost cap if they leave less than this share of what the cap allows.
 const BINDING_SHARE: f64 = 0.95;
-/// The share of the bystanders' placements within which their response is exact.
+/// The model finds the bystanders' placements only to within this share, so a smaller loss counts as none.
 const RESPONSE_ERROR: f64 = 0.02;
 
 /// An expected amount with its 80 % interval.
@@ -165,7 +166,7 @@ fn bystander_loss(solver: &Solver, without: &Solution, with: &Solution) -> f64 {
     (paced + (without.bystanders[1] - with.bystanders[1]).max(0.0)) * requests * billed
 }
 
-/// Sums over a campaign's tracks, all in plays.
+/// Sums over a campaign's tracks, from which its interval and its limit are computed.
 #[derive(Default)]
 struct Sums {
     /// Without competition: at any boost, within the boost cap, and also under the ceilings.

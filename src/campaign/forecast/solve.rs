@@ -110,7 +110,7 @@ struct Pass {
     bystanders: [f64; 2],
 }
 
-/// A market with its supplies and its sampled requests.
+/// Settles a market. It holds the inputs of every pass, such as the expected candidates and the sampled requests.
 pub(super) struct Solver<'a> {
     pub(super) market: &'a Market,
     pub(super) history: History,

@@ -183,7 +183,7 @@ pub(super) async fn show(visit: &Visit, draft: &Draft, context: Context<'_>, err
     Ok(visit.show(Section::Campaigns, &page.title, &page, &data))
 }
 
-/// Sorts the inputs into the parts of the page. The second result is the text area of the tracks.
+/// Groups the form's inputs into the sections of the page. The text area for pasting track ids is returned separately.
 fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors) -> (Page, Control) {
     let (Place { title, action, back, is_new }, info) = (Place::of(draft), &visit.info);
     let (mut page, mut list) = (Page { title, action, back, hidden: draft.hidden(), ..Page::default() }, None);

@@ -27,7 +27,7 @@ use crate::{
 
 /// The calls that read one part of the register.
 const PART_CALLS: usize = 3;
-/// The largest page of a selection, and the pages of the largest selection.
+/// A selection is read in pages. These limits allow enough pages of the largest size for the largest selection.
 const SELECTED_PAGE: u32 = 5_000;
 const SELECTED_CALLS: usize = 40;
 const ROWS_MAX: usize = 50;
