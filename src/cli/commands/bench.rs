@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use crate::shared::{connect::Reach, failure::Failure, look::bar, output::Output, typed};
 
 const EXAMPLES: &str = "Examples:
-  andante bench --rate 1000 --seconds 30
+  andante bench --slate-length 10 --rate 1000 --seconds 30
   andante bench --flow slots --lists packed --candidates 500
   andante bench --addr 10.0.0.1:7400,10.0.0.2:7400 --find-max --p99-ms 20 --plot latency.svg";
 
@@ -74,6 +74,9 @@ pub(crate) struct Args {
     /// `--flow slots` is 5.
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=100))]
     slots: Option<u16>,
+    /// Send this slate length with each request, as a ranker should. It must be less than --candidates.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..500))]
+    slate_length: Option<u16>,
     /// Share of the placements that are reported as billable streams, from 0 to 1. With offers, the others are reported
     /// as skipped.
     #[arg(long, default_value_t = 0.5, value_name = "SHARE", value_parser = value::decimal)]
@@ -119,6 +122,10 @@ impl Args {
             "--candidates",
             candidates.into(),
         )?;
+        if let Some(length) = self.slate_length.filter(|length| *length >= candidates) {
+            let rule = format!("--slate-length {length} must be less than --candidates, which is {candidates}");
+            return Err(Failure::usage(rule));
+        }
         if !(0.0..=1.0).contains(&reported) {
             return Err(Failure::usage(format!("--reported {reported} must be a share between 0 and 1")));
         }
@@ -136,6 +143,7 @@ impl Args {
                 flow,
                 lists: self.lists.unwrap_or(flow.usual_lists()),
                 placements: placements.into(),
+                slate_length: self.slate_length.map_or(0, u32::from),
                 reported,
                 name: format!("bench-{:08x}", SystemRng.u64() as u32),
                 seed,
@@ -216,6 +224,8 @@ mod tests {
             ("--flow preview --claims 1", None),
             ("--claims 1 --slots 1", None),
             ("--claims 51", None),
+            ("--slate-length 49", Some((Flow::Offers, Lists::Packed, 5))),
+            ("--slate-length 50", None),
         ] {
             assert_eq!(mix(line), expected, "{line}");
         }

@@ -36,6 +36,8 @@ pub struct Mix {
     pub lists: Lists,
     /// The slots that a request asks for, or the offers that it claims. A preview ignores this.
     pub placements: u32,
+    /// The slate length that a request states, or 0 for none.
+    pub slate_length: u32,
     /// Share of the placements that are reported as billable streams.
     pub reported: f64,
     /// The prefix of the names of campaigns and tracks.
@@ -56,6 +58,7 @@ impl Mix {
             flow,
             lists,
             placements: 5,
+            slate_length: 0,
             reported: 0.5,
             name,
             seed: 1,
@@ -109,6 +112,7 @@ impl Mix {
             market: MARKETS[rng.random_range(0..MARKETS.len())].into(),
             offers: self.flow == Flow::Offers,
             slots: if self.flow == Flow::Slots { self.placements } else { 0 },
+            slate_length: self.slate_length,
             ..candidates
         }
     }
@@ -140,6 +144,8 @@ mod tests {
             [Flow::Offers, Flow::Slots, Flow::Preview].map(|flow| Mix::standard("b", flow).request(3));
         assert_eq!([&offers, &slots, &preview].map(|one| (one.offers, one.slots)), [(true, 0), (false, 5), (false, 0)]);
         assert_eq!(slots.candidates, preview.candidates);
+        let slate = Mix { slate_length: 10, ..Mix::standard("b", Flow::Offers) }.request(3);
+        assert_eq!((offers.slate_length, slate), (0, ScoreRequest { slate_length: 10, ..offers.clone() }));
         let listed = slots.candidates.into_iter().map(|candidate| (candidate.track_id, candidate.relevance));
         assert!(offers.candidates.is_empty() && listed.eq(offers.track_ids.into_iter().zip(offers.relevances)));
     }

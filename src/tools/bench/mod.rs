@@ -18,6 +18,7 @@ pub use load::Load;
 pub use mix::Mix;
 pub use plot::plot;
 pub use report::{ClaimFigures, Latency, Report, Trial};
+pub use search::highest_rate;
 
 /// What to measure.
 #[derive(Debug, Clone)]
@@ -62,7 +63,7 @@ pub async fn run(options: &Options, tell: &(dyn Fn(Progress<'_>) + Sync)) -> any
     let load = Load::prepare(options).await?;
     let measured = match options.p99_max {
         None => load.measure(options.rate_per_s, tell).await.map(|trial| vec![trial]),
-        Some(p99_max) => search::highest_rate(&load, options.rate_per_s, p99_max, tell).await,
+        Some(p99_max) => highest_rate(&load, options.rate_per_s, p99_max, tell).await,
     };
     // The measurement is reported even if some campaigns cannot be deleted.
     let left = load.clean_up().await;

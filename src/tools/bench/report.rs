@@ -107,7 +107,7 @@ impl Trial {
     }
 
     /// Whether the cluster keeps up with the rate: all calls are answered, and 99 % of them within a time.
-    pub(super) fn holds(&self, p99_max: Duration) -> bool {
+    pub fn holds(&self, p99_max: Duration) -> bool {
         u128::from(self.p99_micros()) <= p99_max.as_micros() && self.answered > 0 && self.unanswered() == 0
     }
 }

@@ -23,8 +23,11 @@ fn next(first: f64, trials: &[(f64, bool)]) -> Option<f64> {
     }
 }
 
-/// Measures at one rate after the other. Returns all measurements.
-pub(super) async fn highest_rate(
+/// Measures at one rate after the other, and begins with the rate `first`. Returns all measurements.
+///
+/// # Errors
+/// The runtime is shutting down.
+pub async fn highest_rate(
     load: &Load,
     first: f64,
     p99_max: Duration,

@@ -58,9 +58,10 @@ pub fn relevances(request: &ScoreRequest) -> Vec<f64> {
     listed.chain(request.relevances.iter().copied()).collect()
 }
 
-/// The `count` offers with the highest relevance × (1 + score). An offer for a position that the request does not have
-/// is left out.
-pub fn best_offers(relevances: &[f64], offers: Vec<Offer>, count: usize) -> Vec<Offer> {
+/// The `count` offers with the highest relevance × (1 + score). An offer is left out if it only protects a track, or if
+/// the request does not have its position.
+pub fn best_offers(relevances: &[f64], mut offers: Vec<Offer>, count: usize) -> Vec<Offer> {
+    offers.retain(|offer| !offer.protects);
     let candidate = |offer: &Offer| Some((offer.track_id.clone(), *relevances.get(offer.candidate as usize)?));
     let candidates: Vec<_> = offers.iter().filter_map(candidate).collect();
     Ranking::new(candidates, offers).offers_in(count)
@@ -79,7 +80,8 @@ mod tests {
     fn the_best_offers_are_those_with_the_highest_lifted_relevance() {
         let offer = |at: u32, score| Offer { candidate: at, track_id: at.to_string(), score, ..Offer::default() };
         // The lifted relevances are 1.2, 0.6 and 1.8. The request has no position 4.
-        let offers = vec![offer(1, 0.5), offer(2, 0.2), offer(3, 1.0), offer(4, 9.0)];
+        let protection = Offer { protects: true, ..offer(0, 0.0) };
+        let offers = vec![protection, offer(1, 0.5), offer(2, 0.2), offer(3, 1.0), offer(4, 9.0)];
         for (count, expected) in [(0, &[][..]), (2, &[3, 1]), (9, &[3, 1, 2])] {
             let chosen = best_offers(&[2.0, 0.8, 0.5, 0.9], offers.clone(), count);
             assert_eq!(chosen.iter().map(|offer| offer.candidate).collect::<Vec<_>>(), expected, "{count} offers");
