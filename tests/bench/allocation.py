@@ -20,7 +20,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from contextlib import AsyncExitStack, ExitStack
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -86,21 +86,25 @@ class Service:
         artists = {f"t{track}": f"a{track // TRACKS_PER_ARTIST}" for track in tracks}
         await self.client.change_selection("add", artists, owner="label", surfaces=[surface])
 
-    async def play(self, requests: Requests, row: int, surface: str) -> Slate:
+    async def play(
+        self, requests: Requests, row: int, surface: str, left_out: Container[str] = (), organic_depth: int = 0
+    ) -> Slate:
         columns = {f"t{item}": column for column, item in enumerate(requests.items[row].tolist())}
+        relevances = zip(columns, requests.relevances[row].tolist(), strict=True)
         slate = await self._clients[row % len(self._clients)].promote(
-            dict(zip(columns, requests.relevances[row].tolist(), strict=True)),
+            {track: relevance for track, relevance in relevances if track not in left_out},
             SLATE_LENGTH,
             listener_id=f"u{requests.listeners[row]}",
             surface=surface,
             market="SE",
+            organic_depth=organic_depth,
             score_deadline_s=5,
             claim_deadline_s=5,
         )
         offered = sum(not offer.protects for offer in slate.offers)
         self.counts.update(requests=1, failed=slate.error is not None, offers=offered, placed=len(slate.placements))
         for track, placement in slate.placements.items():
-            is_streamed = random.Random(f"{row}{track}").random() < requests.stream_chances[row, columns[track]]
+            is_streamed = requests.is_streamed(row, columns[track])
             await self._outcomes.send(
                 last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
             )
@@ -118,8 +122,8 @@ class Service:
 def against_optimum(requests: Requests, artists: NDArray, slates: list[Slate]) -> float:
     """Divides the cost of the slates by the lowest cost at which each artist gets the same net gain.
 
-    `artists` numbers the artist of each candidate, and is 0 unless the track is opted in. The optimum adds a bonus for
-    each artist to the candidates' worth. What it still misses of a gain is priced with that bonus.
+    `artists` numbers the artist or the campaign of each candidate, and is 0 unless the track is promoted. The optimum
+    adds a bonus for each of them to the candidates' worth. What it still misses of a gain is priced with that bonus.
     """
     count = artists.max() + 1
     worth = requests.relevances / requests.relevances[:, :SLATE_LENGTH].sum(1, keepdims=True)

@@ -7,6 +7,7 @@ in 25 to 70 %, by its nearness to those.
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -29,6 +30,10 @@ class Requests:
     items: NDArray
     relevances: NDArray
     stream_chances: NDArray
+
+    def is_streamed(self, row: int, column: int) -> bool:
+        """Whether the listener would stream this candidate. The answer is the same with and without promotion."""
+        return bool(random.Random(f"{row}t{self.items[row, column]}").random() < self.stream_chances[row, column])
 
 
 def _read(path: Path) -> sparse.csr_matrix:

@@ -13,13 +13,11 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{
-    CampaignSpec, ClaimRequest, ClaimResponse, OutcomeEvent, OutcomeKind, ReportRequest, ScoreRequest,
-};
+use andante_api::v1::{CampaignSpec, ClaimRequest, ClaimResponse, OutcomeEvent, OutcomeKind, ReportRequest};
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
     bench::Mix,
-    load::{CancellationToken, Flow, closed_loop},
+    load::{CancellationToken, closed_loop},
 };
 use anyhow::{Context as _, ensure};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
@@ -33,12 +31,11 @@ use super::{
     cluster::Cluster,
     encoded::{CLAIM, REPORT, SCORE, call, quotes},
     figures::{Figure, Meter, median, ratios},
-    scores::{DEADLINE, Scored, load, mix},
+    scores::{DEADLINE, Scored, load, recommended},
     turns,
 };
 
 const FLIGHT_MS: u64 = 30 * 86_400_000;
-const SLATE_LENGTH: u32 = 10;
 /// The number of different requests. They repeat.
 const REQUESTS: u64 = 8_192;
 /// The lengths of the warm-up and of a round at the steady rate, as multiples of `--seconds`.
@@ -88,8 +85,8 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<()> {
 
 /// Starts both clusters of a comparison for each program.
 async fn start(args: &Args, pair: [(usize, Budgets); 2]) -> anyhow::Result<Vec<Side>> {
-    let mix = Mix { candidates: 100, promoted: 40, ..mix(Flow::Offers) };
-    let request = |number| ScoreRequest { slate_length: SLATE_LENGTH, ..mix.request(number) }.encode_to_vec().into();
+    let mix = Mix { candidates: 100, promoted: 40, ..recommended() };
+    let request = |number| mix.request(number).encode_to_vec().into();
     let requests: Arc<[Bytes]> = (0..REQUESTS).map(request).collect();
     let mut sides = Vec::new();
     for program in &args.programs {

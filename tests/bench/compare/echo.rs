@@ -1,4 +1,4 @@
-//! One node beside the least that a gRPC server can do: it reads the same requests and sends a reply of the node.
+//! One node beside the least that a gRPC server can do: it reads the same requests and sends replies of the node.
 
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
@@ -15,51 +15,58 @@ use super::{
     cluster::{Cluster, Setup, until},
     figures::Row,
     process::Process,
-    scores::{Scored, requests},
+    scores::{AWAKE_AFTER, Scored, recommended, requests, with_slots},
 };
 
-/// A server that sends the same reply to everybody.
-struct Echo(ScoreResponse);
+/// A server that sends the same replies to everybody.
+#[derive(prost::Message)]
+struct Echo {
+    #[prost(message, required, tag = "1")]
+    scored: ScoreResponse,
+    #[prost(message, required, tag = "2")]
+    claimed: ClaimResponse,
+}
 
 #[async_trait::async_trait]
 impl ScoreService for Echo {
     async fn score(&self, _: Request<ScoreRequest>) -> Result<Response<ScoreResponse>, Status> {
-        Ok(Response::new(self.0.clone()))
+        Ok(Response::new(self.scored.clone()))
     }
 
     async fn claim(&self, _: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
-        Err(Status::unimplemented("the bare server only scores"))
+        Ok(Response::new(self.claimed.clone()))
     }
 }
 
-/// Serves until the process is killed.
-pub(crate) async fn serve(reply: &Path, addr: SocketAddr) -> anyhow::Result<()> {
-    let reply = ScoreResponse::decode(&*std::fs::read(reply)?)?;
-    Ok(Server::builder().add_service(ScoreServiceServer::new(Echo(reply))).serve(addr).await?)
+/// Serves the replies in a file until the process is killed.
+pub(crate) async fn serve(replies: &Path, addr: SocketAddr) -> anyhow::Result<()> {
+    let echo = Echo::decode(&*std::fs::read(replies)?)?;
+    Ok(Server::builder().add_service(ScoreServiceServer::new(echo)).serve(addr).await?)
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16));
     let node = runtime.block_on(Scored::with_campaigns(&cluster))?;
     let mut rows = Vec::new();
-    for (place, slots) in [0, 5].into_iter().enumerate() {
-        let requests = requests(slots);
+    let flows = [("offers and a claim of five", recommended()), ("five slots", with_slots(5))];
+    for (place, (flow, mix)) in flows.into_iter().enumerate() {
+        let (requests, length) = (requests(&mix), Duration::from_secs(args.seconds.into()));
         // The first requests only tell the node that there is traffic.
-        let length = Duration::from_secs(args.seconds.into());
-        runtime.block_on(node.measure(&requests, args.clients, Duration::from_secs(1)))?;
-        let reply = runtime.block_on(node.reply(&requests[0]))?;
-        anyhow::ensure!(reply.placements.len() == slots as usize, "{} placements", reply.placements.len());
-        let file = cluster.dir().join(format!("reply-{slots}"));
-        std::fs::write(&file, reply.encode_to_vec())?;
+        runtime.block_on(node.measure(&requests, args.clients, AWAKE_AFTER))?;
+        let (scored, claimed) = runtime.block_on(node.replies(&requests[0]))?;
+        let file = cluster.dir().join(format!("replies-{place}"));
+        std::fs::write(&file, Echo { scored, claimed }.encode_to_vec())?;
         let addr = SocketAddr::from(([127, 0, 2, 1 + place as u8], 7400));
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--reply").arg(&file).args(["--addr", &addr.to_string()]);
         let process = Process::start(&mut command)?;
         until("the server to listen", || std::net::TcpStream::connect(addr).ok());
         let echo = Scored::new(&[addr.to_string()], vec![process.id()])?;
-        let mut row = Row::new(format!("one node beside a bare gRPC server, {slots} placements"));
+        runtime.block_on(echo.check(&requests))?;
+        let mut row = Row::new(format!("one node beside a bare gRPC server, {flow}"));
         for _ in 0..args.rounds {
             let ours = runtime.block_on(node.measure(&requests, args.clients, length))?;
+            runtime.block_on(node.check(&requests))?;
             let theirs = runtime.block_on(echo.measure(&requests, args.clients, length))?;
             row.add(ours, theirs);
         }

@@ -1,11 +1,7 @@
 //! How the cost of a request grows with campaigns that it has little to do with. Each program runs a small node and a
 //! large one, which take turns.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-    time::Instant,
-};
+use std::{path::Path, time::Instant};
 
 use andante_api::v1::{
     CampaignSpec, GetReportRequest, ImportCampaignsRequest, ScoreRequest,
@@ -13,13 +9,12 @@ use andante_api::v1::{
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{bench::Mix, load::Flow};
-use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use anyhow::ensure;
 
 use super::{
     Args,
     cluster::Cluster,
-    figures::{Figure, Meter, Row, median},
+    figures::{Figure, Meter, Row},
     scores::{Scored, mix},
     turns,
 };
@@ -31,9 +26,6 @@ const CROWDED_TRACKS: usize = 10;
 /// The campaigns of the small and of the large node, and those of the small owner beside them.
 const SIZES: [usize; 2] = [2_000, 200_000];
 const SMALL_OWNER: usize = 20;
-/// The rate at which latency is measured. In its warm-up, most campaigns become active.
-const RATE_PER_S: u32 = 2_000;
-const WARM_UP_S: u32 = 40;
 
 struct Node {
     scored: Scored,
@@ -131,39 +123,4 @@ pub(crate) async fn small_owner(args: &Args) -> anyhow::Result<Vec<Row>> {
         rows.push(compare(args, what, &nodes, report).await?);
     }
     Ok(rows)
-}
-
-/// The latency of the recommended flow at a fixed rate, with a hundred times as many active campaigns. Only one node runs
-/// at a time, because the steps of another one's campaigns would take a processor. The last program sends the load.
-pub(crate) fn active(args: &Args) -> anyhow::Result<Vec<String>> {
-    let driver = args.programs.last().context("there is no program")?;
-    let mut p99s_micros = vec![[Vec::new(), Vec::new()]; args.programs.len()];
-    for round in 1..=args.rounds {
-        for (program, p99s_micros) in args.programs.iter().zip(&mut p99s_micros) {
-            for (campaigns, p99s_micros) in SIZES.into_iter().zip(p99s_micros) {
-                let node = turns::node(program);
-                let (addr, seconds) = (&node.addresses()[0], args.seconds);
-                let line = format!("bench --json --addr {addr} --rate {RATE_PER_S} --campaigns {campaigns}");
-                let line = format!("{line} --warm-up {WARM_UP_S} --seconds {seconds}");
-                let output = Command::new(driver).args(line.split(' ')).output()?;
-                let printed: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-                let [latency, failed, cpu] =
-                    ["latency", "failed", "cpu_micros_per_request"].map(|key| &printed["result"][key]);
-                println!(
-                    "round {round}: {}: {campaigns} campaigns: {latency}, {failed} failed, {cpu} us of CPU",
-                    program.display()
-                );
-                p99s_micros.push(latency["p99_micros"].as_f64().context("the result has no latency")?);
-            }
-        }
-    }
-    let summary = |(program, p99s_micros): (&PathBuf, [Vec<f64>; 2])| {
-        let [few, many] = p99s_micros.map(|rounds| median(rounds.into_iter()));
-        let ratio = many / few;
-        format!(
-            "{}: p99 is {many:.0} us with 200,000 campaigns and {few:.0} us with 2,000: {ratio:.2} x",
-            program.display()
-        )
-    };
-    Ok(args.programs.iter().zip(p99s_micros).map(summary).collect())
 }

@@ -1,5 +1,5 @@
-//! Andante beside others that do the same, in interleaved rounds on one machine. Run it by `tests/bench/compare/run`,
-//! which installs the others.
+//! Andante beside others that do the same, in interleaved rounds on one machine. `tests/bench/run` installs
+//! the others and runs it.
 //!
 //! Clients and servers share the machine, so the requests per second depend on both; the CPU time per request is that
 //! of the servers alone.
@@ -65,8 +65,6 @@ enum With {
     Crowded,
     /// On each of `--programs`, a small owner's report beside 200,000 other campaigns with that beside 2,000.
     SmallOwner,
-    /// On each of `--programs`, the latency with 200,000 active campaigns with that with 2,000.
-    Active,
     /// The recommended flow with small, large and mixed budgets on three nodes, and with mixed ones on one node, for each of
     /// `--programs`. It prints CPU time and peer bytes in tables of its own.
     Budgets,
@@ -86,7 +84,7 @@ impl With {
     }
 
     fn must_be_named(self) -> bool {
-        matches!(self, Self::Crowded | Self::SmallOwner | Self::Active | Self::Budgets | Self::Noisy | Self::Overload)
+        matches!(self, Self::Crowded | Self::SmallOwner | Self::Budgets | Self::Noisy | Self::Overload)
     }
 }
 
@@ -118,7 +116,7 @@ struct Args {
     /// The requests a second that each cluster of `budgets` gets.
     #[arg(long, default_value_t = 250, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    /// Serve the reply in this file, instead.
+    /// Serve the replies in this file, instead.
     #[arg(long, hide = true, requires = "addr")]
     reply: Option<PathBuf>,
     /// Where.
@@ -171,10 +169,6 @@ fn main() -> anyhow::Result<()> {
             With::Settles => runtime.block_on(settles::compare(&args))?,
             With::Crowded => one_thread.block_on(growth::crowded(&args))?,
             With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
-            With::Active => {
-                summaries.extend(growth::active(&args)?);
-                continue;
-            }
             With::Budgets => one_thread.block_on(budgets::compare(&args)).map(|()| Vec::new())?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
             With::Noisy => {

@@ -8,13 +8,11 @@ use super::{
     Args,
     cluster::{Cluster, Setup},
     figures::{Figure, Row},
-    scores::{Scored, connect, requests},
+    scores::{AWAKE_AFTER, Scored, connect, requests, with_slots},
 };
 
 /// Placements that a request asks for; none: scores only.
 const SLOTS: [u32; 2] = [0, 5];
-/// By then all campaigns are awake, and their owners know the traffic of each node.
-const AWAKE_AFTER: Duration = Duration::from_secs(5);
 
 /// Clusters are started for each measurement: idle nodes would take part of the machine.
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
@@ -67,7 +65,7 @@ impl Running {
             scored.channels.extend(channels);
             scored.pids.extend(pids);
         }
-        scored.measure(&requests(SLOTS[1]), args.clients * asked, AWAKE_AFTER).await?;
+        scored.measure(&requests(&with_slots(SLOTS[1])), args.clients * asked, AWAKE_AFTER).await?;
         Ok(Self { clusters, scored, asked })
     }
 
@@ -78,8 +76,8 @@ impl Running {
 
     async fn measure(&self, args: &Args) -> anyhow::Result<[Figure; 2]> {
         let (clients, length) = (args.clients * self.asked, Duration::from_secs(args.seconds.into()));
-        let scores = self.scored.measure(&requests(SLOTS[0]), clients, length).await?;
-        let placements = self.scored.measure(&requests(SLOTS[1]), clients, length).await?;
+        let scores = self.scored.measure(&requests(&with_slots(SLOTS[0])), clients, length).await?;
+        let placements = self.scored.measure(&requests(&with_slots(SLOTS[1])), clients, length).await?;
         Ok([scores, placements])
     }
 }

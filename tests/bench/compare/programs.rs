@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use andante_api::v1::{ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse};
+use andante_api::v1::{ClaimRequest, ClaimResponse, ScoreResponse};
 use andante_tools::{bench::Mix, load::Flow};
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -17,7 +17,7 @@ use super::{
     encoded::{CLAIM, SCORE, call, quotes},
     feed::Reader,
     figures::{Figure, Row},
-    scores::{Scored, mix},
+    scores::{SLATE_LENGTH, Scored, mix},
     turns,
 };
 
@@ -31,8 +31,6 @@ const SAMPLE: u64 = 32;
 /// A node must give this share of the offers and placements that the requests could get. A node that gives fewer would
 /// look fast.
 const SERVED_SHARE_MIN: f64 = 0.95;
-/// The length of the slates. At least half of their tracks must get an offer.
-const SLATE_LENGTH: u32 = 10;
 
 /// Both programs answer requests for offers. The second one also answers the same requests with a slate length.
 pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
@@ -41,7 +39,7 @@ pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
     let packed = [
         Side::start(baseline, large()).await?,
         Side::start(program, large()).await?,
-        Side::with_slates(program, large(), SLATE_LENGTH).await?,
+        Side::start(program, Mix { slate_length: SLATE_LENGTH, ..large() }).await?,
     ];
     let name = |side: usize| format!("500 candidates, offers {} a slate length", ["without", "with"][side - 1]);
     let mut rows = measure(args, &packed, name).await?;
@@ -53,7 +51,7 @@ pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
     let claiming = [
         Side::start(baseline, mix(Flow::Offers)).await?,
         Side::start(program, mix(Flow::Offers)).await?,
-        Side::with_slates(program, mix(Flow::Slots), SLATE_LENGTH).await?,
+        Side::start(program, Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Slots) }).await?,
     ];
     let name = |side: usize| format!("50 candidates, {}", ["offers and five claims", "a finished slate"][side - 1]);
     rows.extend(measure(args, &claiming, name).await?);
@@ -111,7 +109,6 @@ async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Resu
 struct Side {
     caller: Arc<Caller>,
     mix: Mix,
-    slate_length: u32,
     pids: Vec<u32>,
     node: Cluster,
 }
@@ -126,18 +123,12 @@ struct Sample {
 
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
-        Self::with_slates(program, mix, 0).await
-    }
-
-    async fn with_slates(program: &Path, mix: Mix, slate_length: u32) -> anyhow::Result<Self> {
         let node = turns::node(program);
         let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
-        let requests = (0..REQUESTS)
-            .map(|number| ScoreRequest { slate_length, ..mix.request(number) }.encode_to_vec().into())
-            .collect();
+        let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
         let caller = Arc::new(Caller { channel: channels.swap_remove(0), requests, claims });
-        Ok(Self { caller, mix, slate_length, pids, node })
+        Ok(Self { caller, mix, pids, node })
     }
 
     async fn sample(&self) -> anyhow::Result<Sample> {
@@ -156,8 +147,9 @@ impl Side {
     /// Checks that the node does the work that is measured.
     async fn check(&self) -> anyhow::Result<()> {
         let Sample { offers, placements, .. } = self.sample().await?;
-        let Mix { flow, promoted, .. } = self.mix;
-        let offers_due = if self.slate_length > 0 { f64::from(self.slate_length) / 2.0 } else { promoted as f64 };
+        let Mix { flow, promoted, slate_length, .. } = self.mix;
+        // At least half of a slate's tracks must get an offer.
+        let offers_due = if slate_length > 0 { f64::from(slate_length) / 2.0 } else { promoted as f64 };
         let all_offers = if flow == Flow::Offers { offers_due } else { 0.0 };
         let all_placements = if flow == Flow::Preview { 0.0 } else { self.mix.placements.into() };
         ensure!(

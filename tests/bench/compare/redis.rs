@@ -1,5 +1,6 @@
 //! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
-//! and takes a token from each winner. Redis is one process and writes nothing to its disk.
+//! and takes a token from each winner. Redis is one process and writes nothing to its disk. The script needs one call,
+//! as a request with slots does, while offers need a second call for their claim.
 
 use std::{
     net::Ipv4Addr,
@@ -19,7 +20,7 @@ use super::{
     cluster::{Cluster, Setup, until},
     figures::{Figure, Row},
     process::Process,
-    scores::{Scored, load, mix, requests},
+    scores::{AWAKE_AFTER, Scored, load, mix, recommended, requests, with_slots},
 };
 
 const CONNECTIONS: usize = 4;
@@ -61,7 +62,7 @@ impl Redis {
             pipe.cmd("HSET").arg(&spec.name).arg(&campaign).ignore();
         }
         pipe.query_async::<()>(&mut self.connections[0]).await?;
-        let reply = score(&self.script, self.connections[0].clone(), &requests(SLOTS)[0]).await?;
+        let reply = score(&self.script, self.connections[0].clone(), &with_slots(SLOTS).request(0)).await?;
         let Value::Array(parts) = &reply else { anyhow::bail!("{reply:?}") };
         ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == SLOTS as usize), "{reply:?}");
         Ok(())
@@ -97,20 +98,24 @@ async fn score(
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let (requests, length) = (requests(SLOTS), Duration::from_secs(args.seconds.into()));
+    let (slots, length) = (requests(&with_slots(SLOTS)), Duration::from_secs(args.seconds.into()));
+    let flows = [("offers and a claim of five", requests(&recommended())), ("five slots", slots.clone())];
     let mut rows = Vec::new();
     for nodes in [1, 3] {
         let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16));
         cluster.until_healthy();
-        let cluster_scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
+        let scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
         let redis = Redis::start(runtime)?;
-        let mut row = Row::new(format!("{nodes} of ours beside one Redis, {SLOTS} placements"));
+        runtime.block_on(scored.measure(&flows[0].1, args.clients, AWAKE_AFTER))?;
+        let mut pair = flows.each_ref().map(|(flow, _)| Row::new(format!("{nodes} of ours beside one Redis, {flow}")));
         for _ in 0..args.rounds {
-            let ours = runtime.block_on(cluster_scored.measure(&requests, args.clients, length))?;
-            let theirs = runtime.block_on(redis.measure(&requests, args.clients, length))?;
-            row.add(ours, theirs);
+            let theirs = runtime.block_on(redis.measure(&slots, args.clients, length))?;
+            for (row, (_, requests)) in pair.iter_mut().zip(&flows) {
+                row.add(runtime.block_on(scored.measure(requests, args.clients, length))?, theirs);
+                runtime.block_on(scored.check(requests))?;
+            }
         }
-        rows.push(row);
+        rows.extend(pair);
     }
     Ok(rows)
 }

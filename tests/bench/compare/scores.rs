@@ -9,8 +9,8 @@ use std::{
 };
 
 use andante_api::v1::{
-    CampaignSpec, ImportCampaignsRequest, ScoreRequest, ScoreResponse, campaign_service_client::CampaignServiceClient,
-    score_service_client::ScoreServiceClient,
+    CampaignSpec, ClaimRequest, ClaimResponse, ImportCampaignsRequest, ScoreRequest, ScoreResponse,
+    campaign_service_client::CampaignServiceClient, score_service_client::ScoreServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
@@ -18,6 +18,7 @@ use andante_tools::{
     load::{CancellationToken, Flow, closed_loop},
 };
 use anyhow::ensure;
+use futures::TryFutureExt as _;
 use tokio::time::sleep;
 use tonic::{
     Request,
@@ -33,18 +34,34 @@ use super::{
 const CONNECTIONS: usize = 4;
 /// Different requests; they repeat.
 const REQUESTS: u64 = 4_096;
+/// The number of requests whose replies are checked.
+const SAMPLE: usize = 32;
 /// Time before each measurement, with the same load.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(2);
+/// By then all campaigns are awake, and their owners know the traffic of each node.
+pub(crate) const AWAKE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 const HOUR_MS: u64 = 3_600_000;
+pub(crate) const SLATE_LENGTH: u32 = 10;
+/// The number of offers that a request claims, if it gets as many.
+pub(crate) const CLAIMS: usize = 5;
 
 /// The campaigns and requests of all comparisons: 50 candidates, of which 20 have a campaign.
 pub(crate) fn mix(flow: Flow) -> Mix {
     Mix::standard("compare", flow)
 }
 
-pub(crate) fn requests(slots: u32) -> Arc<[ScoreRequest]> {
-    let mix = Mix { placements: slots, ..mix(Flow::Slots) };
+/// The same in the flow that the manual recommends, which has offers for a slate.
+pub(crate) fn recommended() -> Mix {
+    Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Offers) }
+}
+
+/// The same with slots. Without a slot, a request is a preview.
+pub(crate) fn with_slots(slots: u32) -> Mix {
+    Mix { placements: slots, ..mix(Flow::Slots) }
+}
+
+pub(crate) fn requests(mix: &Mix) -> Arc<[ScoreRequest]> {
     (0..REQUESTS).map(|number| mix.request(number)).collect()
 }
 
@@ -81,41 +98,57 @@ impl Scored {
         Ok(scored)
     }
 
-    /// Sends one request.
+    /// Sends one request, and claims nothing.
     pub(crate) async fn reply(&self, request: &ScoreRequest) -> anyhow::Result<ScoreResponse> {
         Ok(ScoreServiceClient::new(self.channels[0].clone()).score(deadlined(request.clone())).await?.into_inner())
     }
 
-    /// Keeps `clients` requests in flight, and measures after the warm-up.
+    /// Sends one request, and claims its first offers.
+    pub(crate) async fn replies(&self, request: &ScoreRequest) -> anyhow::Result<(ScoreResponse, ClaimResponse)> {
+        score_and_claim(self.channels[0].clone(), request.clone()).await
+    }
+
+    /// Checks that the requests get most of the placements that they want. A server that gives fewer would look fast.
+    pub(crate) async fn check(&self, requests: &[ScoreRequest]) -> anyhow::Result<()> {
+        let mut placements = 0;
+        for request in &requests[..SAMPLE] {
+            let (scored, claimed) = self.replies(request).await?;
+            placements += scored.placements.len() + claimed.results.iter().flat_map(|one| &one.placement).count();
+        }
+        ensure!(10 * placements >= 9 * SAMPLE * CLAIMS, "{SAMPLE} requests got only {placements} placements");
+        Ok(())
+    }
+
+    /// Keeps `clients` requests in flight, each with the claim of its first offers, and measures after the warm-up.
     pub(crate) async fn measure(
         &self,
         requests: &Arc<[ScoreRequest]>,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
-        let requests = requests.clone();
-        self.measure_with(move |number| requests[number as usize % requests.len()].clone(), clients, length).await
-    }
-
-    /// Like [`Self::measure`], but `request` makes each request from its number.
-    pub(crate) async fn measure_with(
-        &self,
-        request: impl Fn(u64) -> ScoreRequest + Send + Sync + 'static,
-        clients: usize,
-        length: Duration,
-    ) -> anyhow::Result<Figure> {
-        let channels = self.channels.clone();
-        let call = move |client: usize, number| {
-            let mut client = ScoreServiceClient::new(channels[client % channels.len()].clone());
-            let request = deadlined(request(number));
-            async move { Ok(client.score(request).await.map(drop)?) }
+        let (channels, requests) = (self.channels.clone(), requests.clone());
+        let call = move |client: usize, number: u64| {
+            let request = requests[number as usize % requests.len()].clone();
+            score_and_claim(channels[client % channels.len()].clone(), request).map_ok(drop)
         };
         load(clients, length, &self.pids, call).await
     }
 }
 
-fn deadlined(request: ScoreRequest) -> Request<ScoreRequest> {
-    let mut request = Request::new(request);
+/// The second reply is empty if the first one has nothing to claim.
+async fn score_and_claim(channel: Channel, request: ScoreRequest) -> anyhow::Result<(ScoreResponse, ClaimResponse)> {
+    let mut client = ScoreServiceClient::new(channel);
+    let scored = client.score(deadlined(request)).await?.into_inner();
+    let offers = scored.offers.iter().filter(|offer| !offer.protects).take(CLAIMS);
+    let claim = ClaimRequest { quotes: offers.map(|offer| offer.quote.clone()).collect(), ..ClaimRequest::default() };
+    if claim.quotes.is_empty() {
+        return Ok((scored, ClaimResponse::default()));
+    }
+    Ok((scored, client.claim(deadlined(claim)).await?.into_inner()))
+}
+
+fn deadlined<Message>(message: Message) -> Request<Message> {
+    let mut request = Request::new(message);
     request.set_timeout(DEADLINE);
     request
 }

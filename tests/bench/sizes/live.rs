@@ -1,20 +1,26 @@
-//! Scores with placements that ask for all campaigns, popular ones more often.
+//! The recommended flow, with requests that ask for all campaigns, and for popular ones more often.
 
 use std::time::Duration;
 
 use andante_client::ClientConfig;
 use andante_tools::{
-    bench::{Load, Mix, Options},
+    bench::{Load, Mix, Options, Trial, highest_rate},
     load::Flow,
 };
 
 use super::{
-    Args, Column, memory_bytes, one_node, pids,
-    scores::{self, Scored},
+    Args, Column,
+    cluster::{Cluster, Setup},
+    figures::median,
+    memory_bytes, scores,
 };
 
-/// Requests under way while throughput is measured.
-const CLIENTS: usize = 64;
+/// The number of measurements whose median is taken.
+const ROUNDS: usize = 3;
+/// The warm-up asks for each campaign this often on average. Nine in ten are then active.
+const WARM_UP_ASKS: usize = 5;
+/// At the highest rate, 99 % of the scores and of the claims are answered within this time.
+const P99_MAX: Duration = Duration::from_millis(50);
 
 /// The load of `andante bench --flow slots`, without a warm-up.
 pub(crate) fn options(addresses: &[String], campaigns: usize, rate: u32, length: Duration) -> Options {
@@ -34,37 +40,46 @@ pub(crate) fn ms(micros: u64) -> String {
 }
 
 pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> {
-    let cluster = one_node();
+    let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), args.nodes, 16));
+    cluster.until_balanced();
     let empty_bytes = memory_bytes(&cluster, "VmRSS")?;
-    let options = options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds));
-    let load = Load::prepare(&options).await?;
-    let scored = Scored::new(&cluster.addresses(), pids(&cluster))?;
-    let throughput = || {
-        let mix = options.mix.clone();
-        scored.measure_with(move |number| mix.request(number), CLIENTS, options.length)
+    let options = Options {
+        mix: Mix { campaigns: size, candidates: args.candidates, ..scores::recommended() },
+        warm_up: Duration::from_secs(1),
+        ..options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds))
     };
-    let metric = |name: &str| cluster.members[0].metric(name).unwrap_or(f64::NAN);
-    let waking = throughput().await?;
-    // Scores without placements are cheap: a node that hands out nothing would look quick.
-    let counted =
-        || ["handed_out_placements", "asked_candidates"].map(|what| metric(&format!("andante_score_{what}_total")));
-    let [placed_before, candidates_before] = counted();
-    let awake = throughput().await?;
-    let [placed, candidates] = counted();
-    let placements = (placed - placed_before) / (candidates - candidates_before) * options.mix.candidates as f64;
-    let trial = load.measure(options.rate_per_s, &|_| {}).await?;
-    let live = metric("andante_running_actors");
-    let bytes = memory_bytes(&cluster, "VmRSS")?.saturating_sub(empty_bytes);
+    let load = Load::prepare(&options).await?;
+    let asks_in_round = options.mix.promoted * args.rate as usize * args.seconds as usize;
+    let mut rounds = Vec::new();
+    for _ in 0..(WARM_UP_ASKS * size).div_ceil(asks_in_round) + ROUNDS {
+        rounds.push(load.measure(options.rate_per_s, &|_| {}).await?);
+    }
+    let rounds = &rounds[rounds.len() - ROUNDS..];
+    let active: f64 = cluster.members.iter().filter_map(|member| member.metric("andante_running_actors")).sum();
+    let bytes = memory_bytes(&cluster, "VmRSS")?;
+    let search = highest_rate(&load, 2.0 * options.rate_per_s, P99_MAX, &|_| {}).await?;
+    let held = search.iter().filter(|trial| trial.holds(P99_MAX));
+    let highest = held.max_by(|one, other| one.rate_per_s.total_cmp(&other.rate_per_s));
+    let highest = highest.ok_or_else(|| anyhow::anyhow!("the cluster kept up with no rate"))?;
+
+    let latency = |of: fn(&Trial) -> u64| ms(median(rounds.iter().map(|trial| of(trial) as f64)) as u64);
+    let cpu_micros = |trial: &Trial| trial.cpu_micros_per_request.unwrap_or(f64::NAN);
+    // Requests without placements are cheap, so a node that hands out nothing would look quick.
+    let placements = |trial: &Trial| trial.placements as f64 / trial.answered as f64;
     Ok(vec![
-        ("scores while they wake", format!("{:.0}/s", waking.per_s)),
-        ("scores after that", format!("{:.0}/s", awake.per_s)),
-        ("CPU time of each", format!("{:.0} us", awake.cpu_micros)),
-        ("placements of each of them", format!("{placements:.2}")),
-        ("score p50", ms(trial.latency.p50_micros)),
-        ("score p99", ms(trial.latency.p99_micros)),
-        ("failed", (trial.failed + trial.shed).to_string()),
-        ("placements of each", format!("{:.2}", trial.placements as f64 / trial.answered as f64)),
-        ("live", format!("{live}")),
-        ("memory live, each", format!("{:.0} B", bytes as f64 / live)),
+        ("score p50", latency(|trial| trial.latency.p50_micros)),
+        ("score p99", latency(|trial| trial.latency.p99_micros)),
+        ("claim p50", latency(|trial| trial.claims.as_ref().map_or(0, |claims| claims.latency.p50_micros))),
+        ("claim p99", latency(|trial| trial.claims.as_ref().map_or(0, |claims| claims.latency.p99_micros))),
+        ("CPU time of a request", format!("{:.0} us", median(rounds.iter().map(cpu_micros)))),
+        ("placements of a request", format!("{:.2}", median(rounds.iter().map(placements)))),
+        ("failed", rounds.iter().map(Trial::unanswered).sum::<u64>().to_string()),
+        ("active campaigns", active.to_string()),
+        ("memory of the first node, empty", format!("{} MB", empty_bytes / 1_000_000)),
+        ("memory of the first node", format!("{} MB", bytes / 1_000_000)),
+        ("highest rate", format!("{:.0}/s", highest.rate_per_s)),
+        ("billings at that rate", format!("{:.0}/s", highest.billed as f64 / args.seconds as f64)),
+        ("CPU time of a request at that rate", format!("{:.0} us", cpu_micros(highest))),
+        ("placements of a request at that rate", format!("{:.2}", placements(highest))),
     ])
 }

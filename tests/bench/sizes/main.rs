@@ -1,7 +1,7 @@
 //! What campaigns cost a node that has few or very many of them: real nodes, with their clients on the same machine.
 //!
-//! `cargo bench --profile dist --bench sizes -- 2000 200000`; without sizes 2,000 to 1,000,000, which takes a quarter of an
-//! hour and 10 GB of memory.
+//! Run it as `cargo bench --profile dist -p andante-bench --bench sizes -- 2000 200000`. The default sizes go up to a
+//! million campaigns, which need 10 GB of memory.
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
 mod archive;
@@ -38,7 +38,7 @@ type Column = Vec<(&'static str, String)>;
 enum Part {
     /// Import, export, list, backup, restore, start, and a node that nobody asks.
     Rest,
-    /// Scores that ask for all campaigns.
+    /// The recommended flow, with requests that ask for all campaigns.
     Live,
     /// One of three nodes has missed a shard of campaigns of 33 KB each: 30,000 make 1 GB, and need 20 GB of memory.
     Away,
@@ -66,9 +66,15 @@ struct Args {
     /// Score requests per second while latencies are measured, with five placements each; half of these are billed.
     #[arg(long, default_value_t = 1_000)]
     rate: u32,
-    /// Length of each measurement of scores, and of the load before them, in seconds.
-    #[arg(long, default_value_t = 40)]
+    /// Length of each measurement of scores, in seconds.
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
+    /// The nodes of the part `live`.
+    #[arg(long, default_value_t = 1)]
+    nodes: usize,
+    /// The candidates of a request in the part `live`.
+    #[arg(long, default_value_t = 50)]
+    candidates: usize,
     /// The days on which each campaign of the parts `archive`, `console` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,

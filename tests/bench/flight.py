@@ -1,0 +1,158 @@
+"""Plays one flight of paid campaigns on three live nodes, and measures what labels gain and what listeners lose.
+
+A recommender that is trained on real listens sends the requests, as in `allocation.py`. The campaigns promote one or
+two tracks from the head, the middle or the tail of the catalogue. A budget is at most half of the plays that the
+campaign could gain alone with its highest boost. The exit code is 1 if the machine did not keep up.
+
+Install `./src/client/python`, numpy and scipy with pip, then run
+`python tests/bench/flight.py PROGRAM --listens user_artists.dat`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import signal
+import sys
+import time
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import numpy as np
+from allocation import PATIENCE_S, PRICE, Service, against_optimum, each, missed, set_limit, show
+from delivery import BATCHES, cluster
+from numpy.typing import NDArray
+from recommender import SLATE_LENGTH, Recommender, Requests
+
+from andante import AsyncClient, AsyncOutcomeBatcher, Slate
+
+# Each part of the catalogue ends at this rank of popularity.
+PARTS = {"head": 150, "middle": 500, "tail": None}
+CAMPAIGNS_IN_PART = 80
+BUDGETS = (10, 30, 100, 300)
+LEAD_S = 8
+
+
+@dataclass
+class Campaign:
+    part: str
+    tracks: list[int]
+    plays: int
+
+
+def draw_campaigns(visits: Requests, item_count: int, depth: int, chance: np.random.Generator) -> list[Campaign]:
+    """No two campaigns share a track. Only candidates below the rank `depth` can gain a play."""
+    is_near = 2 * visits.relevances > visits.relevances[:, [SLATE_LENGTH - 1]]
+    is_near[:, :depth] = False
+    reach = np.bincount(visits.items[is_near], visits.stream_chances[is_near], item_count)
+    campaigns, first = [], 0
+    for part, end in PARTS.items():
+        tracks = np.arange(item_count)[first:end]
+        free, first = chance.permutation(tracks[reach[tracks] >= 2 * BUDGETS[0]]).tolist(), end or 0
+        for number in range(CAMPAIGNS_IN_PART):
+            if own := [free.pop() for _ in range(min(len(free), 1 + number % 2))]:
+                budgets = [plays for plays in BUDGETS if 2 * plays <= reach[own].sum()]
+                campaigns.append(Campaign(part, own, int(chance.choice(budgets))))
+    return campaigns
+
+
+async def fly(service: Service, visits: Requests, campaigns: list[Campaign], args: argparse.Namespace) -> list[Slate]:
+    """Books the campaigns and plays the visits. Returns the slates of one visit after the other."""
+    start = datetime.now(timezone.utc) + timedelta(seconds=LEAD_S)
+    common = {"price": PRICE, "start": start, "end": start + timedelta(seconds=args.seconds)}
+    sheet = {
+        f"c{number}": {
+            **common,
+            "owner": campaign.part,
+            "track_ids": [f"t{track}" for track in campaign.tracks],
+            "budget": campaign.plays * PRICE,
+        }
+        for number, campaign in enumerate(campaigns)
+    }
+    assert not (await service.client.import_campaigns(sheet)).failed
+    await asyncio.sleep(start.timestamp() - time.time())
+    played: list[list[Slate]] = [[] for _ in visits.items]
+
+    async def visit(row: int) -> None:
+        for number in range(args.slates):
+            # A visit repeats no track, and leaves out the tracks that its earlier slates displaced.
+            left_out = {track for slate in played[row] for track in slate.tracks}
+            left_out |= {f"t{item}" for item in visits.items[row, : number * SLATE_LENGTH]}
+            depth = (args.slates - number) * SLATE_LENGTH if args.slates > 1 else 0
+            played[row].append(await service.play(visits, row, "radio", left_out, depth))
+
+    late_s = await each(len(played), visit, len(played) / args.seconds) - args.seconds
+    show("delay of the last request", f"{late_s:.1f} s", late_s < args.seconds / 20)
+    await asyncio.sleep(2 * BATCHES.max_age_s)
+    return [slate for slates in played for slate in slates]
+
+
+def net_gains(visits: Requests, owners: NDArray, slates: list[Slate], depth: int) -> NDArray:
+    """Returns each campaign's streams, less those that it would have had without any promotion."""
+    gains = np.zeros(owners.max() + 1, int)
+    in_visit = len(slates) // len(visits.items)
+    for row, items in enumerate(visits.items):
+        tracks = [int(track[1:]) for slate in slates[row * in_visit : (row + 1) * in_visit] for track in slate.tracks]
+        changes = np.isin(items, tracks).astype(int) - (np.arange(len(items)) < depth)
+        for column in changes.nonzero()[0]:
+            gains[owners[items[column]]] += changes[column] * visits.is_streamed(row, column)
+    return gains[1:]
+
+
+async def measure(args: argparse.Namespace) -> None:
+    chance, depth = np.random.default_rng(args.seed), args.slates * SLATE_LENGTH
+    recommender = Recommender(args.listens, args.model, chance)
+    visits = recommender.requests(args.requests // args.slates)
+    campaigns = draw_campaigns(visits, recommender.item_count, depth, chance)
+    async with AsyncExitStack() as stack:
+        addresses = stack.enter_context(cluster(args.program, args.port))
+        if args.limit:
+            set_limit(args.program, addresses[0], args.limit)
+        clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
+        service = Service(clients, await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES)))
+        slates = await fly(service, visits, campaigns, args)
+        ledgers = {one.name: one.ledger.billed async for one in service.client.list_campaigns(deadline_s=PATIENCE_S)}
+    billed = np.array([ledgers[f"c{number}"] for number in range(len(campaigns))])
+    budgets, parts = np.array([one.plays for one in campaigns]), np.array([one.part for one in campaigns])
+    # The number of each track's campaign begins at 1, and is 0 if the track has none.
+    owners = np.zeros(recommender.item_count, int)
+    for number, campaign in enumerate(campaigns, start=1):
+        owners[campaign.tracks] = number
+
+    show("listener cost", f"{np.mean([slate.listener_cost for slate in slates]):.2%}")
+    if args.slates == 1:
+        show("listener cost against the optimum", f"{against_optimum(visits, owners[visits.items], slates):.2f}")
+    gains = net_gains(visits, owners, slates, depth)
+    show("billed plays and net gain", f"{billed.sum()} and {gains.sum()}")
+    show("campaigns that lost plays", f"{(gains < 0).sum()} of {len(campaigns)}")
+    groups = {f"the {part}": parts == part for part in PARTS}
+    groups |= {f"budgets of {plays} plays": budgets == plays for plays in BUDGETS}
+    for name, group in groups.items():
+        if group.any():
+            share, short = billed[group].sum() / budgets[group].sum(), (billed < 0.9 * budgets)[group].sum()
+            show(f"delivery of {name}", f"{share:.1%}, and {short} of {group.sum()} campaigns below 90 %")
+    counts = service.counts
+    show("failed requests", f"{counts['failed']} of {counts['requests']}", counts["failed"] <= counts["requests"] / 200)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
+    parser.add_argument("--listens", type=Path, required=True, help="rows of a listener, an item and its plays")
+    parser.add_argument("--model", choices=["als", "knn"], default="als", help="default: als")
+    parser.add_argument("--limit", type=float, help="a limit on listener cost, such as 0.01 (default: none)")
+    parser.add_argument("--slates", type=int, choices=range(1, 4), default=1, help="in each visit (default: 1)")
+    parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")
+    parser.add_argument("--seconds", type=float, default=180, help="the length of the flight (default: 180)")
+    parser.add_argument("--port", type=int, default=27_400, help="the first of nine free ports (default: 27400)")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the traffic (default: 1)")
+    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    asyncio.run(measure(parser.parse_args()))
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
