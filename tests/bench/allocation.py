@@ -43,7 +43,7 @@ PRICE = Decimal("0.02")
 # Paid campaigns have a fifth of the popular tracks. Each budget pays for the streams that this boost would gain. They
 # then leave about half of the limit to the opt-ins.
 POPULAR_TRACKS, PAID_BOOST = 500, 0.09
-# The mode `cpu` has the requests of the page on performance: 500 candidates, of which 20 have a campaign.
+# In the mode `cpu`, a request has 500 candidates, of which 20 have a campaign.
 CPU_CANDIDATES, CPU_OPTED_IN, CPU_TEMPLATES, SELECTION_MAX = 500, 20, 1_000, 100_000
 
 missed: list[str] = []

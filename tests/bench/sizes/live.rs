@@ -17,7 +17,7 @@ use super::{
 
 /// The number of measurements whose median is taken.
 const ROUNDS: usize = 3;
-/// The warm-up asks for each campaign this often on average. Nine in ten are then active.
+/// The warm-up asks for each campaign this often on average.
 const WARM_UP_ASKS: usize = 5;
 /// At the highest rate, 99 % of the scores and of the claims are answered within this time.
 const P99_MAX: Duration = Duration::from_millis(50);
