@@ -142,8 +142,10 @@ impl Claims {
         let (called_ms, hold_out) = (claimed.called_ms, claimed.request.hold_out);
         let broken = |why: String| {
             Err(format!(
-                "an offer of {} {} was placed for a claim of {called_ms} ms, but {why}",
-                offer.campaign, id.version
+                "an offer of {} {} was placed for a claim of {called_ms} ms at node-{}, but {why}",
+                offer.campaign,
+                id.version,
+                claimed.node + 1
             ))
         };
         let price_micros = if hold_out { 0 } else { offer.price_micros };

@@ -2,7 +2,8 @@
 //!
 //! A shard with a local replica is in sync once that replica has passed a ReadIndex; from then on each apply feeds the
 //! catalog. For other shards this node follows a replica on another node: first a snapshot, then changes. After a gap,
-//! or when the connection breaks, it starts again with a snapshot.
+//! or when the connection breaks, it starts again with a snapshot. It refuses a snapshot that is older than its catalog,
+//! because that would undo edits and pauses while the cells may still issue tokens.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -165,10 +166,10 @@ fn replica_to_follow(topology: &Topology, shard: ShardId, attempt: usize) -> Opt
 
 /// Follows one replica until the watch ends. Returns whether the catalog got in sync.
 async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bool {
+    let mut follower = Follower::after(topology.catalog.index(shard));
     let Ok(mut stream) = topology.links.watch(node, shard.0, Instant::now() + TRY_TIMEOUT).await else { return false };
     let Some(local) = topology.shards.get(shard).map(|here| here.local.clone()) else { return false };
     let catalog = &topology.catalog;
-    let mut follower = Follower::default();
     let mut in_sync = false;
     const { assert!(SILENCE_MAX.as_millis() > 2 * WATCH_HEARTBEAT.as_millis()) };
     loop {
@@ -190,7 +191,7 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
                 in_sync = true;
             }
             Received::Change(change) => catalog.change_remote(&local, change),
-            Received::Gap => break,
+            Received::Gap | Received::Outdated => break,
         }
         catalog.set_index(shard, index, last_index);
     }
@@ -203,6 +204,8 @@ struct Follower {
     snapshot: Vec<ListedCampaign>,
     complete: bool,
     index: u64,
+    /// The catalog had reached this index before the watch began.
+    known_index: u64,
 }
 
 /// What a message completes.
@@ -216,13 +219,23 @@ enum Received {
     Change(WatchCatalogResponse),
     /// A message is missing or invalid: start again.
     Gap,
+    /// The replica is behind the catalog, for example because it was cut off. Another replica must be followed.
+    Outdated,
 }
 
 impl Follower {
+    fn after(known_index: u64) -> Self {
+        Self { known_index, ..Self::default() }
+    }
+
     fn receive(&mut self, message: WatchCatalogResponse) -> Received {
         if message.snapshot && !self.complete {
             if self.snapshot.len() + message.listed.len() > CAMPAIGNS_MAX {
                 return Received::Gap;
+            }
+            // Older programs give the full index only in the last part.
+            if message.complete && message.index < self.known_index {
+                return Received::Outdated;
             }
             self.snapshot.extend(message.listed);
             self.index = message.index;
@@ -259,6 +272,15 @@ mod tests {
         assert_eq!(campaigns.iter().map(|listed| listed.key).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(follower.receive(change(5, 9)), Received::Change(change(5, 9)));
         assert_eq!(follower.receive(change(9, 9)), Received::Change(change(9, 9)));
+    }
+
+    #[test]
+    fn a_snapshot_is_refused_if_it_is_older_than_the_catalog() {
+        for (index, is_refused) in [(8, true), (9, false), (10, false)] {
+            let mut follower = Follower::after(9);
+            assert_eq!(follower.receive(part(5, &[1], false)), Received::Part);
+            assert_eq!(follower.receive(part(index, &[], true)) == Received::Outdated, is_refused, "index {index}");
+        }
     }
 
     #[test]

@@ -24,10 +24,12 @@ impl Topology {
         if self.shards.get(shard).is_none() || !self.host.has_replica(shard) || !self.catalog.is_local_in_sync(shard) {
             return None;
         }
+        // The snapshot is taken afterwards, so it is at least as new as this index.
+        let (index, _) = self.position(shard)?;
         let Watched { snapshot, changes } = self.catalog.watch(shard);
         let mut ticks = interval(WATCH_HEARTBEAT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watch = Watch { topology: Arc::downgrade(&self), shard, snapshot, changes, index: 0, ticks };
+        let watch = Watch { topology: Arc::downgrade(&self), shard, snapshot, changes, index, ticks };
         Some(stream::unfold(watch, |mut watch| async move { Some((watch.next().await?, watch)) }))
     }
 }
@@ -54,7 +56,7 @@ impl Watch {
             },
         };
         let (applied, last) = self.topology.upgrade()?.position(self.shard)?;
-        if message.listed.is_empty() && message.removed.is_empty() {
+        if !message.snapshot && message.listed.is_empty() && message.removed.is_empty() {
             // There is no change up to here, or it is in the queue.
             message.index = applied;
         }
