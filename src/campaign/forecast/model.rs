@@ -139,7 +139,9 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
         prediction
     };
     let mut answer = Answer { predictions: (0..market.asked).map(prediction).collect(), ..Answer::default() };
-    if let Some(without) = without.filter(|_| has_traffic) {
+    // The losses of others rest on the same samples as the plays of the new campaigns.
+    let is_known = has_traffic && answer.predictions.iter().any(|prediction| prediction.supply.is_some());
+    if let Some(without) = without.filter(|_| is_known) {
         let plays = |solution: &Solution, number: usize| {
             let campaign = &market.campaigns[number];
             solution.standings[number].plays.min(campaign.goal_plays).min(campaign.capped_plays)

@@ -397,3 +397,20 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
     let useful = rows.rows.as_chunks::<{ row::ROW_BYTES }>().0.iter().filter(|row| row::Row::read(row).weight() > 20.0);
     assert_eq!(useful.count(), 300);
 }
+
+#[test]
+fn a_rival_has_no_loss_while_there_is_too_little_traffic_to_tell_the_plays() {
+    let (mut world, mut glimpsed) = (World::new(20, 0.0), 0);
+    world.count(200, SLATE);
+    let evidence = world.evidence();
+    for track in (0..TRACKS).step_by(8) {
+        let rival = world.campaign([track], 4_000);
+        let new = Campaign { bidder: Bidder { price_micros: 2_000, ..rival.bidder.clone() }, ..rival.clone() };
+        let answer = predict(&evidence, &Market { asked: 1, ..world.market(vec![new, rival]) });
+        if answer.predictions[0].limit == Limit::TooLittleTraffic {
+            glimpsed += usize::from(answer.predictions[0].tracks[0].is_seen);
+            assert_eq!(answer.losses.iter().sum::<f64>(), 0.0, "track {track}");
+        }
+    }
+    assert!(glimpsed >= 10, "only {glimpsed} tracks have a few samples");
+}
