@@ -292,7 +292,9 @@ fn the_examples_for_a_single_node_come_true() {
 
 #[test]
 fn the_examples_of_a_first_campaign_come_true() {
-    let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 16));
+    // With the default deadline, a node on a very busy machine would refuse the replay's requests as an overload.
+    let mut cluster =
+        Cluster::start(Setup::new(ANDANTE, 1, 16).with_args(&["--set", "settings.score_deadline_ms=60000"]));
     let dir = cluster.dir().to_owned();
     let mut place = Place::at(&dir, &cluster.members[0]);
     place.run("one-node", || ());
