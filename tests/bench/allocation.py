@@ -20,7 +20,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from contextlib import AsyncExitStack, ExitStack
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -53,6 +53,25 @@ def show(what: str, figure: str, is_met: bool = True) -> None:
     print(f"{what:62}{figure}{'' if is_met else '  MISSED'}", flush=True)
     if not is_met:
         missed.append(what)
+
+
+def run_measurement(measurement: Coroutine[None, None, None]) -> int:
+    """Runs a measurement. Returns the exit code, which is 1 if a figure has missed its target."""
+    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    asyncio.run(measurement)
+    return int(bool(missed))
+
+
+def flight_parser(description: str | None) -> argparse.ArgumentParser:
+    """Returns a parser with the options that every flight on real listens has."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
+    parser.add_argument("--listens", type=Path, required=True, help="rows of a listener, an item and its plays")
+    parser.add_argument("--model", choices=["als", "knn"], default="als", help="default: als")
+    parser.add_argument("--port", type=int, default=27_400, help="the first of nine free ports (default: 27400)")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the traffic (default: 1)")
+    return parser
 
 
 def set_limit(program: Path, address: str, limit: float) -> None:
@@ -320,10 +339,7 @@ def main() -> int:
     args.rate = args.rate or {"alone": 200, "paid": 100, "cpu": 1_000}[args.mode]
     if args.mode != "cpu" and args.listens is None:
         parser.error(f"the mode {args.mode} needs --listens")
-    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
-    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    asyncio.run(cpu(args) if args.mode == "cpu" else serve(args))
-    return int(bool(missed))
+    return run_measurement(cpu(args) if args.mode == "cpu" else serve(args))
 
 
 if __name__ == "__main__":

@@ -12,16 +12,24 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
 import sys
 import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
-from pathlib import Path
 
 import numpy as np
-from allocation import PATIENCE_S, PRICE, Service, against_optimum, each, missed, set_limit, show
+from allocation import (
+    PATIENCE_S,
+    PRICE,
+    Service,
+    against_optimum,
+    each,
+    flight_parser,
+    run_measurement,
+    set_limit,
+    show,
+)
 from delivery import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
@@ -138,20 +146,12 @@ async def measure(args: argparse.Namespace) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
-    parser.add_argument("--listens", type=Path, required=True, help="rows of a listener, an item and its plays")
-    parser.add_argument("--model", choices=["als", "knn"], default="als", help="default: als")
+    parser = flight_parser(__doc__)
     parser.add_argument("--limit", type=float, help="a limit on listener cost, such as 0.01 (default: none)")
     parser.add_argument("--slates", type=int, choices=range(1, 4), default=1, help="in each visit (default: 1)")
     parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")
     parser.add_argument("--seconds", type=float, default=180, help="the length of the flight (default: 180)")
-    parser.add_argument("--port", type=int, default=27_400, help="the first of nine free ports (default: 27400)")
-    parser.add_argument("--seed", type=int, default=1, help="the seed of the traffic (default: 1)")
-    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
-    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    asyncio.run(measure(parser.parse_args()))
-    return int(bool(missed))
+    return run_measurement(measure(parser.parse_args()))
 
 
 if __name__ == "__main__":

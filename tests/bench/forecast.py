@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import random
-import signal
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -24,7 +23,7 @@ from urllib.request import urlopen
 
 import grpc
 import numpy as np
-from allocation import PATIENCE_S, Service, each, missed, set_limit, show
+from allocation import PATIENCE_S, Service, each, run_measurement, set_limit, show
 from delivery import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender
@@ -387,10 +386,7 @@ def main() -> int:
         parser.error(f"the mode {args.mode} needs --listens")
     if args.mode == "opt-in" and not args.limit:
         parser.error("the mode opt-in needs --limit")
-    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
-    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    asyncio.run(cpu(args) if args.mode == "cpu" else serve(args))
-    return int(bool(missed))
+    return run_measurement(cpu(args) if args.mode == "cpu" else serve(args))
 
 
 if __name__ == "__main__":

@@ -12,16 +12,14 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
 import sys
 import time
 from contextlib import AsyncExitStack
 from datetime import datetime, timedelta, timezone
-from pathlib import Path
 from typing import Any
 
 import numpy as np
-from allocation import PATIENCE_S, Service, each, missed, show
+from allocation import PATIENCE_S, Service, each, flight_parser, run_measurement, show
 from delivery import BATCHES, cluster
 from recommender import SLATE_LENGTH, Recommender, Requests
 
@@ -112,19 +110,11 @@ async def measure(args: argparse.Namespace) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
-    parser.add_argument("--listens", type=Path, required=True, help="rows of a listener, an item and its plays")
-    parser.add_argument("--model", choices=["als", "knn"], default="als", help="default: als")
+    parser = flight_parser(__doc__)
     parser.add_argument("--seconds", type=float, default=40, help="the length of the flight (default: 40)")
     parser.add_argument("--rate", type=float, default=100, help="the requests a second (default: 100)")
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=3, help="default: 3")
-    parser.add_argument("--port", type=int, default=27_400, help="the first of nine free ports (default: 27400)")
-    parser.add_argument("--seed", type=int, default=1, help="the seed of the traffic (default: 1)")
-    # Like an interrupt, the signal then cancels the measurement. Its default action would leave the nodes running.
-    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    asyncio.run(measure(parser.parse_args()))
-    return int(bool(missed))
+    return run_measurement(measure(parser.parse_args()))
 
 
 if __name__ == "__main__":

@@ -50,7 +50,8 @@ const SAMPLED_CANDIDATES_MAX: usize = 64_000;
 const SLATE_OVERHEAD: usize = 20;
 /// A source keeps every request until it has this many.
 const SOURCE_SLATES_MIN: usize = 32;
-/// This many rows of each part of the table are read to estimate how popularity drifts and how full the table is.
+/// The number of rows that are sampled from each part of the table. The sample shows how fast the tracks' popularity
+/// changes, and how full the table is.
 const INSPECTED_ROWS: usize = 8;
 /// A row with fewer samples is too noisy to show drift, and does not count towards the fill of the table.
 const USEFUL_SAMPLES: f64 = 8.0;

@@ -110,7 +110,8 @@ struct Pass {
     bystanders: [f64; 2],
 }
 
-/// Settles a market. It holds the inputs of every pass, such as the expected candidates and the sampled requests.
+/// Computes the boosts and the plays of competing campaigns in repeated passes. It holds the inputs that all passes
+/// share, such as the expected candidates and the sampled requests.
 pub(super) struct Solver<'a> {
     pub(super) market: &'a Market,
     pub(super) history: History,

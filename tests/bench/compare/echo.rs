@@ -1,4 +1,5 @@
-//! One node beside the least that a gRPC server can do: it reads the same requests and sends replies of the node.
+//! Compares one node with a gRPC server that does no work. That server reads the same requests, and always answers with
+//! replies that were recorded from the node.
 
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 

@@ -38,7 +38,7 @@ const REQUESTS: u64 = 4_096;
 const SAMPLE: usize = 32;
 /// Time before each measurement, with the same load.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(2);
-/// By then all campaigns are awake, and their owners know the traffic of each node.
+/// After this much load, every campaign has an actor that knows the traffic of each node.
 pub(crate) const AWAKE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 const HOUR_MS: u64 = 3_600_000;
@@ -51,12 +51,12 @@ pub(crate) fn mix(flow: Flow) -> Mix {
     Mix::standard("compare", flow)
 }
 
-/// The same in the flow that the manual recommends, which has offers for a slate.
+/// The usual mix in the recommended flow, in which a request asks for offers and gives its slate length.
 pub(crate) fn recommended() -> Mix {
     Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Offers) }
 }
 
-/// The same with slots. Without a slot, a request is a preview.
+/// The usual mix with this number of slots in each request. With 0, the requests are previews.
 pub(crate) fn with_slots(slots: u32) -> Mix {
     Mix { placements: slots, ..mix(Flow::Slots) }
 }
@@ -119,7 +119,8 @@ impl Scored {
         Ok(())
     }
 
-    /// Keeps `clients` requests in flight, each with the claim of its first offers, and measures after the warm-up.
+    /// Measures throughput after a warm-up, with `clients` concurrent callers. Each one sends a request, claims the first
+    /// offers of the reply, and then sends the next request.
     pub(crate) async fn measure(
         &self,
         requests: &Arc<[ScoreRequest]>,

@@ -64,7 +64,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
 
     let latency = |of: fn(&Trial) -> u64| ms(median(rounds.iter().map(|trial| of(trial) as f64)) as u64);
     let cpu_micros = |trial: &Trial| trial.cpu_micros_per_request.unwrap_or(f64::NAN);
-    // Requests without placements are cheap, so a node that hands out nothing would look quick.
+    // The table shows the placements too, because a node that placed nothing would seem faster than it is.
     let placements = |trial: &Trial| trial.placements as f64 / trial.answered as f64;
     Ok(vec![
         ("score p50", latency(|trial| trial.latency.p50_micros)),
