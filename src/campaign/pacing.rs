@@ -562,6 +562,10 @@ impl Pacer {
 
     /// What blocks the campaign, as of the latest step. `counters` are its outcomes.
     pub fn diagnose(&self, counters: &Counters) -> Diagnosis {
+        self.diagnose_with_silence_until(counters, self.last.now_ms)
+    }
+
+    fn diagnose_with_silence_until(&self, counters: &Counters, until_ms: u64) -> Diagnosis {
         let LastStep { now_ms, settled_micros, holds, .. } = self.last;
         let Settings { budget_micros, start_ms, plan_from_ms, .. } = self.settings;
         let money = Money {
@@ -574,15 +578,28 @@ impl Pacer {
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };
         let diagnose = if self.settings.is_opt_in { Diagnosis::of_opt_in } else { Diagnosis::new };
-        diagnose(self.funnel, &money, counters, now_ms)
+        diagnose(self.funnel, &money, counters, until_ms)
+    }
+
+    /// If the candidates have paused until `now_ms`, counts the pause for what blocked the campaign before it. Call it
+    /// before the step, which makes the earlier traffic fade.
+    pub(crate) fn count_pause(&mut self, now_ms: u64, counters: &Counters, updated_ms: u64) {
+        if let Some(since_ms) = self.funnel.last_traffic_ms()
+            && Hindrances::is_pause(now_ms.saturating_sub(since_ms), self.settings.flight_ms())
+            && !self.settings.is_opt_in
+        {
+            let before = self.diagnose_with_silence_until(counters, since_ms);
+            self.hindrances.count(&before, self.settings.start_ms.max(updated_ms), now_ms.min(self.settings.end_ms));
+        }
     }
 
     /// Counts the time since the previous diagnosis for what blocks the campaign now, but no time before the campaign's
     /// latest change. Returns the sums so far.
     pub fn count_hindrance(&mut self, diagnosis: &Diagnosis, updated_ms: u64) -> Hindrances {
         if !self.settings.is_opt_in && self.last.now_ms >= self.settings.start_ms {
-            let now_ms = self.last.now_ms.min(self.settings.end_ms);
-            self.hindrances.observe(diagnosis, self.settings.start_ms.max(updated_ms), now_ms);
+            let (from_ms, now_ms) =
+                (self.settings.start_ms.max(updated_ms), self.last.now_ms.min(self.settings.end_ms));
+            self.hindrances.observe(diagnosis, from_ms, now_ms, self.settings.flight_ms());
         }
         self.hindrances
     }

@@ -348,6 +348,7 @@ impl Controller {
         self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
         let currents = own.map(|own| own.current).into_iter().chain(self.sharing.currents());
         let billed = after.billed.saturating_sub(before.billed);
+        self.pacer.count_pause(time.now_ms, &before, campaign.updated_ms);
         self.pacer.step(&money(
             campaign,
             time.today,

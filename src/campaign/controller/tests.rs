@@ -266,6 +266,43 @@ fn a_campaign_that_loses_every_candidate_stores_why() {
 }
 
 #[test]
+fn pauses_between_candidates_count_for_what_blocks_and_long_silences_for_missing_traffic() {
+    use LostReason::{LittleTraffic, NoTraffic, Organic, RelevanceFloor};
+    let losing = |reason, count| {
+        let mut seen = empty_cell(0);
+        seen.traffic.lost[reason] = count;
+        seen
+    };
+    // A pause of this flight lasts up to 28 minutes.
+    for (minutes, seen, restarts, expected) in [
+        (10, losing(RelevanceFloor, 50), false, RelevanceFloor),
+        (10, losing(RelevanceFloor, 1), true, RelevanceFloor),
+        (10, losing(Organic, 1), true, Organic),
+        (10, empty_cell(1), false, LittleTraffic),
+        (10, empty_cell(1), true, NoTraffic),
+        (120, losing(RelevanceFloor, 50), false, NoTraffic),
+        (120, losing(RelevanceFloor, 1), true, NoTraffic),
+    ] {
+        let (mut stage, gap_ms) = (Stage::new(1_000, START_MS), minutes * 60_000);
+        for now_ms in (START_MS..END_MS).step_by(gap_ms as usize) {
+            stage.step(now_ms, &seen);
+            // The actor steps once more in the silence, shortly before the next candidates or when it becomes idle.
+            let silent_ms = now_ms + if restarts { IDLE_MS } else { gap_ms - 1 };
+            stage.step(silent_ms, &empty_cell(0));
+            if restarts {
+                let control = stage.controller.pacer.checkpoint();
+                let pacer = Pacer::restore(Settings::from(stage.campaign()), Arc::new(Shape::flat()), &control);
+                let time = at(now_ms + gap_ms);
+                stage.controller = Controller::new(time, stage.campaign(), pacer, LEADER, ALLOWANCE_LIFE_MAX_MS);
+            }
+        }
+        let stored = Hindrances::default().or_newer(Some(&stage.controller.pacer.checkpoint()));
+        let main = stored.and_then(|hindrances| hindrances.main(START_MS, END_MS));
+        assert_eq!(main, Some(expected), "every {minutes} minutes, {restarts}, {:?}", seen.traffic);
+    }
+}
+
+#[test]
 fn a_long_flight_needs_more_traffic_for_a_checkpoint() {
     let mut stage = Stage::new(1_000_000, START_MS);
     let spec = Spec { end_ms: START_MS + 30 * DAY_MS, ..(*stage.campaign().spec).clone() };

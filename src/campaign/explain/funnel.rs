@@ -64,6 +64,18 @@ impl Funnel {
         (!is_recent(self.last_traffic_ms)).then_some(reason)
     }
 
+    /// The time of the latest step with traffic, if there was one.
+    pub(crate) fn last_traffic_ms(&self) -> Option<u64> {
+        (self.last_traffic_ms > 0).then_some(self.last_traffic_ms)
+    }
+
+    /// The main reason why no candidate has become an opportunity, if that is so.
+    pub(super) fn loss_of_all(&self) -> Option<LostReason> {
+        let (floor, organic) = (LostReason::RelevanceFloor, LostReason::Organic);
+        let reason = if self.lost(organic) > self.lost(floor) { organic } else { floor };
+        (self.opportunities == 0.0 && self.lost(reason) > 0.0).then_some(reason)
+    }
+
     fn lost(&self, reason: LostReason) -> f64 {
         self.lost[reason as usize].into()
     }

@@ -8,6 +8,10 @@ use crate::proto::{Control, PacingEstimates};
 /// The reasons that are kept. A new one replaces the one with the shortest time.
 const KEPT: usize = 4;
 
+/// A silence of at most this share of the flight is a pause. The candidates of a small campaign often come minutes
+/// apart, so a pause does not show that it lacks traffic.
+const PAUSE_SHARE: f64 = 0.02;
+
 /// A checkpoint names a reason by its position here, so new reasons go to the end.
 const STORED: [LostReason; 20] = {
     use LostReason::*;
@@ -46,17 +50,29 @@ pub struct Hindrances {
 }
 
 impl Hindrances {
-    /// Counts the time since the previous diagnosis, but none before `from_ms`.
-    pub(crate) fn observe(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64) {
+    /// Whether a time without candidates is a pause. A shorter one is no silence at all.
+    pub(crate) fn is_pause(silent_ms: u64, flight_ms: u64) -> bool {
+        silent_ms >= NO_TRAFFIC_MS && silent_ms as f64 <= PAUSE_SHARE * flight_ms as f64
+    }
+
+    /// Counts the time since the previous diagnosis for the reason that blocks, but no time before `from_ms`. Returns
+    /// that time.
+    pub(crate) fn count(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64) -> u64 {
         let elapsed_ms = now_ms.saturating_sub(self.until_ms.max(from_ms));
         self.until_ms = now_ms;
-        match diagnosis.explanation {
-            Some(reason) if diagnosis.blocks(reason) => self.add(reason, elapsed_ms as f32),
-            // The first candidates after a silence are too few for a diagnosis.
-            Some(LostReason::CatchingUp) if elapsed_ms > NO_TRAFFIC_MS => {
-                self.add(LostReason::NoTraffic, elapsed_ms as f32);
-            }
-            _ => {}
+        if let Some(reason) = diagnosis.explanation.filter(|reason| diagnosis.blocks(*reason)) {
+            self.add(reason, elapsed_ms as f32);
+        }
+        elapsed_ms
+    }
+
+    /// Does the same for a diagnosis that may follow a silence, whose first candidates are too few to show what blocks.
+    pub(crate) fn observe(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64, flight_ms: u64) {
+        let elapsed_ms = self.count(diagnosis, from_ms, now_ms);
+        if diagnosis.explanation == Some(LostReason::CatchingUp) && elapsed_ms > NO_TRAFFIC_MS {
+            // Candidates that never become opportunities keep no actor running, so each pause ends with a new one.
+            let loss = diagnosis.funnel.loss_of_all().filter(|_| Self::is_pause(elapsed_ms, flight_ms));
+            self.add(loss.unwrap_or(LostReason::NoTraffic), elapsed_ms as f32);
         }
     }
 
