@@ -34,6 +34,18 @@ impl CampaignView {
     pub fn phase(&self, now_ms: u64) -> CampaignPhase {
         phase(&self.campaign, now_ms)
     }
+
+    /// The explanation that goes with the phase at a moment. The view is from an earlier moment, or from a node with
+    /// another clock, so the flight may have begun or ended in between.
+    pub(crate) fn explanation_at(&self, now_ms: u64) -> &str {
+        let is_outside_flight = |text| [LostReason::NotStarted.text(), LostReason::Ended.text()].contains(&text);
+        match self.phase(now_ms) {
+            _ if self.campaign.deleted_ms > 0 => &self.explanation,
+            CampaignPhase::Deleting | CampaignPhase::Unspecified => &self.explanation,
+            CampaignPhase::Running if !is_outside_flight(self.explanation.as_str()) => &self.explanation,
+            phase => explain_phase(phase),
+        }
+    }
 }
 
 fn phase(campaign: &proto::Campaign, now_ms: u64) -> CampaignPhase {
@@ -75,12 +87,6 @@ pub(super) fn explain(
 ) -> Cow<'static, str> {
     let today = shard.and_then(|shard| capped_day(campaign, shard, now_ms));
     let known = match phase(campaign, now_ms) {
-        CampaignPhase::Paused => "paused",
-        CampaignPhase::Ended => "ended",
-        CampaignPhase::Deleting => "being deleted: waiting for the outcomes of its last placements",
-        CampaignPhase::Scheduled => LostReason::NotStarted.text(),
-        CampaignPhase::Finished => LostReason::Ended.text(),
-        CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
         CampaignPhase::Running => match shard {
             _ if blocked.is_some() => blocked.unwrap_or_default(),
             _ if is_at_daily_cap(campaign, today) => "it has reached its daily cap and continues tomorrow",
@@ -89,9 +95,22 @@ pub(super) fn explain(
             Some(shard) => return with_low_cap(explain_running(campaign, shard, now_ms), campaign, today, now_ms),
             None => "",
         },
-        CampaignPhase::Unspecified => "",
+        phase => explain_phase(phase),
     };
     known.into()
+}
+
+/// What the phase alone explains.
+fn explain_phase(phase: CampaignPhase) -> &'static str {
+    match phase {
+        CampaignPhase::Paused => "paused",
+        CampaignPhase::Ended => "ended",
+        CampaignPhase::Deleting => "being deleted: waiting for the outcomes of its last placements",
+        CampaignPhase::Scheduled => LostReason::NotStarted.text(),
+        CampaignPhase::Finished => LostReason::Ended.text(),
+        CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
+        CampaignPhase::Running | CampaignPhase::Unspecified => "",
+    }
 }
 
 /// Says so if blocks, bars or a suspension stop the whole campaign.
@@ -235,6 +254,27 @@ mod tests {
         ] {
             let campaign = campaign(state, settled_micros, open_micros);
             assert_eq!(phase(&campaign, now_ms), expected, "{state:?} at {now_ms}, {settled_micros} settled");
+        }
+    }
+
+    #[test]
+    fn the_explanation_fits_the_phase_if_the_flight_has_begun_or_ended_since_the_read() {
+        let (not_started, ended) = (LostReason::NotStarted.text(), LostReason::Ended.text());
+        for (state, read, now_ms, expected) in [
+            (State::Active, "", END_MS, ended),
+            (State::Active, FAILED, END_MS, ended),
+            (State::Paused, "paused", END_MS, ended),
+            (State::Paused, ended, END_MS - 1, "paused"),
+            (State::Active, ended, END_MS - 1, ""),
+            (State::Active, not_started, START_MS, ""),
+            (State::Active, "", START_MS - 1, not_started),
+            (State::Active, FAILED, START_MS, FAILED),
+            (State::Deleting, "deleted", END_MS, "deleted"),
+        ] {
+            let (campaign, explanation) = (campaign(state, 0, 0).into(), read.into());
+            let view =
+                CampaignView { campaign, explanation, open_allowances: 0, planned_micros: None, attention: None };
+            assert_eq!(view.explanation_at(now_ms), expected, "{state:?} at {now_ms}, read as {read:?}");
         }
     }
 

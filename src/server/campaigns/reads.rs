@@ -399,7 +399,7 @@ impl Campaigns {
             billable_share,
             claimed_share,
             stranded_micros: live.map_or(0, |status| status.stranded_micros),
-            view,
+            view: CampaignView { explanation: view.explanation_at(now_ms).to_owned(), ..view },
         })
     }
 
