@@ -581,8 +581,8 @@ impl Pacer {
         diagnose(self.funnel, &money, counters, until_ms)
     }
 
-    /// If the candidates have paused until `now_ms`, counts the pause for what blocked the campaign before it. Call it
-    /// before the step, which makes the earlier traffic fade.
+    /// If the time since the latest candidates is a pause, adds it to the reason that blocked the campaign before the
+    /// pause. Call this before the step, because the step lets the counts of the earlier candidates fade.
     pub(crate) fn count_pause(&mut self, now_ms: u64, counters: &Counters, updated_ms: u64) {
         if let Some(since_ms) = self.funnel.last_traffic_ms()
             && Hindrances::is_pause(now_ms.saturating_sub(since_ms), self.settings.flight_ms())

@@ -273,7 +273,7 @@ fn pauses_between_candidates_count_for_what_blocks_and_long_silences_for_missing
         seen.traffic.lost[reason] = count;
         seen
     };
-    // A pause of this flight lasts up to 28 minutes.
+    // The flight lasts a day, so up to 28 minutes without candidates count as a pause.
     for (minutes, seen, restarts, expected) in [
         (10, losing(RelevanceFloor, 50), false, RelevanceFloor),
         (10, losing(RelevanceFloor, 1), true, RelevanceFloor),
@@ -286,7 +286,7 @@ fn pauses_between_candidates_count_for_what_blocks_and_long_silences_for_missing
         let (mut stage, gap_ms) = (Stage::new(1_000, START_MS), minutes * 60_000);
         for now_ms in (START_MS..END_MS).step_by(gap_ms as usize) {
             stage.step(now_ms, &seen);
-            // The actor steps once more in the silence, shortly before the next candidates or when it becomes idle.
+            // The actor also takes one step without candidates. If it restarts, that is its last step.
             let silent_ms = now_ms + if restarts { IDLE_MS } else { gap_ms - 1 };
             stage.step(silent_ms, &empty_cell(0));
             if restarts {

@@ -69,7 +69,8 @@ impl Funnel {
         (self.last_traffic_ms > 0).then_some(self.last_traffic_ms)
     }
 
-    /// The main reason why no candidate has become an opportunity, if that is so.
+    /// Returns the reason that has removed most candidates before they could become opportunities. It is `None` if
+    /// there were no candidates, or if any of them became an opportunity.
     pub(super) fn loss_of_all(&self) -> Option<LostReason> {
         let (floor, organic) = (LostReason::RelevanceFloor, LostReason::Organic);
         let reason = if self.lost(organic) > self.lost(floor) { organic } else { floor };

@@ -50,13 +50,14 @@ pub struct Hindrances {
 }
 
 impl Hindrances {
-    /// Whether a time without candidates is a pause. A shorter one is no silence at all.
+    /// Whether a time without candidates is a pause. A pause lasts at least a minute, and at most a fiftieth of the
+    /// flight.
     pub(crate) fn is_pause(silent_ms: u64, flight_ms: u64) -> bool {
         silent_ms >= NO_TRAFFIC_MS && silent_ms as f64 <= PAUSE_SHARE * flight_ms as f64
     }
 
-    /// Counts the time since the previous diagnosis for the reason that blocks, but no time before `from_ms`. Returns
-    /// that time.
+    /// Adds the time since the previous diagnosis to the reason that blocks the campaign, and returns that time. Time
+    /// before `from_ms` is left out.
     pub(crate) fn count(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64) -> u64 {
         let elapsed_ms = now_ms.saturating_sub(self.until_ms.max(from_ms));
         self.until_ms = now_ms;
@@ -66,11 +67,13 @@ impl Hindrances {
         elapsed_ms
     }
 
-    /// Does the same for a diagnosis that may follow a silence, whose first candidates are too few to show what blocks.
+    /// Calls [`Self::count`], and also finds a reason for a silence that has just ended. The diagnosis cannot name
+    /// one, because it has seen too few candidates since then.
     pub(crate) fn observe(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64, flight_ms: u64) {
         let elapsed_ms = self.count(diagnosis, from_ms, now_ms);
         if diagnosis.explanation == Some(LostReason::CatchingUp) && elapsed_ms > NO_TRAFFIC_MS {
-            // Candidates that never become opportunities keep no actor running, so each pause ends with a new one.
+            // A campaign without opportunities loses its actor in each pause. The new actor knows only the latest
+            // candidates, so the pause counts for the reason that has removed them.
             let loss = diagnosis.funnel.loss_of_all().filter(|_| Self::is_pause(elapsed_ms, flight_ms));
             self.add(loss.unwrap_or(LostReason::NoTraffic), elapsed_ms as f32);
         }
