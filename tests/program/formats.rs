@@ -11,8 +11,10 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-pub(crate) const RELEASED_LEVEL: u32 = 4;
+pub(crate) const RELEASED_LEVEL: u32 = 5;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
+/// From level 5 on, a sample has an adjustment that charges this amount.
+const ADJUSTED_MICROS: u64 = 7_000_000;
 
 fn sample_file(level: u32, extension: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/level-{level}.{extension}"))
@@ -118,7 +120,7 @@ fn data_from_level_4_on_keeps_its_reports_feed_late_plays_blocks_and_bound_token
     for level in 4..=RELEASED_LEVEL {
         let sample = sample_json(level, "json");
         let mut cluster = Cluster::start(setup(level));
-        check_answers(&cluster, &sample);
+        check_answers(&cluster, &sample, level);
         check_feed(&cluster, level);
         check_late_plays(&cluster, &sample);
         check_block(&cluster);
@@ -129,12 +131,32 @@ fn data_from_level_4_on_keeps_its_reports_feed_late_plays_blocks_and_bound_token
     }
 }
 
+#[test]
+fn data_from_level_5_on_keeps_its_payments_adjustments_credit_and_opt_ins() {
+    for level in 5..=RELEASED_LEVEL {
+        let cluster = Cluster::start(setup(level));
+        let omitting = json!([{"name": "anonymous", "omits_listeners": true}, {"omits_listeners": false}]);
+        for (line, expected) in [
+            ("owner get north", json!({"usage": {"campaigns": 1, "booked_micros": 50_000_000 + ADJUSTED_MICROS}})),
+            ("owner pay north 20.00 --reference invoice-1", json!({"repeated": true})),
+            ("adjust note-1 --owner north --charge 7.00 --reason again", json!({"repeated": true})),
+            ("opt-in show --owner north", json!({"selection": {"next_month": {"tracks": 2, "artists": 2}}})),
+            ("campaign get barred", json!({"campaign": {"barred_tracks": [{"track_id": "n-2"}]}})),
+            ("cluster settings", json!({"listener_cap": 300, "balance_after_ms": 3_600_000})),
+            ("feed status", json!({"readers": omitting})),
+        ] {
+            contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), &expected, line);
+        }
+    }
+}
+
 /// Reports, lift, change logs, blocks and access tokens read as they did with the released program.
-fn check_answers(cluster: &Cluster, sample: &Value) {
+fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     for (line, answer) in sample["answers"].as_object().expect("answers by command") {
         contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), answer, line);
     }
-    let total = json!({"billed": 68, "spent_micros": 68_000, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
+    let spent = 68_000 + if level >= 5 { ADJUSTED_MICROS } else { 0 };
+    let total = json!({"billed": 68, "spent_micros": spent, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
     contains(&cluster.json(0, &["report"])["total"], &total, "the report");
     let capped = json!({
         "spec": {"daily_cap_micros": 2_000_000_000_000_u64, "time_zone": "Europe/Stockholm"},
@@ -147,7 +169,8 @@ fn check_answers(cluster: &Cluster, sample: &Value) {
 fn check_feed(cluster: &Cluster, level: u32) {
     let rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
     let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
-    assert_eq!(["billing", "reversal", "change"].map(count), [68, 1, 12]);
+    let counts = if level >= 5 { [68, 1, 17, 1] } else { [68, 1, 12, 0] };
+    assert_eq!(["billing", "reversal", "change", "adjustment"].map(count), counts);
     let expected = feed_rows(&std::fs::read(sample_file(level, "feed.jsonl")).expect("the sample has a feed"));
     contains(&rows.into(), &expected.into(), "the feed");
 }

@@ -209,6 +209,7 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
     let defaults = json!({
         "configuration": configuration,
         "cluster_settings": json_of(&cluster, "cluster settings"),
+        "terms": json_of(&cluster, "owner set-terms --default")["owner"]["terms"],
         "campaign": json_of(&cluster, create)["campaign"]["spec"],
     });
     let released: Value = serde_json::from_str(&read_record("defaults.json")).expect("JSON");

@@ -149,7 +149,7 @@ fn name_of(command: &Command) -> &'static str {
 #[test]
 fn recorded_logs_have_every_released_command_and_answer() {
     /// The names of [`name_of`], without those of commands that are not released yet.
-    const RELEASED_COMMANDS: usize = 24;
+    const RELEASED_COMMANDS: usize = 31;
     let (mut applied, mut refusals) = (BTreeSet::new(), BTreeSet::new());
     let (mut outcomes, mut grants) = (BTreeSet::new(), BTreeSet::new());
     for step in recorded_logs().values().flat_map(|log| &log.steps) {
@@ -165,7 +165,7 @@ fn recorded_logs_have_every_released_command_and_answer() {
     assert_eq!(outcomes, (1..=OutcomeStatus::Reversed as i32).collect());
     assert_eq!(grants, (1..=GrantStatus::Invalid as i32).collect());
     // Nobody knows two names with the same hash.
-    let possible = (0..=Refusal::RequestReused as i32).filter(|refusal| *refusal != Refusal::NameCollision as i32);
+    let possible = (0..=Refusal::Fenced as i32).filter(|refusal| *refusal != Refusal::NameCollision as i32);
     assert_eq!(refusals, possible.collect());
 }
 

@@ -56,6 +56,7 @@ try_slot() { score "$1" --slots 1 | pick '"".join(placement["token"] for placeme
 try_offer() { score "$1" --offers --arm 7 | pick '"".join(offer["quote"] for offer in it["offers"])'; }
 slot() { first_of try_slot "$1"; }
 claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
+barred_tracks() { andante campaign get "$1" | pick 'it["campaign"].get("barred_tracks", "")'; }
 all_closed() { andante campaign get "$1" | pick '"" if it["campaign"]["ledger"]["open_allowances"] else "closed"'; }
 
 # Runs a command about one token, and checks the status in its answer. The status of a late play ends with _LATE.
@@ -64,7 +65,7 @@ expect() {
     status=$(andante "${@:2}" | pick '"".join(r["status"] + ("_LATE" if r.get("late") else "") for r in it["results"])')
     [ "$status" = "$1" ] || { echo "$status instead of $1 from: ${*:2}" >&2 && return 1; }
 }
-stream() { expect "$1" outcome "$2" --kind stream --stream-ms 60000; }
+stream() { expect "$1" outcome "$2" --kind stream --stream-ms 60000 "${@:3}"; }
 
 # In the first run, allowances close and are forgotten soon, so that their tokens move to the campaign's tail.
 start --set settings.allowance_life_max_ms=10000
@@ -105,14 +106,40 @@ create gone --owner label
 quietly campaign delete gone --request-id gone
 
 create capped --owner label --display-name "Spring Single" --daily-cap 1000000.00 --time-zone Europe/Stockholm --hold-ms 3600000
-for _ in 1 2 3; do stream BILLED "$(claim capped --measures-lift)"; done
-held_out=$(claim capped --hold-out)
+for _ in 1 2 3; do stream BILLED "$(claim capped --hold-out-share 0.25)" --new-listener; done
+held_out=$(claim capped --hold-out --hold-out-share 0.25)
 stream RECORDED "$held_out"
-expect RECORDED outcome "$(claim capped --hold-out)" --kind skip --stream-ms 1000 --last
+expect RECORDED outcome "$(claim capped --hold-out --hold-out-share 0.25)" --kind skip --stream-ms 1000 --last
 quietly campaign update capped --daily-cap 2000000.00
 quietly campaign pause capped
 quietly track block u-running --reason "rights dispute"
 bound=$(andante access token create indie --role reader --owner indie | pick 'it["token"]')
+
+# The owner `north` has terms, credit, a block, tracks in the register, an opt-in, and a campaign with a barred track.
+cat >tracks.csv <<'CSV'
+track_id,title,artist,isrc,owner,eligible,ineligible_reason
+n-1,Midnight Sun,Åsa Lind,SEABC2700001,north,yes,
+n-2,Low Tide,Åsa Lind,SEABC2700002,north,yes,
+n-3,Drift,Bo Ek,SEABC2700003,north,yes,
+n-4,Echo,Bo Ek,SEABC2700004,north,no,sample not cleared
+CSV
+quietly track import tracks.csv
+quietly cluster settings --set listener_cap=300 --set listener_cost_limit=0.5 --set balance_after_ms=1h
+quietly owner set-terms --default --set min-price=0.005
+quietly owner set-terms north --set own-tracks-only=true --set max-opt-in-tracks=10
+quietly owner set-credit north 100.00
+quietly owner pay north 20.00 --reference invoice-1
+quietly campaign create barred --owner north --track n-1,n-2 --end +365d --budget 50.00 --price 0.02
+quietly campaign pause barred
+printf 'track_id,owner\nn-2,south\n' >moved.csv
+quietly track import moved.csv
+first_of barred_tracks barred >/dev/null
+quietly opt-in set --track n-1 --owner north --markets SE --yes
+quietly opt-in add --track n-3 --owner north --from next-month --yes
+quietly track block n-4 --owner north --reason "not cleared"
+quietly owner suspend south --reason "invoice overdue"
+quietly access token create eraser --role privacy
+quietly feed read anonymous --omit-listeners
 stop TERM
 
 # The last run ends with a crash, so its commands may be only in the log.
@@ -120,11 +147,13 @@ start
 stream BILLED "$(slot running)"
 stream BILLED_LATE "$late"
 expect REVERSED reverse "$reversed" --reason fraud
+quietly adjust note-1 --owner north --charge 7.00 --reason "lost plays"
 andante campaign list >campaigns.json
 andante feed read invoices --peek >"$sample.feed.jsonl"
 reads=(
     "report --by day --campaign capped" "report --by campaign,track" "report --by arm" "lift capped"
-    "campaign changes capped" "track blocked" "access token list"
+    "campaign changes capped" "track blocked" "access token list" "track blocked --with-owners" "track list" "owner list"
+    "report --campaign capped --audience" "feed listener anna"
 )
 for i in "${!reads[@]}"; do
     read -ra words <<<"${reads[i]}"

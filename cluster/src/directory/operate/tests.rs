@@ -29,6 +29,7 @@ use crate::{
 mod few_nodes;
 mod random;
 mod rebalance;
+mod recorded;
 mod requested;
 
 const TIMEOUT_MS: u64 = 60_000;
@@ -45,6 +46,7 @@ struct World {
     voters: BTreeSet<NodeId>,
     /// Time that has passed beside the commands.
     waited_ms: u64,
+    log: Vec<recorded::Applied>,
 }
 
 impl World {
@@ -52,7 +54,7 @@ impl World {
     fn new(shards: u32, nodes: u64) -> Self {
         let (machine, watch) = DirectoryMachine::new();
         let (away, gone, voters) = Default::default();
-        let mut world = Self { machine, watch, index: 0, away, gone, voters, waited_ms: 0 };
+        let mut world = Self { machine, watch, index: 0, away, gone, voters, waited_ms: 0, log: Vec::new() };
         let cluster =
             ClusterRecord { cluster_id: vec![7; 16].into(), incarnation: 1, shard_count: shards, ..Default::default() };
         let node = NodeRecord { node_id: 1, address: "n:1".into(), feature_level: 3, ..Default::default() };
@@ -85,8 +87,9 @@ impl World {
 
     fn tell(&mut self, command: Command) -> Reply {
         self.index += 1;
-        let command = DirectoryCommand { command: Some(command) }.encode_to_vec();
-        let reply = self.machine.apply(self.index, &command.into());
+        let command = Bytes::from(DirectoryCommand { command: Some(command) }.encode_to_vec());
+        let reply = self.machine.apply(self.index, &command);
+        self.log.push(recorded::Applied::new(self.index, command, reply.clone(), &self.machine));
         DirectoryReply::decode(reply).expect("decodes").reply.expect("set")
     }
 
