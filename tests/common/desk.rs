@@ -16,6 +16,13 @@ impl Desk {
         Self(Cluster::start(Setup::new(ANDANTE, 1, 2).with_args(args)))
     }
 
+    /// A node with the campaign that the programs in `tests/released_clients` expect.
+    pub(crate) fn for_released_clients() -> Self {
+        let desk = Self::with_args(&["--set", "settings.score_deadline_ms=60000"]);
+        desk.run("campaign create spring --owner label --track promoted --end +2h --budget 100000.00 --price 0.02");
+        desk
+    }
+
     pub(crate) fn path(&self, name: &str) -> String {
         self.0.dir().join(name).display().to_string()
     }

@@ -3,6 +3,9 @@
 //!
 //! If one of these tests fails, change the program back. The records are never generated again.
 
+#[path = "../released_clients/version_0_5.rs"]
+mod version_0_5;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -17,6 +20,7 @@ use clap::{Arg, ArgAction};
 use serde_json::{Value, json};
 
 use crate::{
+    common::desk::Desk,
     formats::{RELEASED_LEVEL, contains},
     pages::repository,
 };
@@ -263,6 +267,12 @@ fn the_program_and_its_node_name_their_version_level_and_commit() {
     assert!(text("server info").starts_with(&format!("version   {described}")), "{}", text("server info"));
     let info = json!({"version": version, "feature_level": FEATURE_LEVEL, "commit": commit});
     contains(&json_of(&cluster, "server info"), &info, "server info");
+}
+
+#[test]
+fn a_program_for_the_released_rust_client_still_works() {
+    let desk = Desk::for_released_clients();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_5::run(&desk.0.addresses()[0]));
 }
 
 #[test]

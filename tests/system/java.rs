@@ -6,7 +6,7 @@ use andante_testkit::skip::or_skip;
 
 use crate::{
     clients::Nodes,
-    common::{files, repository, succeed},
+    common::{desk::Desk, files, repository, succeed},
 };
 
 /// The libraries in `/usr/share/java` that gRPC and the generated code need.
@@ -104,6 +104,12 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
     let rankings = repository("src/client/tests/rankings.tsv");
     assert_eq!(succeed(classes.program("Slates").arg(rankings)).as_deref(), Ok("passed"));
+
+    let released = repository("tests/released_clients/Version05.java");
+    classes.compile(&STRICT, &[released]).expect("a program for the released client compiles");
+    let desk = Desk::for_released_clients();
+    assert_eq!(succeed(classes.program("Version05").args(desk.0.addresses())).as_deref(), Ok("passed"));
+    drop(desk);
 
     let mut nodes = Nodes::start();
     let example = classes.folder.path().join("Example.java");

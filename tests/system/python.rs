@@ -10,7 +10,7 @@ use andante_testkit::skip::or_skip;
 
 use crate::{
     clients::{Nodes, python_environment},
-    common::{ANDANTE, files, repository, succeed},
+    common::{ANDANTE, desk::Desk, files, repository, succeed},
 };
 
 const SERVICE_CONFIG: &str = "src/client/service-config.json";
@@ -58,6 +58,14 @@ fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
     let variables = plain.get_envs().filter_map(|(name, value)| Some((name, value?)));
     succeed(unittest(&python, &["live"]).envs(variables)).unwrap_or_else(|problems| panic!("{problems}"));
     nodes.fail_over(Command::new(&python).arg(repository("tests/python/load.py")));
+}
+
+#[test]
+fn a_program_for_the_released_python_client_still_works() {
+    let Some(python) = or_skip("a_program_for_the_released_python_client_still_works", install()) else { return };
+    let desk = Desk::for_released_clients();
+    let program = repository("tests/released_clients/version_0_5.py");
+    assert_eq!(succeed(Command::new(python).arg(program).args(desk.0.addresses())).as_deref(), Ok("passed"));
 }
 
 #[test]
