@@ -46,7 +46,7 @@
 //!   The directory also holds the currency, the blocked tracks, and access tokens that are bound to owners or can only read
 //!   ([`LABEL_ACCESS`]). It checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
 //!   this level.
-//! - **5** This level is not released yet, so its content may still change. The replicas of a shard compare their digests.
+//! - **5** The replicas of a shard compare their digests.
 //!   The directory holds the settings that limit what promotion costs listeners ([`ALLOCATION`]). In the book:
 //!   - Lift by share ([`LIFT_BY_SHARE`]): a measured token names its claim's hold-out share, and its stream counts until
 //!     its late window ends. The outcomes need no check of their own, because they take both facts from the token. A
@@ -73,6 +73,8 @@
 //!   certificate authority can be replaced ([`NEW_AUTHORITY`]).
 //!   The directory also holds the settings for automatic balancing ([`BALANCING`]), and checks for itself that serve-only
 //!   nodes wait for this level.
+//! - **6** This level is not released yet, so its content may still change. Nodes tell each other their verified time,
+//!   which needs no check because older programs ignore it.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -95,7 +97,7 @@ use andante_cluster::directory::Directory;
 use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;

@@ -45,6 +45,7 @@ type Release = (u32, &'static str);
 const LEVEL_2: Release = (2, "0ab7525");
 const LEVEL_3: Release = (3, "ab470e4");
 const LEVEL_4: Release = (4, "7b7ca60");
+const LEVEL_5: Release = (5, "9ed5d62");
 const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
@@ -384,7 +385,9 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
             ranker.use_mixed_cluster(i);
             until("the last hour to name the older nodes", || {
                 let activity = String::from_utf8(new_command(&cluster, &["cluster", "activity"]).stdout).ok()?;
-                (activity.matches("runs an older version").count() == 2 - i).then_some(())
+                // Programs from level 5 on record their last hour.
+                let silent = if released_level < 5 { 2 - i } else { 0 };
+                (!activity.is_empty() && activity.matches("runs an older version").count() == silent).then_some(())
             });
         }
     }
@@ -431,6 +434,16 @@ fn a_held_upgrade_from_level_3_can_go_back_until_it_is_finalized() {
 #[test]
 fn a_held_upgrade_from_level_4_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_4, true);
+}
+
+#[test]
+fn the_program_of_level_5_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_5, false);
+}
+
+#[test]
+fn a_held_upgrade_from_level_5_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_5, true);
 }
 
 #[test]
