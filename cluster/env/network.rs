@@ -55,7 +55,8 @@ impl Network for TcpNetwork {
         let mut error = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
         for address in lookup_host(addr).await? {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+            // Some systems refuse this option before the connection exists. Ordinary packets may still get through.
+            drop(socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES));
             match socket.connect(address).await {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;

@@ -4,10 +4,9 @@ use std::{
     ffi::OsString,
     fs::OpenOptions,
     io::{Read as _, Write as _},
-    net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Output, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
@@ -21,6 +20,7 @@ pub use crate::until::{PATIENCE, until};
 use crate::{
     inject::{show, signal},
     machine::Permit,
+    ports::Ports,
 };
 
 /// The timeout of one request for a node's readiness, metrics or status.
@@ -86,9 +86,10 @@ pub struct Member {
     pub http: SocketAddr,
     /// The address for the other nodes.
     pub peer: SocketAddr,
+    /// The node's three ports, followed by spare ones.
+    pub ports: Ports,
     log: PathBuf,
     child: Option<Child>,
-    _reservation: UdpSocket,
 }
 
 impl Member {
@@ -161,23 +162,6 @@ impl Member {
     }
 }
 
-/// Picks a loopback address for one node, whose ports are then free at every start.
-///
-/// All of 127/8 belongs to this machine. A process never picks an address twice, and the returned socket keeps other
-/// test processes from picking it.
-fn reserve_address() -> (Ipv4Addr, UdpSocket) {
-    const FIRST: u32 = Ipv4Addr::new(127, 64, 0, 0).to_bits();
-    const ADDRESSES: u32 = 1 << 23;
-    const PER_PROCESS: u32 = 1 << 10;
-    static PICKED: AtomicU32 = AtomicU32::new(0);
-    let pick = |_| {
-        let number = std::process::id().wrapping_mul(PER_PROCESS).wrapping_add(PICKED.fetch_add(1, Ordering::Relaxed));
-        let ip = Ipv4Addr::from_bits(FIRST + number % ADDRESSES);
-        Some((ip, UdpSocket::bind((ip, 7400)).ok()?))
-    };
-    (0..PER_PROCESS).find_map(pick).expect("a free address in 127/8")
-}
-
 /// The nodes of one cluster. Dropping it kills them and removes their data.
 #[derive(Debug)]
 pub struct Cluster {
@@ -225,19 +209,20 @@ impl Cluster {
     /// Prepares one more node without starting it, and returns its position. If the cluster was started with several
     /// nodes, the new one joins them.
     pub fn add(&mut self) -> usize {
-        let (i, (ip, reservation)) = (self.members.len(), reserve_address());
+        let i = self.members.len();
+        let ports = Ports::reserve();
         self.members.push(Member {
             binary: self.setup.binary.clone(),
             args: [&self.setup.args[..], self.setup.args_of.get(i).map_or(&[], Vec::as_slice)].concat(),
             env: Vec::new(),
             wrapper: Vec::new(),
             data_dir: self.dir.path().join(format!("node-{i}")),
-            grpc: (ip, 7400).into(),
-            http: (ip, 7401).into(),
-            peer: (ip, 7402).into(),
+            grpc: ports.address(0),
+            http: ports.address(1),
+            peer: ports.address(2),
             log: self.dir.path().join(format!("node-{i}.log")),
             child: None,
-            _reservation: reservation,
+            ports,
         });
         i
     }

@@ -5,6 +5,7 @@ pub mod campaign;
 pub mod cluster;
 pub mod inject;
 mod machine;
+pub mod ports;
 pub mod served;
 pub mod skip;
 pub mod trio;

@@ -1,5 +1,4 @@
 //! `andante backup create` against a cluster that does not answer.
-#![cfg(target_os = "linux")]
 
 use std::{
     io::{BufRead as _, BufReader},

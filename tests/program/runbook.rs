@@ -17,7 +17,10 @@ use crate::pages;
 use serde_json::Value;
 
 use crate::pages::PAGES;
-use andante_testkit::cluster::{Cluster, Member, PATIENCE, Setup, until};
+use andante_testkit::{
+    cluster::{Cluster, Member, PATIENCE, Setup, until},
+    ports::Ports,
+};
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 
@@ -120,7 +123,7 @@ impl<'a> Place<'a> {
     fn instead_of(mut self, node: &Member) -> Self {
         let addresses = [("ANDANTE_GRPC", node.grpc), ("ANDANTE_HTTP", node.http), ("ANDANTE_PEER", node.peer)];
         self.environment.extend(addresses.map(|(variable, address)| (variable, address.to_string())));
-        self.names.push(("127.0.0.1".to_owned(), node.grpc.ip().to_string()));
+        self.names.extend(addresses_of("127.0.0.1", node));
         self
     }
 
@@ -178,6 +181,12 @@ impl<'a> Place<'a> {
         }
         Ok(())
     }
+}
+
+/// The manual's addresses on a host, each with the node's real one.
+fn addresses_of(host: &str, node: &Member) -> Vec<(String, String)> {
+    let pair = |offset| (format!("{host}:{}", 7400 + offset), node.ports.address(offset).to_string());
+    (0..Ports::COUNT).map(pair).collect()
 }
 
 /// Where shells find the program.
@@ -239,7 +248,7 @@ fn the_examples_come_true() {
     let positions = [1, 2, 3].map(position);
     let names: Vec<(String, String)> = (1..)
         .zip(positions)
-        .map(|(node, i)| (format!("node-{node}.example"), cluster.members[i].grpc.ip().to_string()))
+        .flat_map(|(node, i)| addresses_of(&format!("node-{node}.example"), &cluster.members[i]))
         .collect();
     let dir = cluster.dir().to_owned();
     let campaign = ["--owner", "northlight", "--track", "nl-01", "--end", "+2h", "--request-id", "spring"];
@@ -324,12 +333,8 @@ fn the_examples_of_operations_come_true() {
         cluster.members.iter().position(|member| *address == *member.peer.to_string()).expect("one of ours")
     };
     let [third, fourth] = [3, 4].map(position);
-    let names: Vec<(String, String)> = nodes
-        .iter()
-        .map(|node| {
-            let host = node["address"].as_str().expect("an address").trim_end_matches(":7402").to_owned();
-            (format!("node-{}.example", node["node"]), host)
-        })
+    let names: Vec<(String, String)> = (1..=4)
+        .flat_map(|node| addresses_of(&format!("node-{node}.example"), &cluster.members[position(node)]))
         .collect();
     let dir = cluster.dir().to_owned();
     let place = |cluster: &Cluster| {

@@ -3,7 +3,6 @@
 use std::{
     ffi::OsStr,
     fs,
-    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -25,18 +24,6 @@ const NAMED: usize = 2;
 pub(crate) struct Nodes {
     cluster: Cluster,
     token: String,
-    _port_reservation: UdpSocket,
-}
-
-/// Picks a port of `localhost`. The returned socket keeps other tests from picking the same one. The port lies below
-/// those that the system gives to outgoing connections, so it stays free while its node is down.
-fn reserve_port() -> (SocketAddr, UdpSocket) {
-    let reserve = |port: u16| {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let reservation = UdpSocket::bind(address).ok()?;
-        TcpListener::bind(address).is_ok().then_some((address, reservation))
-    };
-    (17_400..17_500).find_map(reserve).expect("a free port")
 }
 
 impl Nodes {
@@ -50,15 +37,13 @@ impl Nodes {
         let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
         printed(&[&campaign[..], &money].concat());
 
-        let (address, reservation) = reserve_port();
-        cluster.members[NAMED].grpc = address;
         for i in 0..3 {
             cluster.kill(i);
             cluster.members[i].args.extend(["--tls", "on", "--auth", "on"].map(str::to_owned));
         }
         (0..3).for_each(|i| cluster.run(i));
         (0..3).for_each(|i| cluster.until_ready(i));
-        Self { cluster, token, _port_reservation: reservation }
+        Self { cluster, token }
     }
 
     fn addresses(&self) -> Vec<String> {

@@ -76,13 +76,13 @@ fn a_copy_of_a_node_is_named() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 2));
     cluster.until_healthy();
     assert!(cluster.terminate(2).success());
-    let (copy, ip) = (cluster.dir().join("copy"), cluster.members[2].grpc.ip());
+    let copy = cluster.dir().join("copy");
     let copied = Command::new("cp").arg("-a").arg(&cluster.members[2].data_dir).arg(&copy).status();
     assert!(copied.is_ok_and(|status| status.success()));
     cluster.run(2);
     cluster.until_ready(2);
 
-    let [grpc, http, peer] = [7500, 7501, 7502].map(|port| format!("{ip}:{port}"));
+    let [grpc, http, peer] = [3, 4, 5].map(|spare| cluster.members[2].ports.address(spare).to_string());
     let mut node = node(&copy, &["--grpc", &grpc, "--http", &http, "--peer", &peer]);
     let mut clone = Killed(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts"));
     named(&cluster, "troubles", "has a copy of its data and is refused", JOIN);
