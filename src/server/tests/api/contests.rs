@@ -6,30 +6,33 @@ use andante_api::v1;
 
 use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
 
-/// Placements of each campaign for one track, after all of them had their first one.
+/// Placements of each campaign for one track, after all of them had their first one. They get that for a track of
+/// their own, because a campaign may never win the shared one.
 async fn shares(served: &Served, campaigns: &[&str], placements: u32) -> BTreeMap<String, u32> {
     let mut client = served.score();
-    let mut place = async || {
-        let answer = client.score(score_request("shared", 1)).await.expect("scores").into_inner();
-        answer.placements.into_iter().next().map(|placement| placement.campaign)
-    };
-    let counted = async {
-        let mut seen = BTreeMap::new();
-        while seen.len() < campaigns.len() {
-            seen.extend(place().await.map(|campaign| (campaign, 0)));
-        }
-        while seen.values().sum::<u32>() < placements {
-            if let Some(campaign) = place().await {
-                *seen.entry(campaign).or_default() += 1;
+    let mut place = async |track: &str| {
+        let placed = async {
+            loop {
+                let mut answer = client.score(score_request(track, 1)).await.expect("scores").into_inner();
+                if let Some(placement) = answer.placements.pop() {
+                    return placement.campaign;
+                }
             }
-        }
-        seen
+        };
+        tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
     };
-    tokio::time::timeout(2 * TIMEOUT, counted).await.expect("placements")
+    let mut seen = BTreeMap::new();
+    for campaign in campaigns {
+        seen.insert(place(campaign).await, 0);
+    }
+    for _ in 0..placements {
+        *seen.entry(place("shared").await).or_default() += 1;
+    }
+    seen
 }
 
 async fn create(served: &Served, name: &str, price_micros: u64) {
-    let track_ids = vec!["shared".into()];
+    let track_ids = vec!["shared".into(), name.into()];
     // More than any traffic here could spend.
     let budget_micros = 1_000_000_000 * price_micros;
     served.create(v1::CampaignSpec { track_ids, budget_micros, price_micros, ..spec(name) }).await;
