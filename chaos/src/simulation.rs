@@ -44,6 +44,9 @@ const PROPAGATED_MS: u64 = 10_000;
 const HEALS_WITHIN_RUN_MS: u64 = 10_000;
 /// Time for ticks, elections and syncs, added to the longest lifetime of an allowance.
 const SLACK_MS: u64 = 20_000;
+/// The architecture page allows a quiet follower to report its last traffic 50 seconds late. The leader may then keep a
+/// standby allowance for as long again. This is not the product's constant, so that a fault there cannot extend it.
+const UNREPORTED_MS: u64 = 2 * 50_000;
 
 /// Plays a plan. What nodes keep beside their disks lies below `root` meanwhile.
 pub fn run(plan: &Plan, root: &Path) -> Report {
@@ -231,8 +234,6 @@ impl Run {
         self.world.enter(Stage::Quiet);
         let plan = self.world.plan.clone();
         let settings = &plan.settings;
-        // A quiet follower reports its last traffic late, and the leader then keeps a standby allowance for as long again.
-        let unreported_ms = 2 * andante_campaign::controller::schedule::quiet_ms(u64::MAX, 1, u64::MAX);
         let returned_ms = settings.allowance_life_max_ms
             + plan.load.hold_ms
             + settings.skew_margin_ms
@@ -244,8 +245,8 @@ impl Run {
         let (standby_ms, only_standbys) = (10 * traffic_ms, |world: &World| only_standbys_open(world, traffic_ms));
         if self.until(returned_ms, "all operations had ended", no_operations)
             && self.until(returned_ms, "the replicas were spread over the zones again", is_spread_again)
-            && self.until(returned_ms + unreported_ms, "all money that was set aside had returned", only_standbys)
-            && self.until(returned_ms + unreported_ms + standby_ms, "the standby allowances had ended", nothing_open)
+            && self.until(returned_ms + UNREPORTED_MS, "all money that was set aside had returned", only_standbys)
+            && self.until(returned_ms + UNREPORTED_MS + standby_ms, "the standby allowances had ended", nothing_open)
             && self.finish_clients()
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
