@@ -6,28 +6,30 @@
 //! operator confirms it. A clock that differs from most other clocks is untrusted even without a step, because the node
 //! may have started with a wrong time.
 //!
-//! Purging deletes data for good, so it needs more than a trusted clock. A node that starts with a wrong clock, or a
-//! cluster whose clocks all jump together, cannot notice that. Purging therefore counts only the time that the node has
-//! measured itself, and gaps of up to an hour. Longer gaps count once an operator confirms the clock.
+//! Purging a campaign, dropping a key and returning credit cannot be undone, so they need more than a trusted clock. A
+//! cluster whose clocks all jump together cannot notice that. These decisions therefore use the *verified time*. It counts
+//! only the time that some node has measured, and gaps of up to an hour. Longer gaps count once an operator confirms the
+//! clock. A new node has measured nothing, so it has no verified time until another node tells it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
 };
 
 use andante_campaign::controller::schedule::Moment;
 use andante_cluster::{NodeId, env::Clock, mutant};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::settings::SettingsInForce;
 
 /// A reading of another node's clock is valid for this long, which covers several rounds of reading.
 const READING_MS: u64 = 10_000;
 
-/// The longest gap that counts towards purging without an operator's confirmation. It covers ordinary restarts.
+/// The longest gap that counts as verified without an operator's confirmation. It covers ordinary restarts.
 const GAP_MAX_MS: u64 = 3_600_000;
 
 /// A statement can be final two hours after its last day has ended in every time zone. A clock that is less far behind
@@ -58,6 +60,19 @@ pub fn majority(own_ms: i64, others_ms: impl IntoIterator<Item = i64>, voters: u
     }
 }
 
+/// What another node says about the verified time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Witness {
+    /// It has verified this time, in UTC milliseconds.
+    Verified(u64),
+    /// It has no verified time yet.
+    New,
+    /// Its program does not tell the verified time.
+    OlderProgram,
+    /// It did not answer.
+    Silent,
+}
+
 /// Another node's wall clock.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
@@ -74,8 +89,10 @@ pub struct NodeClock {
     offset_ms: AtomicI64,
     /// The same by the median of the cluster's clocks, as of the last comparison.
     agreed_offset_ms: AtomicI64,
-    /// The purge time minus monotonic milliseconds.
-    purge_offset_ms: AtomicI64,
+    /// The verified time minus monotonic milliseconds, once it is known.
+    verified_offset_ms: watch::Sender<Option<i64>>,
+    /// The time that counts as verified if no other node knows one.
+    assumed_ms: AtomicU64,
     /// The source of the skew margin.
     settings: SettingsInForce,
     trusted: AtomicBool,
@@ -86,9 +103,16 @@ impl NodeClock {
     /// Starts from the wall clock of `source`; `settings` contain the skew margin.
     pub fn new(source: Arc<dyn Clock>, settings: SettingsInForce) -> Self {
         let offset = source.now_ms() as i64 - (source.monotonic_micros() / 1_000) as i64;
-        let [offset_ms, agreed_offset_ms, purge_offset_ms] = [offset; 3].map(AtomicI64::new);
-        let (trusted, readings) = (AtomicBool::new(true), Mutex::default());
-        Self { source, offset_ms, agreed_offset_ms, purge_offset_ms, settings, trusted, readings }
+        Self {
+            assumed_ms: AtomicU64::new(source.now_ms()),
+            source,
+            offset_ms: AtomicI64::new(offset),
+            agreed_offset_ms: AtomicI64::new(offset),
+            verified_offset_ms: watch::Sender::new(None),
+            settings,
+            trusted: AtomicBool::new(true),
+            readings: Mutex::default(),
+        }
     }
 
     fn margin_ms(&self) -> u64 {
@@ -152,25 +176,57 @@ impl NodeClock {
         self.trusted.load(Ordering::Relaxed)
     }
 
-    /// Continues from the purge time that an earlier start has stored.
-    pub fn resume_purge_time(&self, stored_ms: u64) {
-        let stored_ms = i64::try_from(stored_ms).unwrap_or(i64::MAX / 2);
-        self.purge_offset_ms.store(stored_ms - self.monotonic_ms() as i64, Ordering::Relaxed);
+    /// Raises the verified time to one that an earlier start or another node has verified.
+    pub fn verify(&self, verified_ms: u64) {
+        let offset_ms = i64::try_from(verified_ms).unwrap_or(i64::MAX / 2) - self.monotonic_ms() as i64;
+        self.verified_offset_ms.send_modify(|known| *known = (*known).max(Some(offset_ms)));
     }
 
-    /// Returns the time by which campaigns are purged, in UTC milliseconds. It advances with the monotonic clock. If it
-    /// lags the node's time by at most an hour, this call moves it forward to that time.
-    pub fn purge_time_ms(&self) -> u64 {
-        if self.unverified_ms() == 0 {
-            self.purge_offset_ms.fetch_max(self.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+    /// Sets the time that counts as verified if no other node knows one. By default, that is the time of the start.
+    pub fn assume(&self, assumed_ms: u64) {
+        self.assumed_ms.store(assumed_ms, Ordering::Relaxed);
+    }
+
+    /// Learns the verified time from all other nodes that can hold shards.
+    pub fn learn_verified(&self, others: &[Witness]) {
+        for other in others {
+            if let Witness::Verified(verified_ms) = *other {
+                self.verify(verified_ms.min(self.agreed_ms()));
+            }
         }
-        self.at_offset(&self.purge_offset_ms)
+        let nobody_will_tell = others.contains(&Witness::OlderProgram) || !others.contains(&Witness::Silent);
+        if nobody_will_tell && self.verified_ms().is_none() {
+            self.verify(self.assumed_ms.load(Ordering::Relaxed));
+        }
     }
 
-    /// How much of the node's time does not count towards purging.
+    /// The verified time in UTC milliseconds, if it is known. It advances with the monotonic clock, and is never after
+    /// [`NodeClock::agreed_ms`].
+    pub fn verified_ms(&self) -> Option<u64> {
+        Some(self.measured_ms()?.min(self.agreed_ms()))
+    }
+
+    /// The verified time as it is stored for the next start. A clock that is behind does not lower it. If it lags the
+    /// node's time by at most an hour, this call moves it forward to that time.
+    pub fn measured_ms(&self) -> Option<u64> {
+        if self.unverified_ms() == 0 {
+            let offset_ms = self.offset_ms.load(Ordering::Relaxed);
+            self.verified_offset_ms.send_modify(|known| *known = (*known).max(Some(offset_ms)));
+        }
+        let offset_ms = (*self.verified_offset_ms.borrow())?;
+        Some(self.monotonic_ms().saturating_add_signed(offset_ms))
+    }
+
+    /// Waits until the verified time is known, and returns it.
+    pub async fn until_verified(&self) -> u64 {
+        drop(self.verified_offset_ms.subscribe().wait_for(Option::is_some).await);
+        self.verified_ms().expect("a verified time stays known")
+    }
+
+    /// How much of the node's time is not verified. Without a verified time, that is all of it.
     pub fn unverified_ms(&self) -> u64 {
-        let gap_ms =
-            self.offset_ms.load(Ordering::Relaxed).saturating_sub(self.purge_offset_ms.load(Ordering::Relaxed));
+        let Some(verified_offset_ms) = *self.verified_offset_ms.borrow() else { return self.now_ms() };
+        let gap_ms = self.offset_ms.load(Ordering::Relaxed).saturating_sub(verified_offset_ms);
         u64::try_from(gap_ms).ok().filter(|gap_ms| *gap_ms > GAP_MAX_MS && !mutant!(PurgeTrustsClock)).unwrap_or(0)
     }
 
@@ -234,7 +290,7 @@ impl NodeClock {
             return Err(wall);
         }
         self.offset_ms.fetch_add(self.drift_ms(), Ordering::Relaxed);
-        self.purge_offset_ms.store(self.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.verified_offset_ms.send_replace(Some(self.offset_ms.load(Ordering::Relaxed)));
         self.trusted.store(true, Ordering::Relaxed);
         Ok(wall)
     }
@@ -242,8 +298,6 @@ impl NodeClock {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
-
     use super::*;
     use crate::settings::{ClusterSettings, VersionedSettings};
 
@@ -384,12 +438,47 @@ mod tests {
         let stored_ms = 1_000_000;
         for (gap_ms, unverified_ms) in [(GAP_MAX_MS, 0), (GAP_MAX_MS + 1, GAP_MAX_MS + 1)] {
             let (hands, clock) = clock_at(stored_ms + gap_ms);
-            clock.resume_purge_time(stored_ms);
+            clock.verify(stored_ms);
             hands.pass(500);
-            assert_eq!((clock.unverified_ms(), clock.purge_time_ms()), (unverified_ms, clock.now_ms() - unverified_ms));
+            assert_eq!(
+                (clock.unverified_ms(), clock.verified_ms().unwrap()),
+                (unverified_ms, clock.now_ms() - unverified_ms)
+            );
             clock.confirm(clock.now_ms()).expect("the clocks agree");
-            assert_eq!((clock.unverified_ms(), clock.purge_time_ms()), (0, clock.now_ms()));
+            assert_eq!((clock.unverified_ms(), clock.verified_ms().unwrap()), (0, clock.now_ms()));
         }
+    }
+
+    #[test]
+    fn a_new_node_takes_its_verified_time_from_the_others_if_any_of_them_has_one() {
+        use Witness::{New, OlderProgram, Silent, Verified};
+        let own_ms = 100 * GAP_MAX_MS;
+        for (others, expected) in [
+            (&[Verified(5), Verified(9), New, OlderProgram][..], Some(9)),
+            (&[Verified(own_ms - GAP_MAX_MS), Silent], Some(own_ms)),
+            (&[Verified(2 * own_ms)], Some(own_ms)),
+            (&[New, Silent], None),
+            (&[New, New], Some(7)),
+            (&[OlderProgram, Silent], Some(7)),
+            (&[], Some(7)),
+        ] {
+            let (_, clock) = clock_at(own_ms);
+            clock.assume(7);
+            clock.learn_verified(others);
+            assert_eq!(clock.verified_ms(), expected, "{others:?}");
+            assert_eq!(clock.unverified_ms(), own_ms - expected.unwrap_or(0), "{others:?}");
+        }
+    }
+
+    #[test]
+    fn a_long_gap_counts_if_another_node_has_measured_it() {
+        let (_, clock) = clock_at(100 * GAP_MAX_MS);
+        clock.verify(9);
+        clock.learn_verified(&[Witness::OlderProgram]);
+        clock.learn_verified(&[Witness::Verified(5)]);
+        assert_eq!(clock.verified_ms(), Some(9));
+        clock.learn_verified(&[Witness::Verified(clock.now_ms())]);
+        assert_eq!(clock.unverified_ms(), 0);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::{
     parts::{self, FIRST, TOKENS_PER_PART_MAX},
     proto,
 };
-use crate::{directory_setting, feature};
+use crate::{clock::NodeClock, directory_setting, feature};
 
 /// Most bytes of a token's name.
 pub const TOKEN_NAME_BYTES_MAX: usize = 40;
@@ -97,6 +97,7 @@ pub struct Access {
     pub(super) host: Arc<Host>,
     pub(super) rng: Arc<dyn Rng>,
     pub(super) shown: Arc<ArcSwapOption<ShownCertificate>>,
+    clock: Arc<NodeClock>,
     table: Arc<ArcSwap<AccessTable>>,
     follower: AbortHandle,
 }
@@ -109,12 +110,12 @@ impl Drop for Access {
 
 impl Access {
     /// Reads the tokens and follows the directory from now on.
-    pub fn start(host: Arc<Host>, rng: Arc<dyn Rng>) -> Self {
+    pub fn start(host: Arc<Host>, clock: Arc<NodeClock>, rng: Arc<dyn Rng>) -> Self {
         let directory = host.directory();
         let table = Arc::new(ArcSwap::<AccessTable>::default());
         refresh(&table, &directory.borrow());
         let follower = tokio::spawn(follow(Arc::clone(&table), directory)).abort_handle();
-        Self { host, rng, shown: Arc::default(), table, follower }
+        Self { host, rng, shown: Arc::default(), clock, table, follower }
     }
 
     /// The certificate that the node shows to clients, if they connect with TLS.
@@ -164,8 +165,10 @@ impl Access {
         let info = check(new, token.id(), now_ms)?;
         let is_further = self.has_further_parts() && !info.roles.has(Role::Operator);
         let candidates = if is_further { parts::further(info.id).collect() } else { vec![FIRST] };
+        // A clock that has jumped ahead must not delete tokens as expired.
+        let verified_ms = now_ms.saturating_sub(self.clock.unverified_ms());
         for part in candidates {
-            match self.change(part, deadline, |tokens| add(tokens, &token, &info, now_ms)).await {
+            match self.change(part, deadline, |tokens| add(tokens, &token, &info, verified_ms)).await {
                 Err(AccessError::Full) => {}
                 added => return added.map(|()| (token, info)),
             }

@@ -182,8 +182,8 @@ impl<'a> Admission<'a> {
         let _turn = turn.map_err(|_| unchecked("too many other writes are waiting"))?;
         let mut was_fenced = false;
         for _ in 0..TRIES {
-            let reserve =
-                |record: &mut OwnerRecord| booking.reserve(record, node.verified_ms()).map_err(Unreserved::Short);
+            let now_ms = verified_ms(self.api, deadline).await?;
+            let reserve = |record: &mut OwnerRecord| booking.reserve(record, now_ms).map_err(Unreserved::Short);
             match Box::pin(owners::change(node.host(), owner, deadline, reserve)).await {
                 Ok(stamp) => match write(Some(stamp)).await {
                     Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) if was_fenced => {}
@@ -208,7 +208,7 @@ impl<'a> Admission<'a> {
     /// Tells whether a booking would fit after those that this call has foreseen before. It changes nothing.
     pub(super) async fn foresee(&self, booking: Option<Booking<'_>>, deadline: Instant) -> Result<(), ApiError> {
         let Some(booking) = booking else { return Ok(()) };
-        let (record, now_ms) = (record(self.api, &booking.new.owner), self.api.node.verified_ms());
+        let (record, now_ms) = (record(self.api, &booking.new.owner), verified_ms(self.api, deadline).await?);
         let mut foreseen = self.foreseen.lock().await;
         let booked = match foreseen.get(&record.name) {
             Some(booked) => *booked,
@@ -218,6 +218,12 @@ impl<'a> Admission<'a> {
         foreseen.insert(record.name, *after.as_ref().unwrap_or(&booked));
         after.map(drop).map_err(|reason| WriteError::Limited { reason }.into())
     }
+}
+
+/// The time by which credit returns.
+async fn verified_ms(api: &Api, deadline: Instant) -> Result<u64, WriteError> {
+    let verified = timeout_at(deadline, api.node.clock().until_verified()).await;
+    verified.map_err(|_| unchecked("this node is new, and no other node has told it the time yet"))
 }
 
 /// An owner's record as this node knows it.
@@ -232,15 +238,15 @@ pub(super) fn terms_of(api: &Api, owner: &OwnerRecord) -> Option<OwnerTerms> {
 
 /// What an owner has booked in the shards, without the writes that are under way.
 pub(super) async fn usage(api: &Api, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
-    let count = OwnerCount { at_ms: api.node.verified_ms(), ..OwnerCount::default() };
+    let count = OwnerCount { at_ms: verified_ms(api, deadline).await?, ..OwnerCount::default() };
     Ok(api.node.campaigns().count(record, count, deadline).await?.0.usage())
 }
 
 /// Counts what an owner has booked, and returns the rest of its reservations.
 pub(super) async fn recount(api: &Api, owner: &str, deadline: Instant) -> Result<(), WriteError> {
     let (host, campaigns) = (api.node.host(), api.node.campaigns());
-    let begin =
-        |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(api.node.verified_ms()), record.clone()));
+    let now_ms = verified_ms(api, deadline).await?;
+    let begin = |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(now_ms), record.clone()));
     let (count, record) = owners::change(host, owner, deadline, begin).await?;
     let shard_fence = campaigns.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
     let (count, spellings) = campaigns.count(&record, count, deadline).await.map_err(unchecked)?;

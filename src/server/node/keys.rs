@@ -55,8 +55,9 @@ pub(super) struct KeyLives {
 
 impl KeyLives {
     /// From a node's settings and the cluster's in force. No key is dropped while the latter are not confirmed.
-    pub(super) fn of(settings: &Settings, in_force: &SettingsInForce) -> Self {
-        let lives = Self::new(settings, in_force.get());
+    pub(super) fn of(settings: &Settings, in_force: &SettingsInForce, clock: &NodeClock) -> Self {
+        let mut lives = Self::new(settings, in_force.get());
+        lives.overlap_ms = lives.overlap_ms.saturating_add(clock.unverified_ms());
         if in_force.confirmed() { lives } else { Self { overlap_ms: u64::MAX, ..lives } }
     }
 

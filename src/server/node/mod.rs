@@ -14,7 +14,6 @@ mod keys;
 mod market_weeks;
 mod operations;
 mod peer_service;
-mod purge_time;
 mod restore;
 mod sampler;
 mod start;
@@ -23,6 +22,7 @@ mod stop;
 mod stored;
 mod tables;
 mod upgrade;
+mod verified_time;
 
 use async_recursion::async_recursion as boxed;
 use std::{
@@ -244,7 +244,7 @@ impl Node {
     /// See [`RotateError`].
     #[boxed]
     pub async fn rotate_token_keys(&self, deadline: Instant) -> Result<KeyRotation, RotateError> {
-        let lives = KeyLives::of(&self.settings, &self.cluster_settings);
+        let lives = KeyLives::of(&self.settings, &self.cluster_settings, &self.clock);
         keys::rotate(&self.host, &*self.rng, self.now_ms(), lives, deadline).await
     }
 
@@ -335,9 +335,9 @@ impl Node {
         self.clock.agreed_ms()
     }
 
-    /// Like [`Node::agreed_ms`], but without a jump of the clock while the node was down, until an operator confirms it.
-    pub(crate) fn verified_ms(&self) -> u64 {
-        self.clock.agreed_ms().min(self.clock.purge_time_ms())
+    /// The node's clock.
+    pub fn clock(&self) -> &NodeClock {
+        &self.clock
     }
 
     /// Confirms the wall clock for an operator, unless it differs from `expected_now_ms` by more than the margin. Sets

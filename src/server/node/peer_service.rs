@@ -147,6 +147,7 @@ impl RouterService for Handler {
             let lag = topology.own_lag();
             Ok::<_, Status>(v1::ReadVitalsResponse {
                 wall_ms: topology.clock.wall_ms(),
+                verified_ms: Some(topology.clock.verified_ms().unwrap_or(0)),
                 catalog_shards_behind: lag.shards_behind,
                 catalog_lag_entries: lag.entries,
                 cluster_incarnation: self.part(|parts| &parts.router)?.incarnation(),

@@ -27,8 +27,8 @@ use super::{
     keys::{self, KeyLives},
     market_weeks::{self, WeekRecorder},
     peer_service::{self, Parts},
-    purge_time,
     sampler::{self, Sampled},
+    verified_time,
 };
 use crate::{
     access::Access,
@@ -85,19 +85,17 @@ impl Node {
 
         let deadline = Instant::now() + START_TIMEOUT;
         let loaded = host.unless_fatal(load_from_directory(&env, &config, &host, deadline)).await;
-        let (cluster_settings, keys, access) = loaded.map_err(StartError::Fatal)??;
+        let (cluster_settings, clock, keys, access) = loaded.map_err(StartError::Fatal)??;
         metrics.set_cluster_settings(&cluster_settings.get());
         host.set_heal_after(cluster_settings.get().heal_after());
         host.set_balancing(cluster_settings.get().balancing());
 
-        let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
         let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
         let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
         let topology =
             Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone(), counters);
-        let latest_ms = topology.shards.iter().map(|shard| shard.book().shard_time_ms()).max().unwrap_or(0);
-        let purge_time =
-            purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;
+        verified_time::load(&topology, &*env.blocking, &config.data_dir).await;
+        let keep_time = verified_time::keep_stored(clock.clone(), env.blocking.clone(), config.data_dir.clone());
         recorder.begin(&info).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
@@ -128,7 +126,7 @@ impl Node {
             cluster_settings,
             supervisor,
             ticker,
-            tasks: vec![week_follower, purge_time, probe],
+            tasks: vec![week_follower, tokio::spawn(keep_time), probe],
             condition,
             recorder,
             access,
@@ -149,7 +147,8 @@ impl Node {
     /// Starts the tasks that record requests by market, follow the directory and sample metrics.
     fn start_tasks(&mut self, config: NodeConfig, blocking: Arc<dyn Blocking>) {
         let (settings, in_force) = (self.settings.clone(), self.cluster_settings.clone());
-        let lives = move || KeyLives::of(&settings, &in_force);
+        let clock = self.clock.clone();
+        let lives = move || KeyLives::of(&settings, &in_force, &clock);
         self.tasks.extend([
             self.week_recorder.clone().start(),
             tokio::spawn(self.topology.counters.clone().keep_saved()),
@@ -216,16 +215,17 @@ async fn load_from_directory(
     config: &NodeConfig,
     host: &Arc<Host>,
     deadline: Instant,
-) -> anyhow::Result<(SettingsInForce, TokenKeys, Arc<Access>)> {
+) -> anyhow::Result<(SettingsInForce, Arc<NodeClock>, TokenKeys, Arc<Access>)> {
     let cluster_settings = if config.feature_level >= CLUSTER_SETTINGS {
         SettingsInForce::new(cluster_settings::load_or_create(host, config.settings.cluster(), deadline).await?)
     } else {
         SettingsInForce::fixed(config.settings.cluster())
     };
     let keys = keys::load_or_create(host, &*env.rng, env.clock.now_ms(), deadline).await?;
-    let access = Arc::new(Access::start(host.clone(), env.rng.clone()));
+    let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
+    let access = Arc::new(Access::start(host.clone(), clock.clone(), env.rng.clone()));
     access.ensure_operator(&config.data_dir, &*env.rng, &env.blocking, env.clock.now_ms(), deadline).await?;
-    Ok((cluster_settings, keys, access))
+    Ok((cluster_settings, clock, keys, access))
 }
 
 /// Starts the node's supervisor and its ticker on `runtime`. All actors below the supervisor then run there too.

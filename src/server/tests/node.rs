@@ -1,5 +1,6 @@
 //! Nodes in one process on in-memory stores: requests and outcomes, with crashes and restarts in between.
 
+mod clocks;
 mod fixture;
 mod market_weeks;
 

@@ -15,12 +15,17 @@ use tokio::{
 };
 
 use super::{Topology, watch::WATCH_HEARTBEAT};
-use crate::peer::v1::{ListedCampaign, WatchCatalogResponse};
+use crate::{
+    clock::Witness,
+    peer::v1::{ListedCampaign, WatchCatalogResponse},
+};
 
 /// Timeout of the first sync's ReadIndex, and of a watch's first message.
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Clocks are read this often: a few times before a reading expires.
 const CLOCKS_EVERY: Duration = Duration::from_secs(2);
+/// A new node reads them this often, because its bookings wait for the verified time.
+const FIRST_CLOCKS_EVERY: Duration = Duration::from_millis(200);
 /// Between two ReadIndex calls of a replica that is not in sync yet.
 const SYNC_RETRY: Duration = Duration::from_millis(20);
 /// Between two tries to follow a replica.
@@ -59,17 +64,25 @@ async fn follow_clocks(topology: Arc<Topology>) {
         topology.links.forget(|node| directory.has_forgotten(node));
         let others: BTreeSet<_> = directory.nodes.keys().copied().filter(|node| *node != topology.me).collect();
         topology.clock.set_others(&others);
-        join_all(others.into_iter().map(|node| {
-            let topology = &topology;
-            async move {
-                let sent_ms = topology.clock.monotonic_ms();
-                if let Ok(vitals) = topology.links.vitals(node, Instant::now() + CLOCKS_EVERY).await {
-                    topology.clock.record_reading(node, vitals.wall_ms, sent_ms);
-                }
-            }
-        }))
-        .await;
-        sleep(CLOCKS_EVERY).await;
+        let unverified_ms = topology.clock.unverified_ms();
+        let witnesses = join_all(others.into_iter().map(|node| read_clock(&topology, node))).await;
+        topology.clock.learn_verified(&witnesses);
+        if topology.clock.unverified_ms() < unverified_ms {
+            // Campaigns may be due for purging now.
+            topology.shards.iter().for_each(|shard| shard.mark_due_dirty());
+        }
+        sleep(if topology.clock.verified_ms().is_some() { CLOCKS_EVERY } else { FIRST_CLOCKS_EVERY }).await;
+    }
+}
+
+async fn read_clock(topology: &Topology, node: NodeId) -> Witness {
+    let sent_ms = topology.clock.monotonic_ms();
+    let Ok(vitals) = topology.links.vitals(node, Instant::now() + CLOCKS_EVERY).await else { return Witness::Silent };
+    topology.clock.record_reading(node, vitals.wall_ms, sent_ms);
+    match vitals.verified_ms {
+        None => Witness::OlderProgram,
+        Some(0) => Witness::New,
+        Some(verified_ms) => Witness::Verified(verified_ms),
     }
 }
 

@@ -68,6 +68,7 @@ impl Stage {
         let leads = |now: &Leadership| matches!(now, Leadership::Leader { .. });
         host.leadership(SHARD).wait_for(leads).await.expect("leads");
         let clock = Arc::new(NodeClock::new(clock, cluster_settings.clone()));
+        clock.verify(clock.now_ms());
         let metrics = Arc::new(Metrics::new());
         let (leadership, news) = watch::channel(NO_LEADER);
         let args = ShardArgs {

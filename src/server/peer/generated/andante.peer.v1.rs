@@ -1125,6 +1125,9 @@ pub struct ReadVitalsResponse {
     /// The cluster incarnation that the node writes into its tokens.
     #[prost(uint32, tag = "4")]
     pub cluster_incarnation: u32,
+    /// The verified time in UTC milliseconds, or 0 if the node has none yet. Programs before feature level 6 leave it out.
+    #[prost(uint64, optional, tag = "5")]
+    pub verified_ms: ::core::option::Option<u64>,
 }
 /// Which shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
