@@ -32,7 +32,7 @@ pub type Dial = Arc<dyn Fn(NodeId) -> Option<Channel> + Send + Sync>;
 const SCORES_IN_FLIGHT: usize = 256;
 const TAKES_IN_FLIGHT: usize = 256;
 /// Bulk work and the calls of owners do not count here, so that they cannot shut out the feed. Each of their callers
-/// has a limit of its own.
+/// has a limit of its own. Further reads wait for a place.
 const READS_IN_FLIGHT: usize = 64;
 const VITALS_IN_FLIGHT: usize = 4;
 /// One at a time, and one more when the node stops.
@@ -298,6 +298,12 @@ impl Links {
                     let permit = timeout_at(deadline, job.read_permit(node)).await;
                     Either::Left(permit.map_err(|_| CallError::Deadline)?)
                 }
+                // One call reads many shards at once. If a single refusal failed it, every retry could fail in the same
+                // way. The admission of calls bounds the number of waiting reads.
+                None if call == PeerCall::Read => {
+                    let permit = timeout_at(deadline, peer.permits[call as usize].acquire()).await;
+                    Either::Right(permit.map_err(|_| CallError::Deadline)?.expect("the semaphore is never closed"))
+                }
                 None => Either::Right(peer.permits[call as usize].try_acquire().map_err(|_| CallError::Overloaded)?),
             };
             let channel = (self.dial)(node).ok_or(CallError::Unreachable)?;
@@ -448,6 +454,16 @@ mod tests {
         assert_eq!(links.vitals(3, soon()).await, Err(CallError::Unreachable), "an unknown node");
         let at_once = Instant::now() + Duration::from_millis(5);
         assert_eq!(links.score(2, v1::ScoreRequest::default(), at_once).await, Err(CallError::Deadline));
+    }
+
+    /// Five readers of the feed make this many reads if one node leads 16 shards.
+    #[tokio::test(start_paused = true)]
+    async fn reads_beyond_the_limit_wait_for_a_place() {
+        let (links, _) = links();
+        let reads = (0..READS_IN_FLIGHT + 16).map(|_| links.read(2, v1::ReadCampaignsRequest::default(), soon()));
+        for result in join_all(reads).await {
+            assert_eq!(result, Err(CallError::Refused), "this answer comes from the other node");
+        }
     }
 
     // The paused clock advances only when all tasks wait, so the deadline cannot pass before the first call arrives.
