@@ -14,6 +14,7 @@
 //! - [`security`]: mutual TLS between nodes, and tokens to join.
 //! - [`placement`]: decides where replicas and leaders go; pure functions.
 //! - [`peer`]: the transport between nodes.
+//! - [`tasks`]: the supervisor of a node's background tasks.
 //! - [`host`]: one node with all its shards.
 //! - [`mutant!`]: seeded bugs (in the crate `andante-machine`), compiled in only to test the tests.
 //!
@@ -36,6 +37,7 @@ mod proto;
 pub mod raft;
 pub mod report;
 pub mod security;
+pub mod tasks;
 
 pub use andante_machine::{
     BUCKETS, GroupId, Machine, MachineError, NodeId, Record, RecordChange, ShardId, bucket_of, ids, mutant, mutants,

@@ -228,7 +228,7 @@ async fn a_node_stops_when_the_consensus_of_one_of_its_groups_panics() {
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Published(reader.into()) };
 
     let env = env(MemoryStores::default());
-    let leading = Peers::new(&env, host.identity().cluster_id, 2, PeerSecurity::Plaintext);
+    let leading = Peers::new(&env, host.identity().cluster_id, 2, PeerSecurity::Plaintext, Default::default());
     leading.set_addresses(BTreeMap::from([(1, host.peer_addr().to_string())]), 2);
     let to = Peer { group, node: 1, member: Member::default() };
     let vote = Vote { leader_id: leader(100), committed: true };

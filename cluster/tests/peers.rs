@@ -194,7 +194,7 @@ impl Node {
         let env = env(wires.network(position(id)));
         let incoming = listen(&env).await;
         let address = incoming.local_addr().to_string();
-        let (peers, handler) = (Peers::new(&env, cluster, id, security), Arc::<Handler>::default());
+        let (peers, handler) = (Peers::new(&env, cluster, id, security, Default::default()), Arc::<Handler>::default());
         peers.start(incoming, handler.clone(), Routes::default());
         Self { id, peers, handler, wires, address }
     }

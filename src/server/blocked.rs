@@ -102,7 +102,7 @@ impl Blocked {
         let (mut directory, known) = (host.directory(), Arc::new(Known::default()));
         known.refresh(&directory.borrow_and_update());
         let followed = known.clone();
-        let follower = tokio::spawn(async move {
+        let follower = host.tasks().vital("blocked_tracks", async move {
             while directory.changed().await.is_ok() {
                 let current = directory.borrow_and_update().clone();
                 followed.refresh(&current);

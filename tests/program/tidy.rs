@@ -2,6 +2,7 @@
 //!
 //! - Time, threads, sockets and randomness come only from `cluster/env/`. A simulated run must depend on nothing but its
 //!   seed; one forgotten call would make runs differ, which is found weeks later.
+//! - A node starts its tasks through `cluster/src/tasks.rs`, which supervises them.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
 //! - No modules of the command line import each other, at any depth.
@@ -93,7 +94,10 @@ const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "clu
 
 /// Crates with the order of their modules: each imports only those before it. (Between crates the compiler checks it.)
 const LAYERS: &[(&str, &[&str])] = &[
-    ("cluster/src", &["fatal", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"]),
+    (
+        "cluster/src",
+        &["fatal", "tasks", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"],
+    ),
     ("src/cli", &["shared", "console", "commands", "groups", "units", "examples"]),
     (
         "src/ingest",
@@ -286,6 +290,39 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
             assert!(is_module || is_binary, "{} has no `mod` line", file.display());
         }
     }
+}
+
+/// The places that start a task without the supervisor, with the number of such tasks and the reason.
+const UNSUPERVISED: &[(&str, usize, &str)] = &[
+    ("cluster/src/host/failover.rs", 1, "one early election, without which the ordinary timeout applies"),
+    ("cluster/src/host/group/probe.rs", 1, "its caller awaits it"),
+    ("cluster/src/peer/relay.rs", 1, "one connection"),
+    ("cluster/src/peer/server.rs", 2, "one connection each"),
+    ("cluster/src/peer/service.rs", 1, "one connection"),
+    ("cluster/src/raft/runtime.rs", 1, "openraft watches its own tasks"),
+    ("cluster/src/tasks.rs", 2, "the supervisor"),
+    ("src/server/handlers/connections.rs", 1, "one connection"),
+    ("src/server/handlers/feed.rs", 1, "one call"),
+    ("src/server/handlers/jobs.rs", 1, "one call"),
+    ("src/server/node/start.rs", 2, "the root of the actors, whose failure ends the ticks"),
+];
+
+#[test]
+fn a_node_starts_its_tasks_through_the_supervisor() {
+    let mut files = Vec::new();
+    for folder in ["cluster/src", "src/server"] {
+        sources(&root().join(folder), &mut files);
+    }
+    let mut found = BTreeMap::new();
+    for file in &files {
+        let code = without_tests_and_comments(&fs::read_to_string(file).unwrap()).replace("self.spawn(", "");
+        let count = code.matches("::spawn(").count() + code.matches(".spawn(").count();
+        if count > 0 {
+            found.insert(file.strip_prefix(root()).unwrap().to_str().unwrap(), count);
+        }
+    }
+    let allowed = UNSUPERVISED.iter().map(|(place, count, _)| (*place, *count)).collect();
+    assert_eq!(found, allowed, "start tasks with `Host::tasks`");
 }
 
 /// `cargo test --workspace` runs every test that it compiles. The others belong in a target called `system`.

@@ -7,7 +7,7 @@ use std::sync::{
 
 use tokio::sync::Semaphore;
 
-use crate::fatal::Fatal;
+use crate::{fatal::Fatal, tasks::Tasks};
 
 /// Command bytes of all groups of a node in flight: bounds the memory that a stuck disk can hold.
 pub const MAX_IN_FLIGHT_BYTES: usize = 128 << 20;
@@ -17,19 +17,21 @@ pub(super) const BYTES_PER_PERMIT: usize = 1 << 10;
 /// Admits the proposals of all groups of a node until it stops.
 pub(super) struct Gate {
     pub(super) fatal: Fatal,
+    pub(super) tasks: Tasks,
     stopping: AtomicBool,
     /// Permits for command bytes.
     pub(super) bytes: Arc<Semaphore>,
 }
 
 impl Gate {
-    pub(super) fn new(fatal: Fatal) -> Self {
+    pub(super) fn new(fatal: Fatal, tasks: Tasks) -> Self {
         let bytes = Arc::new(Semaphore::new(MAX_IN_FLIGHT_BYTES / BYTES_PER_PERMIT));
-        Self { fatal, stopping: AtomicBool::new(false), bytes }
+        Self { fatal, tasks, stopping: AtomicBool::new(false), bytes }
     }
 
     /// Admits nothing from now on.
     pub(super) fn stop(&self) {
+        self.tasks.expect_ends();
         self.stopping.store(true, Ordering::Release);
     }
 

@@ -57,7 +57,7 @@ use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::{
     sync::watch,
-    task::AbortHandle,
+    task::JoinHandle,
     time::{Instant, timeout},
 };
 use tonic::{service::Routes, transport::Channel};
@@ -90,6 +90,7 @@ use crate::{
     raft::types::LogId,
     report::NodeReport,
     storage::{LogStats, LogStore, StateStore},
+    tasks::Tasks,
 };
 
 /// How long a shutdown waits for what is in flight; proposals have deadlines, the disk has none.
@@ -106,7 +107,8 @@ pub struct Host {
     log: Arc<dyn LogStore>,
     state: Arc<dyn StateStore>,
     peer_addr: SocketAddr,
-    tasks: Tasks,
+    /// The background tasks that end with the host.
+    running: Vec<JoinHandle<()>>,
     closed: tokio::sync::Mutex<bool>,
     // Unlocked by a shutdown, else dropped last.
     data: parking_lot::Mutex<Option<Arc<DataDir>>>,
@@ -121,21 +123,7 @@ impl Drop for Host {
         // Other tasks may hold `shared` a moment longer.
         self.shared.groups.clear();
         self.shared.starting_logs.lock().clear();
-    }
-}
-
-/// Background tasks, ended with the host.
-struct Tasks(Vec<AbortHandle>);
-
-impl Tasks {
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.push(tokio::spawn(task).abort_handle());
-    }
-}
-
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        self.0.iter().for_each(AbortHandle::abort);
+        self.running.iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -372,6 +360,11 @@ impl Host {
         self.shared.gate.fatal.watch()
     }
 
+    /// The supervisor that starts all background tasks of this node.
+    pub fn tasks(&self) -> &Tasks {
+        &self.shared.gate.tasks
+    }
+
     /// Resolves when this node has to stop.
     #[boxed]
     pub async fn until_fatal(&self) -> FatalReason {
@@ -490,7 +483,7 @@ impl Host {
     async fn close(&self) -> io::Result<()> {
         self.shared.stores.flusher.stop();
         self.shared.stores.permits.close().await;
-        self.tasks.0.iter().for_each(AbortHandle::abort);
+        self.running.iter().for_each(JoinHandle::abort);
         let (state, log) = (self.state.clone(), self.log.clone());
         let stores_closed = self.shared.stores.blocking.call(move || state.close().and(log.close()));
         stores_closed.await.unwrap_or_else(|| Err(io::Error::other("closing the stores panicked")))?;

@@ -62,7 +62,7 @@ impl Shared {
             gate: self.gate.clone(),
             leaders: self.leaders.clone(),
         };
-        let follow = tokio::spawn(follow.run(replica.applied_by()));
+        let follow = self.gate.tasks.finite("replica_leadership", follow.run(replica.applied_by()));
         Ok(Arc::new(Group::new(raft, log, replica, leadership, eligibility, self.gate.clone(), follow)))
     }
 }

@@ -167,7 +167,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_start_waits_only_a_moment_for_nodes_that_are_starting_as_well() {
         let env = Env { network: Arc::new(Silent::default()), ..Env::production() };
-        let peers = Peers::new(&env, [7; 16], 1, PeerSecurity::Plaintext);
+        let peers = Peers::new(&env, [7; 16], 1, PeerSecurity::Plaintext, Default::default());
         peers.set_addresses((2..=64).map(|node| (node, format!("n{node}:1"))).collect(), 64);
         let begun = Instant::now();
         assert_eq!(peers.introduce((2..=64).collect()).await, Ok(Vec::new()));

@@ -1,7 +1,7 @@
 //! The transport between nodes.
 //!
 //! ```text
-//! Peers::new(env, cluster_id, node_id, security)
+//! Peers::new(env, cluster_id, node_id, security, tasks)
 //!   .transport()                           carries the Raft calls of all groups; usable before start
 //!   .serve(incoming, handler, services)    serves peers
 //!   .introduce(nodes)                      lets them judge whether this node's data is a copy
@@ -92,6 +92,7 @@ use crate::{
     proto::{Frame, Hello, LinkReport, NodeStart, frame::Body},
     raft::network::Transport,
     security::PeerSecurity,
+    tasks::Tasks,
 };
 
 /// Snapshots received at once, for throttled groups and for others each.
@@ -143,7 +144,9 @@ struct Inner {
     is_tentative: AtomicBool,
     stats: Arc<PeerStats>,
     /// The server and the dialers.
-    tasks: TaskTracker,
+    tasks: Tasks,
+    /// The tasks that a shutdown waits for.
+    running: TaskTracker,
     /// Cancelled at a shutdown: nothing new is accepted.
     stop: CancellationToken,
     /// Highest node id that the directory has assigned, as far as this node knows.
@@ -227,10 +230,11 @@ impl Inner {
             return;
         }
         let (inner, closed) = (self.clone(), self.connector.closed.clone());
-        self.tasks.spawn(async move {
+        let dial = async move {
             // Dropped with its connections when the node stops.
             let _ended = closed.run_until_cancelled(dial::dial(inner, link, handler)).await;
-        });
+        };
+        self.tasks.finite("dial_peer", self.running.track_future(dial));
     }
 
     /// Sends every peer the list of groups that this node leads, after changes and regularly.
@@ -262,7 +266,7 @@ impl Peers {
     }
 
     /// No peer can be reached before [`start`](Self::start).
-    pub fn new(env: &Env, cluster_id: [u8; 16], node_id: NodeId, security: PeerSecurity) -> Arc<Self> {
+    pub fn new(env: &Env, cluster_id: [u8; 16], node_id: NodeId, security: PeerSecurity, tasks: Tasks) -> Arc<Self> {
         let stats = Arc::<PeerStats>::default();
         let connector = Arc::new(Connector {
             env: env.clone(),
@@ -291,7 +295,8 @@ impl Peers {
             relayed: Arc::new(Semaphore::new(relay::RELAYED_MAX)),
             is_tentative: AtomicBool::new(false),
             stats,
-            tasks: TaskTracker::new(),
+            tasks,
+            running: TaskTracker::new(),
             stop: CancellationToken::new(),
             newest: AtomicU64::new(0),
             strangers_logged: AtomicBool::new(false),
@@ -335,15 +340,17 @@ impl Peers {
     /// Serves peers.
     pub(crate) fn serve(&self, incoming: Box<dyn Incoming>, handler: Arc<dyn PeerHandler>, services: Routes) {
         let inner = &self.inner;
-        inner.tasks.spawn(server::serve(inner.clone(), incoming, handler, services, inner.stop.clone()));
+        let serve = server::serve(inner.clone(), incoming, handler, services, inner.stop.clone());
+        inner.tasks.vital("serve_peers", inner.running.track_future(serve));
     }
 
     /// Opens links to the peers.
     pub(crate) fn link(&self, handler: Arc<dyn PeerHandler>) {
         let inner = &self.inner;
         *inner.handler.lock() = Some(handler.clone());
-        inner.tasks.spawn(inner.clone().send_leads(handler));
-        inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(inner.clone().end_detours()));
+        inner.tasks.vital("send_leaders", inner.running.track_future(inner.clone().send_leads(handler)));
+        let detours = inner.stop.clone().run_until_cancelled_owned(inner.clone().end_detours());
+        inner.tasks.vital("end_detours", inner.running.track_future(async { detours.await.unwrap_or_default() }));
         let links: Vec<_> = inner.links.read().values().cloned().collect();
         for link in links {
             inner.dial(link);
@@ -578,6 +585,7 @@ impl Peers {
     /// Accepts nothing new, waits a few seconds for running calls, closes all links.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
+        inner.tasks.expect_ends();
         inner.stop.cancel();
         let links: Vec<_> = inner.links.read().values().cloned().collect();
         // Frames that are not sent by then are dropped; the peers continue without this node.
@@ -586,8 +594,8 @@ impl Peers {
             link.close();
             link.redial.notify_one();
         }
-        inner.tasks.close();
-        let _ = timeout(DRAIN_CALLS, inner.tasks.wait()).await;
+        inner.running.close();
+        let _ = timeout(DRAIN_CALLS, inner.running.wait()).await;
         inner.connector.closed.cancel();
         inner.channels.lock().clear();
         *inner.handler.lock() = None;
@@ -595,6 +603,7 @@ impl Peers {
 
     /// Closes all connections at once.
     pub(crate) fn close(&self) {
+        self.inner.tasks.expect_ends();
         self.inner.stop.cancel();
         self.inner.connector.closed.cancel();
         *self.inner.handler.lock() = None;

@@ -66,7 +66,7 @@ pub(super) async fn serve(
     stop: CancellationToken,
 ) {
     let (tx, rx) = mpsc::channel(MAX_HANDSHAKES);
-    let accepting = tokio::spawn(accept(inner.clone(), incoming, tx, stop.clone()));
+    let accepting = inner.tasks.vital("accept_peers", accept(inner.clone(), incoming, tx, stop.clone()));
     let calls =
         PeerServiceServer::new(PeerCalls::new(inner.clone(), handler)).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let connections = futures::StreamExt::map(ReceiverStream::new(rx), Ok::<_, io::Error>);

@@ -126,7 +126,7 @@ impl ServerTls {
             .with_cert_resolver(Arc::clone(&current) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let renewed = Arc::clone(&current);
-        let renewer = tokio::spawn(async move {
+        let renewer = host.tasks().vital("client_certificate", async move {
             loop {
                 renewal.wait().await;
                 match renewal.check().await {

@@ -114,7 +114,7 @@ impl Access {
         let directory = host.directory();
         let table = Arc::new(ArcSwap::<AccessTable>::default());
         refresh(&table, &directory.borrow());
-        let follower = tokio::spawn(follow(Arc::clone(&table), directory)).abort_handle();
+        let follower = host.tasks().vital("access_tokens", follow(Arc::clone(&table), directory)).abort_handle();
         Self { host, rng, shown: Arc::default(), clock, table, follower }
     }
 

@@ -110,8 +110,12 @@ impl Drop for ShardState {
 }
 
 /// Sends the supervisor the current leadership, and every change.
-fn follow(mut leadership: watch::Receiver<Leadership>, supervisor: ActorRef<ShardMessage>) -> JoinHandle<()> {
-    tokio::spawn(async move {
+fn follow(
+    host: &Host,
+    mut leadership: watch::Receiver<Leadership>,
+    supervisor: ActorRef<ShardMessage>,
+) -> JoinHandle<()> {
+    host.tasks().finite("shard_leadership", async move {
         loop {
             let current = *leadership.borrow_and_update();
             let sent = supervisor.send_message(ShardMessage::Leadership(current));
@@ -142,7 +146,7 @@ impl Actor for ShardSupervisor {
             term: 0,
             draining: false,
             drained: None,
-            follower: follow(args.leadership.clone(), myself),
+            follower: follow(&args.host, args.leadership.clone(), myself),
             args,
         })
     }

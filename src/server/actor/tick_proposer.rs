@@ -250,7 +250,7 @@ impl TickProposer {
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
         let (supervisor, session, leading) = (supervisor.clone(), self.session, self.role == Role::Leading);
         let command = proto::Command { kind: Some(proto::command::Kind::Tick(tick)) }.encode_to_vec();
-        tokio::spawn(async move {
+        self.host.tasks().finite("propose_tick", async move {
             let deadline = Instant::now() + ENTRY_TIMEOUT;
             let result = if leading {
                 host.propose(shard, command.into(), deadline).await
@@ -339,7 +339,7 @@ impl TickProposer {
         let command = proto::Command { kind: Some(proto::command::Kind::CloseExpired(close)) }.encode_to_vec();
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
         let (supervisor, session) = (supervisor.clone(), self.session);
-        tokio::spawn(async move {
+        self.host.tasks().finite("propose_closing", async move {
             match host.propose(shard, command.into(), Instant::now() + ENTRY_TIMEOUT).await {
                 Ok(applied) => {
                     let reply = proto::Reply::decode(applied.reply).expect("the book's own reply decodes");

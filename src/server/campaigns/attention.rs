@@ -18,10 +18,7 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_files::value::percent;
 use parking_lot::RwLock;
-use tokio::{
-    task::JoinHandle,
-    time::{Duration, Instant, sleep},
-};
+use tokio::time::{Duration, Instant, sleep};
 
 use super::{
     Campaigns, ListFilter,
@@ -33,7 +30,6 @@ use super::{
 use crate::{
     cell::HolderState,
     feature,
-    metrics::Metrics,
     shard::{Role, Shard},
     work::{Job, Tenant, checkpoint},
 };
@@ -164,35 +160,30 @@ impl Campaigns {
         Some(Attention { kind: trouble.kind().into(), reason })
     }
 
-    /// Starts the task that keeps the flags and their metric up to date.
-    pub(crate) fn watch_attention(self: &Arc<Self>, metrics: Arc<Metrics>) -> JoinHandle<()> {
-        let (campaigns, job) = (self.clone(), Job::new(self.workload.clone(), Tenant::OPERATOR, true));
-        metrics.set_attention(|_| 0);
-        tokio::spawn(async move {
-            let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
-            loop {
-                sleep(PAUSE).await;
-                let (topology, is_on) = (&campaigns.topology, campaigns.feature_level() >= feature::ATTENTION);
-                let shards: Vec<&Shard> = topology
-                    .shards
-                    .iter()
-                    .map(|shard| &**shard)
-                    .filter(|it| is_on && it.role() == Role::Leading)
-                    .collect();
-                let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
-                if ids != led {
-                    campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
-                    metrics.set_attention(|kind| campaigns.flags.count(kind));
-                    (led, due, projected) = (ids, Instant::now(), Projected::default());
-                }
-                if Instant::now() >= due && !shards.is_empty() {
-                    job.run(pin!(campaigns.flag(shards, &mut projected))).await;
-                    metrics.set_attention(|kind| campaigns.flags.count(kind));
-                    let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
-                    due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
-                }
+    /// Keeps the flags and their metric up to date.
+    pub(crate) async fn watch_attention(self: Arc<Self>) {
+        let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
+        let metrics = &self.topology.metrics;
+        metrics.set_attention(|kind| self.flags.count(kind));
+        let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
+        loop {
+            sleep(PAUSE).await;
+            let (topology, is_on) = (&self.topology, self.feature_level() >= feature::ATTENTION);
+            let shards: Vec<&Shard> =
+                topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
+            let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
+            if ids != led {
+                self.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+                metrics.set_attention(|kind| self.flags.count(kind));
+                (led, due, projected) = (ids, Instant::now(), Projected::default());
             }
-        })
+            if Instant::now() >= due && !shards.is_empty() {
+                job.run(pin!(self.flag(shards, &mut projected))).await;
+                metrics.set_attention(|kind| self.flags.count(kind));
+                let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
+                due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
+            }
+        }
     }
 
     /// Goes through the campaigns of these shards, and projects those for which that is due.

@@ -100,7 +100,7 @@ impl Campaigns {
         };
         enforcer.directory.mark_changed();
         let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
-        tokio::spawn(async move {
+        self.topology.host.tasks().vital("bars", async move {
             loop {
                 sleep(if mem::take(&mut enforcer.silent).is_empty() { PAUSE } else { PAUSE_AFTER_FAILURE }).await;
                 if let Some(news) = enforcer.news() {

@@ -31,7 +31,7 @@ pub use transport::TransportMetrics;
 pub(crate) use work::{PoolMetrics, ShedReason};
 
 use self::{
-    registrar::{CounterBy, GaugeBy, Registrar, ShareBy},
+    registrar::{CounterBy, GaugeBy, Registrar, ShareBy, TotalBy},
     work::WorkMetrics,
 };
 use crate::{
@@ -240,6 +240,8 @@ metrics! {
         "1 if this node has no link to a majority that may be working without it";
     pub relayed_peers: Gauge = "relayed", "peers",
         "Nodes that this node reaches only through a third node";
+    pub task_restarts: TotalBy<&'static str> = "task", "restarts",
+        "Restarts of background tasks that only measure or advise, by task. Any other task's failure stops the node";
     pub build: GaugeBy<&'static str> = "build", "info",
         "Always 1, with the version of the program as a label";
     pub process_start: Gauge = "process_start_time", "seconds",
@@ -487,6 +489,7 @@ mod tests {
         metrics.rpc.begin(Method::Score).finish(tonic::Code::Ok, 1);
         metrics.peer.in_flight(1).set(0);
         metrics.build.get_or_create(&[("version", "1")]).set(1);
+        metrics.task_restarts.get_or_create(&[("task", "attention")]).inc();
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_table_fill("nodes", 0.5);
         metrics.set_attention(|_| 0);

@@ -65,6 +65,9 @@ pub(super) type Label<V> = [(&'static str, V); 1];
 /// A gauge per shard, node or campaign. Finding one takes a lock.
 pub(super) type GaugeBy<V> = Family<Label<V>, Gauge>;
 
+/// The same for counters.
+pub(super) type TotalBy<V> = Family<Label<V>, Counter>;
+
 /// The same for numbers with decimals.
 pub(super) type ShareBy<V> = Family<Label<V>, Gauge<f64, std::sync::atomic::AtomicU64>>;
 

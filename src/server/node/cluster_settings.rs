@@ -170,7 +170,7 @@ pub(super) fn start(
     in_force: SettingsInForce,
     configured: Configured,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    host.clone().tasks().vital("cluster_settings", async move {
         let mut directory = host.directory();
         let mut confirmed = Box::pin(until_current(&host));
         let mut completing = Box::pin(complete(&host, &in_force));

@@ -146,7 +146,7 @@ pub(super) fn start(
     rng: Arc<dyn Rng>,
     lives: impl Fn() -> KeyLives + Send + Sync + 'static,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    topology.host.clone().tasks().vital("token_keys", async move {
         let Topology { host, clock, shards, .. } = &*topology;
         let mut directory = host.directory();
         let mut seen = None;

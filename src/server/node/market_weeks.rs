@@ -54,7 +54,7 @@ pub(super) fn follow(host: &Host, weeks: Arc<MarketWeeks>) -> JoinHandle<()> {
     let mut revisions = BTreeMap::new();
     let known = directory.borrow_and_update().clone();
     weeks.learn(news(&known, &mut revisions));
-    tokio::spawn(async move {
+    host.tasks().vital("market_weeks", async move {
         while directory.changed().await.is_ok() {
             let changed = directory.borrow_and_update().clone();
             let news = news(&changed, &mut revisions);
@@ -168,19 +168,17 @@ impl WeekRecorder {
     }
 
     /// Writes each hour when it is over; ends when the task is aborted.
-    pub(super) fn start(self: Arc<Self>) -> JoinHandle<()> {
-        tokio::spawn(async move {
-            loop {
-                let left_ms = HOUR_MS - self.clock.agreed_ms() % HOUR_MS;
-                sleep(Duration::from_millis(left_ms).min(CHECK_EVERY)).await;
-                let now_ms = self.clock.agreed_ms();
-                if self.counts.lock().await.is_due(now_ms) {
-                    self.end_hour(now_ms).await;
-                    sleep(self.turn()).await;
-                    self.write(Instant::now() + WRITE_TIMEOUT).await;
-                }
+    pub(super) async fn keep_written(self: Arc<Self>) {
+        loop {
+            let left_ms = HOUR_MS - self.clock.agreed_ms() % HOUR_MS;
+            sleep(Duration::from_millis(left_ms).min(CHECK_EVERY)).await;
+            let now_ms = self.clock.agreed_ms();
+            if self.counts.lock().await.is_due(now_ms) {
+                self.end_hour(now_ms).await;
+                sleep(self.turn()).await;
+                self.write(Instant::now() + WRITE_TIMEOUT).await;
             }
-        })
+        }
     }
 
     /// Writes everything, for a node that stops. Counts that can't be written in time are lost.

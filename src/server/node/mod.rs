@@ -38,11 +38,10 @@ use andante_cluster::{
     env::{Env, Rng},
     host::{FatalReason, Host, Leadership, SettingError, Standing},
 };
-use parking_lot::Mutex;
 use prost::Message;
 use ractor::ActorRef;
 use tokio::{
-    task::{JoinHandle, JoinSet},
+    task::JoinHandle,
     time::{Duration, Instant},
 };
 
@@ -113,7 +112,7 @@ pub struct Node {
     cluster_settings: SettingsInForce,
     supervisor: ActorRef<NodeMessage>,
     ticker: JoinHandle<()>,
-    /// Follow the directory (token keys, cluster settings, markets' weeks), record requests by market, sample metrics.
+    /// The background tasks that end before the host does.
     tasks: Vec<JoinHandle<()>>,
     week_recorder: Arc<WeekRecorder>,
     condition: OwnCondition,
@@ -123,8 +122,6 @@ pub struct Node {
     rng: Arc<dyn Rng>,
     /// The node is stopping, and hands over its shards or has done so.
     leaving: AtomicBool,
-    /// The tasks that keep the topology up to date and run the exchange.
-    peer_tasks: Mutex<JoinSet<()>>,
 }
 
 impl Node {

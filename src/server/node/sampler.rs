@@ -64,22 +64,25 @@ pub(super) struct Sampled {
     pub(super) client_port: u32,
 }
 
-/// Starts sampling; ends when the task is aborted.
-pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
-    tokio::spawn(async move {
-        tokio::join!(
-            sample(&sampled),
-            sampled.recorder.keep_stored(),
-            measure_tables(&sampled),
-            count_under_replicated(&sampled.host, &sampled.metrics),
-            compute_digests(&sampled),
-            compare_digests(&sampled)
-        );
-    })
+/// Starts the tasks that sample.
+pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 6] {
+    let sampled = Arc::new(sampled);
+    let tasks = sampled.host.tasks();
+    [
+        // It reports the node's condition to the others, and the restarts of the advisory tasks.
+        tasks.vital("sample", sample(sampled.clone())),
+        tasks.advisory("store_activity", sampled.clone(), |it| async move { it.recorder.keep_stored().await }),
+        tasks.advisory("measure_tables", sampled.clone(), |it| async move { measure_tables(&it).await }),
+        tasks.advisory("count_replicas", sampled.clone(), |it| async move {
+            count_under_replicated(&it.host, &it.metrics).await
+        }),
+        tasks.advisory("compute_digests", sampled.clone(), |it| async move { compute_digests(&it).await }),
+        tasks.advisory("compare_digests", sampled.clone(), |it| async move { compare_digests(&it).await }),
+    ]
 }
 
-async fn sample(sampled: &Sampled) {
-    let Sampled { host, topology, clock, metrics, condition, client_port, access, .. } = sampled;
+async fn sample(sampled: Arc<Sampled>) {
+    let Sampled { host, topology, clock, metrics, condition, client_port, access, .. } = &*sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
@@ -118,6 +121,10 @@ async fn sample(sampled: &Sampled) {
             listener_costs: topology.listener_costs.sample(clock.monotonic_ms(), metrics),
         });
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
+        for (task, restarts) in host.tasks().restarts() {
+            let counter = metrics.task_restarts.get_or_create(&[("task", task)]);
+            counter.inc_by(restarts - counter.get());
+        }
         metrics.relayed_peers.set(host.relayed_peers() as i64);
         metrics.process_cpu.inc_by(condition.cpu_micros().saturating_sub(metrics.process_cpu.get()));
         let (disk_used, disk_free) = host.disk_used_and_free_bytes();

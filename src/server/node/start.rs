@@ -10,11 +10,10 @@ use andante_cluster::{
     host::{Host, StartError},
 };
 use anyhow::Context;
-use parking_lot::Mutex;
 use ractor::{Actor, ActorRef};
 use tokio::{
     runtime::Handle,
-    task::{JoinHandle, JoinSet},
+    task::JoinHandle,
     time::{Duration, Instant, timeout_at},
 };
 use tonic::service::Routes;
@@ -109,9 +108,13 @@ impl Node {
             exchange: Arc::downgrade(&exchange),
             campaigns: Arc::downgrade(&campaigns),
         });
-        let probe = tokio::spawn(workload.clone().probe(env.clock.clone()));
+        let mut tasks = start_peer_tasks(&topology, &exchange);
+        tasks.extend([
+            week_follower,
+            host.tasks().vital("store_time", keep_time),
+            host.tasks().vital("probe_load", workload.clone().probe(env.clock.clone())),
+        ]);
         let mut node = Node {
-            peer_tasks: Mutex::new(start_peer_tasks(&topology, &exchange)),
             week_recorder: WeekRecorder::new(host.clone(), router.clone(), clock.clone()),
             info,
             host,
@@ -126,7 +129,7 @@ impl Node {
             cluster_settings,
             supervisor,
             ticker,
-            tasks: vec![week_follower, tokio::spawn(keep_time), probe],
+            tasks,
             condition,
             recorder,
             access,
@@ -149,26 +152,27 @@ impl Node {
         let (settings, in_force) = (self.settings.clone(), self.cluster_settings.clone());
         let clock = self.clock.clone();
         let lives = move || KeyLives::of(&settings, &in_force, &clock);
+        let tasks = self.host.tasks();
         self.tasks.extend([
-            self.week_recorder.clone().start(),
-            tokio::spawn(self.topology.counters.clone().keep_saved()),
+            tasks.advisory("record_weeks", self.week_recorder.clone(), WeekRecorder::keep_written),
+            tasks.advisory("store_counts", self.topology.counters.clone(), Counters::keep_saved),
             self.campaigns.enforce_register(),
-            self.campaigns.watch_attention(self.metrics.clone()),
+            tasks.advisory("attention", self.campaigns.clone(), Campaigns::watch_attention),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
-            sampler::start(Sampled {
-                host: self.host.clone(),
-                topology: self.topology.clone(),
-                clock: self.clock.clone(),
-                metrics: self.metrics.clone(),
-                condition: self.condition.clone(),
-                recorder: self.recorder.clone(),
-                cluster_settings: self.cluster_settings.clone(),
-                blocking,
-                access: self.access.clone(),
-                max_campaigns: self.settings.max_campaigns,
-                client_port: config.client_port.into(),
-            }),
         ]);
+        self.tasks.extend(sampler::start(Sampled {
+            host: self.host.clone(),
+            topology: self.topology.clone(),
+            clock: self.clock.clone(),
+            metrics: self.metrics.clone(),
+            condition: self.condition.clone(),
+            recorder: self.recorder.clone(),
+            cluster_settings: self.cluster_settings.clone(),
+            blocking,
+            access: self.access.clone(),
+            max_campaigns: self.settings.max_campaigns,
+            client_port: config.client_port.into(),
+        }));
         if config.feature_level >= CLUSTER_SETTINGS {
             let (host, topology, metrics) = (self.host.clone(), self.topology.clone(), self.metrics.clone());
             let configured = Configured { settings: self.settings.cluster(), set_keys: config.set_keys };
@@ -247,16 +251,18 @@ async fn start_actors(
     });
     let spawned = Actor::spawn(None, NodeSupervisor, args.collect());
     let (supervisor, _) = runtime.spawn(spawned).await??;
-    let ticker = runtime.spawn(send_ticks(supervisor.clone(), settings.tick_ms, metrics.clone()));
+    let _entered = runtime.enter();
+    // The ticks end if the supervisor fails, which then stops the node.
+    let ticker = host.tasks().vital("ticks", send_ticks(supervisor.clone(), settings.tick_ms, metrics.clone()));
     Ok((supervisor, ticker))
 }
 
-fn start_peer_tasks(topology: &Arc<Topology>, exchange: &Arc<Exchange>) -> JoinSet<()> {
+fn start_peer_tasks(topology: &Arc<Topology>, exchange: &Arc<Exchange>) -> Vec<JoinHandle<()>> {
     let on_replica = {
         let exchange = exchange.clone();
         move |shard, in_sync| exchange.set_knows_listeners(shard, in_sync)
     };
     let mut tasks = topology::follow(topology, on_replica);
-    tasks.spawn(exchange.clone().run());
+    tasks.push(topology.host.tasks().vital("exchange", exchange.clone().run()));
     tasks
 }

@@ -113,9 +113,9 @@ impl Node {
 
     /// Ends the background tasks. Actors and host go on.
     fn end_tasks(&self) {
+        self.host.tasks().expect_ends();
         self.ticker.abort();
         self.tasks.iter().for_each(JoinHandle::abort);
-        self.peer_tasks.lock().abort_all();
         self.router.stop();
     }
 }

@@ -61,7 +61,7 @@ struct Loaded {
 impl Surfaces {
     pub(super) fn start(host: Arc<Host>, clock: Arc<NodeClock>) -> Self {
         let (requests, queue) = mpsc::channel(SLOTS);
-        let writer = tokio::spawn(write(host.clone(), clock.clone(), queue));
+        let writer = host.tasks().vital("surfaces", write(host.clone(), clock.clone(), queue));
         Self { host, clock, checked: papaya::HashMap::default(), loaded: Mutex::default(), requests, writer }
     }
 

@@ -113,7 +113,7 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the batching task. It ends when all handles are dropped and the queue is empty.
+    /// Starts the batching task. Its owner must abort it before it drops the last handle.
     pub(crate) fn start(
         host: Arc<Host>,
         shard: Arc<Shard>,
@@ -124,7 +124,7 @@ impl Proposer {
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
         let target = Target { host, shard, clock, metrics, surfaces: CachedNames::default() };
-        (Self { queue }, tokio::spawn(run(target, workload, spacing, jobs)))
+        (Self { queue }, target.host.clone().tasks().vital("propose_outcomes", run(target, workload, spacing, jobs)))
     }
 
     /// Queues outcomes whose result nobody waits for. They are dropped if the queue is full.

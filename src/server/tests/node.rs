@@ -3,6 +3,7 @@
 mod clocks;
 mod fixture;
 mod market_weeks;
+mod tasks;
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{

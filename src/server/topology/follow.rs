@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use andante_cluster::{NodeId, ShardId, env::Backoff};
 use futures::future::join_all;
 use tokio::{
-    task::JoinSet,
+    task::JoinHandle,
     time::{Duration, Instant, sleep, timeout},
 };
 
@@ -41,19 +41,20 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Campaigns of a shard: bounds the memory that a faulty replica can use here.
 const CAMPAIGNS_MAX: usize = 10_000_000;
 
-/// Starts to follow all shards, until the set is dropped. `on_replica` is called with `true` when a local replica gets
+/// Starts to follow all shards, until the tasks are aborted. `on_replica` is called with `true` when a local replica gets
 /// in sync, and with `false` when it is removed.
 pub(crate) fn start(
     topology: &Arc<Topology>,
     on_replica: impl Fn(ShardId, bool) + Clone + Send + 'static,
-) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
+) -> Vec<JoinHandle<()>> {
+    let tasks = topology.host.tasks();
+    let mut running = Vec::new();
     for shard in (0..topology.shards.count() as u32).map(ShardId) {
-        tasks.spawn(follow_leader(topology.clone(), shard));
-        tasks.spawn(follow_catalog(topology.clone(), shard, on_replica.clone()));
+        running.push(tasks.vital("shard_leader", follow_leader(topology.clone(), shard)));
+        running.push(tasks.vital("catalog", follow_catalog(topology.clone(), shard, on_replica.clone())));
     }
-    tasks.spawn(follow_clocks(topology.clone()));
-    tasks
+    running.push(tasks.vital("clocks", follow_clocks(topology.clone())));
+    running
 }
 
 /// Reads the clocks of the other nodes that can hold shards, for this one to compare with. Also drops what is kept for

@@ -27,7 +27,7 @@ use self::{
     stores::{OpenStores, Restored, boot, open_stores, restore_records},
 };
 use super::{
-    Host, Tasks,
+    Host,
     address::{find_peers, follow_addresses, keep_record_current, take_addresses},
     auto_balance::auto_balance,
     balance::balance,
@@ -59,6 +59,7 @@ use crate::{
     proto::{NodeIdentity, PutSetting, directory_command, directory_reply},
     raft::{Flusher, types::Member},
     security::{Authority, PeerSecurity, keep_fresh},
+    tasks::Tasks,
 };
 
 /// What a start has made before anything runs.
@@ -100,10 +101,11 @@ impl Host {
             source: io::Error::new(io::ErrorKind::InvalidData, "the cluster id must have 16 bytes"),
         })?;
         let security = join::security(&env, &config, cluster_id, identity.node_id, admission).await?;
-        let peers = Peers::new(&env, cluster_id, identity.node_id, security.clone());
+        let fatal = Fatal::default();
+        let tasks = Tasks::new(fatal.clone());
+        let peers = Peers::new(&env, cluster_id, identity.node_id, security.clone(), tasks.clone());
         peers.set_addresses(known_peers.into_iter().collect(), 0);
 
-        let fatal = Fatal::default();
         let (directory_machine, directory) = DirectoryMachine::new();
         let sizes: Arc<Sizes> = Arc::default();
         let directory_machine = sizes.measure(GroupId::DIRECTORY, Box::new(directory_machine));
@@ -115,8 +117,7 @@ impl Host {
             restore(&env, &data, &identity, &factory, directory_machine, &directory, &fatal).await?;
         let marks = stores.found.remove(&GroupId::MARKS).unwrap_or_default();
         let flusher = Flusher::new(stores.state.clone(), env.blocking.clone(), fatal.clone());
-        let mut tasks = Tasks(Vec::new());
-        tasks.spawn(flusher.clone().run());
+        let running = vec![tasks.vital("flush_records", flusher.clone().run())];
         let shared = Arc::new(Shared {
             node_id: identity.node_id,
             cluster_id,
@@ -138,7 +139,7 @@ impl Host {
             peers,
             stores: stores.group_stores(&env, flusher),
             log: stores.log.clone(),
-            gate: Arc::new(Gate::new(fatal)),
+            gate: Arc::new(Gate::new(fatal, tasks)),
             groups: GroupTable::default(),
             starting_logs: Mutex::new(restored.iter().map(|restored| restored.log.clone()).collect()),
             standing: StandingCell::default(),
@@ -163,7 +164,7 @@ impl Host {
             peer_addr: incoming.local_addr(),
             log: stores.log,
             state: stores.state,
-            tasks,
+            running,
             closed: tokio::sync::Mutex::new(false),
             data: Mutex::new(Some(data.clone())),
             shared,
@@ -183,6 +184,7 @@ impl Host {
     ) -> Result<(), StartError> {
         let Prepared { restored, mut fence, security, incoming, services } = prepared;
         let shared = self.shared.clone();
+        let tasks = shared.gate.tasks.clone();
         let forms = !identity.formed && !identity.joined;
         let pristine = if forms { Pristine::Form } else { Pristine::Wait };
         let mut restored = restored.into_iter().map(|restored| restored.into_replica(&shared.stores));
@@ -196,9 +198,9 @@ impl Host {
         let directory = shared.start_group(replica, log, pristine).await?;
         shared.groups.insert(directory.clone());
         shared.peers.link(handler);
-        self.tasks.spawn(fence.run());
-        self.tasks.spawn(follow_addresses(shared.clone()));
-        self.tasks.spawn(announce_leaderships(shared.clone()));
+        self.running.push(tasks.vital("start_markers", fence.run()));
+        self.running.push(tasks.vital("peer_addresses", follow_addresses(shared.clone())));
+        self.running.push(tasks.vital("announce_leaders", announce_leaderships(shared.clone())));
         let cluster = if identity.joined && !identity.formed {
             await_membership(&shared).await?
         } else {
@@ -213,7 +215,9 @@ impl Host {
         if let PeerSecurity::Mutual(mutual) = security {
             let (clock, blocking) = (shared.env.clock.clone(), shared.env.blocking.clone());
             let (dir, directory) = (config.data_dir.clone(), shared.directory.clone());
-            self.tasks.spawn(keep_fresh(mutual, dir, directory, shared.node_id, clock, blocking));
+            self.running.push(
+                tasks.vital("peer_certificate", keep_fresh(mutual, dir, directory, shared.node_id, clock, blocking)),
+            );
         }
         // All shards at once: their first writes share fsyncs.
         let groups = restored.map(|(replica, log)| shared.start_group(replica, log, pristine));
@@ -233,23 +237,26 @@ impl Host {
             }
         }
         let (stores, blocking) = (shared.env.stores.clone(), shared.env.blocking.clone());
-        self.tasks.spawn(shared.disk.clone().run(stores, blocking, config.data_dir.clone()));
-        self.tasks.spawn(follow_directory(shared.clone()));
+        self.running
+            .push(tasks.vital("disk_space", shared.disk.clone().run(stores, blocking, config.data_dir.clone())));
+        self.running.push(tasks.vital("replicas", follow_directory(shared.clone())));
         let hints = config.join.as_ref().map(|join| join.addresses.clone()).unwrap_or_default();
-        self.tasks.spawn(find_peers(shared.clone(), hints));
-        self.tasks.spawn(keep_record_current(shared.clone()));
-        self.tasks.spawn(follow_finalized(shared.clone(), config.data_dir.clone(), identity));
+        self.running.push(tasks.vital("find_peers", find_peers(shared.clone(), hints)));
+        self.running.push(tasks.vital("node_record", keep_record_current(shared.clone())));
+        self.running.push(
+            tasks.finite("finalize_upgrade", follow_finalized(shared.clone(), config.data_dir.clone(), identity)),
+        );
         if config.hold_upgrade {
-            self.tasks.spawn(record_hold(shared.clone()));
+            self.running.push(tasks.finite("hold_upgrade", record_hold(shared.clone())));
         }
-        self.tasks.spawn(follow_standing(shared.clone()));
-        self.tasks.spawn(coordinate(shared.clone()));
-        self.tasks.spawn(reconcile(shared.clone()));
-        self.tasks.spawn(balance(shared.clone()));
-        self.tasks.spawn(auto_balance(shared.clone()));
-        self.tasks.spawn(follow_throttle(shared.clone()));
-        self.tasks.spawn(measure(shared.clone()));
-        self.tasks.spawn(build_deferred_snapshots(shared));
+        self.running.push(tasks.vital("standing", follow_standing(shared.clone())));
+        self.running.push(tasks.vital("operations", coordinate(shared.clone())));
+        self.running.push(tasks.vital("memberships", reconcile(shared.clone())));
+        self.running.push(tasks.vital("transfer_leaders", balance(shared.clone())));
+        self.running.push(tasks.advisory("auto_balance", shared.clone(), auto_balance));
+        self.running.push(tasks.vital("snapshot_throttle", follow_throttle(shared.clone())));
+        self.running.push(tasks.advisory("shard_load", shared.clone(), measure));
+        self.running.push(tasks.vital("deferred_snapshots", build_deferred_snapshots(shared)));
         Ok(())
     }
 }
