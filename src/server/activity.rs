@@ -43,23 +43,21 @@ fn event(at_ms: u64, kind: Kind, node_id: u64, text: String) -> Event {
     Event { at_ms, kind: kind.into(), node_id, text, ..Event::default() }
 }
 
-impl Activity {
-    /// The same on another clock, which read `now_ms` when the record was made. Periods move by whole periods, so they
-    /// are off by at most half of one.
-    pub(crate) fn on_clock(mut self, now_ms: u64) -> Self {
-        if now_ms.abs_diff(self.now_ms) < SAME_TIME_MS {
-            return self;
-        }
-        let own_ms = self.now_ms;
-        let moved = |at_ms: u64| at_ms.saturating_add(now_ms).saturating_sub(own_ms);
-        for period in &mut self.periods {
-            period.start_ms = period_start_ms(moved(period.start_ms).saturating_add(PERIOD_MS / 2));
-        }
-        for event in &mut self.events {
-            event.at_ms = moved(event.at_ms);
-        }
-        Self { started_ms: moved(self.started_ms), now_ms, ..self }
+/// The same record on another clock, which read `now_ms` when the record was made. Periods move by whole periods, so they
+/// are off by at most half of one.
+pub(crate) fn on_clock(mut record: Activity, now_ms: u64) -> Activity {
+    if now_ms.abs_diff(record.now_ms) < SAME_TIME_MS {
+        return record;
     }
+    let own_ms = record.now_ms;
+    let moved = |at_ms: u64| at_ms.saturating_add(now_ms).saturating_sub(own_ms);
+    for period in &mut record.periods {
+        period.start_ms = period_start_ms(moved(period.start_ms).saturating_add(PERIOD_MS / 2));
+    }
+    for event in &mut record.events {
+        event.at_ms = moved(event.at_ms);
+    }
+    Activity { started_ms: moved(record.started_ms), now_ms, ..record }
 }
 
 #[cfg(test)]

@@ -10,3 +10,12 @@ impl std::fmt::Debug for TokenKey {
         write!(f, "TokenKey({id}, published {published_ms}, retired {retired_ms})")
     }
 }
+
+/// Lag of a node's catalog.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CatalogLag {
+    /// Shards with which it is not in sync.
+    pub shards_behind: u32,
+    /// Largest lag behind a shard, in log entries.
+    pub entries: u64,
+}

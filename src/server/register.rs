@@ -1,5 +1,5 @@
 //! The rules of the track register: valid entries, filters, what an ISRC stands for, and which tracks an owner's terms
-//! forbid. These are pure functions. [`Campaigns`](crate::campaigns::Campaigns) reads and writes the register.
+//! forbid. These are pure functions. `andante-management` reads and writes the register.
 
 use std::collections::{BTreeMap, BTreeSet};
 

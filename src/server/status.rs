@@ -49,14 +49,7 @@ pub type Reports = BTreeMap<NodeId, Result<NodeReport, String>>;
 /// Replicas that answer their leader, but don't get the log entries that they lack.
 pub type Stuck = BTreeSet<(GroupId, NodeId)>;
 
-/// Lag of a node's catalog.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CatalogLag {
-    /// Shards with which it is not in sync.
-    pub shards_behind: u32,
-    /// Largest lag behind a shard, in log entries.
-    pub entries: u64,
-}
+pub use crate::records::CatalogLag;
 
 /// What a node knows of its own condition. By default all is well.
 pub type Condition = crate::records::ReadConditionResponse;

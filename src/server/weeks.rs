@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 /// Most lists of markets whose weeks are kept. Those of further lists are computed each time, which takes some 10 us.
 const LISTS_MAX: usize = 1_024;
 
-/// What is known of the markets' weeks, read without locks. [`crate::node`] keeps it current.
+/// What is known of the markets' weeks, read without locks. The node keeps it current.
 #[derive(Default)]
 pub struct MarketWeeks {
     known: ArcSwap<Known>,

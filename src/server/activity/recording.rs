@@ -46,7 +46,7 @@ impl Recording {
         let mut activity = own;
         if let Some(stored) = stored {
             let wall_ms = stored.wall_ms;
-            let Activity { periods, events, .. } = stored.on_clock(wall_ms);
+            let Activity { periods, events, .. } = super::on_clock(stored, wall_ms);
             // The clock may have been set back while the node was down.
             activity.periods = periods.into_iter().filter(|period| period.start_ms <= now_ms).collect();
             activity.events = events.into_iter().filter(|event| event.at_ms <= now_ms).collect();

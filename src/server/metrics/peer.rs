@@ -191,12 +191,4 @@ mod tests {
         assert!(PeerCall::ALL.iter().enumerate().all(|(i, call)| *call as usize == i));
         assert!(OUTCOMES.iter().enumerate().all(|(i, outcome)| *outcome as usize == i));
     }
-
-    #[test]
-    fn methods_are_named_as_in_the_contract() {
-        let generated = include_str!("../peer/generated/andante.peer.v1.rs");
-        for call in PeerCall::ALL {
-            assert!(generated.contains(&format!("\"/{}\"", call.rpc())), "{}", call.rpc());
-        }
-    }
 }

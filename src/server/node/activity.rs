@@ -214,7 +214,7 @@ impl Node {
                     ask(&self.host, node, deadline, call).await
                 }
             };
-            (node, record.map(|record| record.on_clock(self.wall_ms())))
+            (node, record.map(|record| activity::on_clock(record, self.wall_ms())))
         };
         let reads: Vec<_> = directory.members().map(|(node, _)| node).map(read).collect();
         let nodes = join_all(reads).await.into_iter().collect();

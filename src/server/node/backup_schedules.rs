@@ -41,18 +41,16 @@ pub struct BackupReport {
     pub leaving: bool,
 }
 
-impl BackupSchedule {
-    /// Age of the latest backup. Without one the first should have been made when the schedule began.
-    /// A backup that is dated in the future comes from a wrong clock and does not count.
-    fn age_ms(&self, now_ms: u64) -> u64 {
-        let counts = (1..=now_ms.saturating_add(SILENT_MS)).contains(&self.latest_ms);
-        now_ms.saturating_sub(if counts { self.latest_ms } else { self.since_ms })
-    }
+/// Age of the latest backup. Without one the first should have been made when the schedule began.
+/// A backup that is dated in the future comes from a wrong clock and does not count.
+fn age_ms(schedule: &BackupSchedule, now_ms: u64) -> u64 {
+    let counts = (1..=now_ms.saturating_add(SILENT_MS)).contains(&schedule.latest_ms);
+    now_ms.saturating_sub(if counts { schedule.latest_ms } else { schedule.since_ms })
+}
 
-    /// Making a backup takes a while, and so does a second try.
-    fn is_overdue(&self, now_ms: u64) -> bool {
-        self.age_ms(now_ms) > self.every_ms.saturating_add(self.every_ms / 2)
-    }
+/// Making a backup takes a while, and so does a second try.
+fn is_overdue(schedule: &BackupSchedule, now_ms: u64) -> bool {
+    age_ms(schedule, now_ms) > schedule.every_ms.saturating_add(schedule.every_ms / 2)
 }
 
 fn schedules(directory: &Directory) -> Vec<BackupSchedule> {
@@ -97,7 +95,7 @@ fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64)
 /// Age of the latest backup and time between two, in milliseconds, of the schedule that is the furthest behind. Both
 /// are 0 without a schedule.
 pub(super) fn furthest_behind(directory: &Directory, now_ms: u64) -> (u64, u64) {
-    let ages = schedules(directory).into_iter().map(|schedule| (schedule.age_ms(now_ms), schedule.every_ms));
+    let ages = schedules(directory).into_iter().map(|schedule| (age_ms(&schedule, now_ms), schedule.every_ms));
     ages.max_by(|one, other| intervals(*one).total_cmp(&intervals(*other))).unwrap_or_default()
 }
 
@@ -125,9 +123,9 @@ fn command(schedule: &BackupSchedule) -> String {
 }
 
 fn overdue(schedules: &[BackupSchedule], now_ms: u64) -> Vec<Remark> {
-    let overdue = schedules.iter().filter(|schedule| schedule.is_overdue(now_ms));
+    let overdue = schedules.iter().filter(|schedule| is_overdue(schedule, now_ms));
     let remark = |schedule: &BackupSchedule| {
-        let [age, every] = [schedule.age_ms(now_ms), schedule.every_ms].map(|ms| ms.div_ceil(MINUTE_MS));
+        let [age, every] = [age_ms(schedule, now_ms), schedule.every_ms].map(|ms| ms.div_ceil(MINUTE_MS));
         let BackupSchedule { target, keeper, .. } = schedule;
         let late = format!("no new backup in {target} for {age} min, but one is due every {every} min");
         let text = format!("{late}: {keeper} should make it, or `andante backup unschedule` ends the schedule");
@@ -162,7 +160,7 @@ impl Node {
     pub(super) fn backups(&self) -> Vec<BackupStatus> {
         let (directory, now_ms) = (self.host.directory().borrow().clone(), self.agreed_ms());
         let status = |schedule: BackupSchedule| {
-            let overdue = schedule.is_overdue(now_ms);
+            let overdue = is_overdue(&schedule, now_ms);
             let BackupSchedule { target, keeper, every_ms, latest_ms, .. } = schedule;
             BackupStatus { target, keeper, every_ms, latest_ms, overdue }
         };

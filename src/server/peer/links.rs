@@ -484,4 +484,12 @@ mod tests {
             "permits are free again"
         );
     }
+
+    #[test]
+    fn methods_are_named_as_in_the_contract() {
+        let generated = include_str!("generated/andante.peer.v1.rs");
+        for call in PeerCall::ALL {
+            assert!(generated.contains(&format!("\"/{}\"", call.rpc())), "{}", call.rpc());
+        }
+    }
 }

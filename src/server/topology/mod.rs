@@ -34,8 +34,8 @@ use crate::{
     listener_cost::ListenerCosts,
     metrics::Metrics,
     peer::{Links, v1::SilentShard},
+    records::CatalogLag,
     shard::Shard,
-    status::CatalogLag,
 };
 
 /// This node's view of the cluster, and its connections to the other nodes.

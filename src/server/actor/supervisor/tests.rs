@@ -2,6 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use andante_campaign::{
+    controller::schedule::Moment,
+    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
+    score::Intent,
+    token::campaign_key,
+};
 use andante_cluster::{
     Machine, ShardId,
     env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
@@ -16,14 +22,7 @@ use super::*;
 use crate::{
     cell::{Cell, OptInAccess, ScoreQuery, TakeRefused, Taken, track_key},
     settings::{ClusterSettings, VersionedSettings},
-    shard::BookMachine,
-    topology::Catalog,
-};
-use andante_campaign::{
-    controller::schedule::Moment,
-    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
-    score::Intent,
-    token::campaign_key,
+    shard::{BookMachine, CellObserver},
 };
 
 const SHARD: ShardId = ShardId(0);
@@ -34,6 +33,16 @@ const OTHER: Holder = Holder { node_id: 9, boot_id: 1, cell_epoch: 1 };
 const LEADER: fn(u64) -> Leadership = |term| Leadership::Leader { term };
 const ANOTHER: Leadership = Leadership::Follower { leader: Some(9) };
 const NO_LEADER: Leadership = Leadership::Follower { leader: None };
+
+struct NoCatalog;
+
+impl CellObserver for NoCatalog {
+    fn published(&self, _: &Arc<Cell>) {}
+    fn removed(&self, _: &Arc<Cell>) {}
+    fn applied(&self, _: ShardId, _: u64) {}
+    fn leaving(&self, _: ShardId) {}
+    fn restored(&self, _: ShardId) {}
+}
 
 struct Stage {
     host: Arc<Host>,
@@ -60,7 +69,7 @@ impl Stage {
             blocking: Arc::new(OsThreads),
             stores: Arc::new(MemoryStores::default()),
         };
-        let shard = Shard::new(SHARD, 100, Arc::new(Catalog::default()));
+        let shard = Shard::new(SHARD, 100, Arc::new(NoCatalog));
         let machine = shard.clone();
         let factory = Arc::new(move |_| Box::new(BookMachine::new(machine.clone(), None)) as Box<dyn Machine>);
         let config = HostConfig { shards: Some(1), feature_level: feature::HOLDERS, ..HostConfig::new(dir.path()) };
