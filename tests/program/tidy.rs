@@ -272,9 +272,8 @@ fn dependencies(name: &str) -> BTreeSet<String> {
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
 #[test]
 fn every_file_of_tests_is_a_module_of_its_binary() {
-    let crates =
-        ["chaos", "cluster", "cluster/storage", "src/backup", "src/campaign", "src/client", "src/server", "src/tools"];
-    let of_the_program = ["tests/common", "tests/program", "tests/system"].map(|name| root().join(name));
+    let crates = ["chaos", "cluster", "cluster/storage", "src/backup", "src/campaign", "src/client", "src/tools"];
+    let of_the_program = ["tests/common", "tests/nodes", "tests/program", "tests/system"].map(|name| root().join(name));
     let folders = crates.iter().map(|name| root().join(name).join("tests")).chain(of_the_program);
     for folder in folders {
         let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
@@ -286,7 +285,7 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
             let declaring = [parent.join("main.rs"), parent.join("mod.rs"), parent.with_extension("rs")];
             let mut texts = declaring.iter().filter_map(|path| fs::read_to_string(path).ok());
             let is_module = texts.any(|text| text.contains(&format!("mod {name};")));
-            let is_binary = manifest.contains(&format!("path = \"tests/{name}.rs\""));
+            let is_binary = manifest.contains(&format!("{name}.rs\""));
             assert!(is_module || is_binary, "{} has no `mod` line", file.display());
         }
     }
