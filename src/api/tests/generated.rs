@@ -58,15 +58,15 @@ const MODULES: &[Module] = &[
         descriptors: None,
     },
     Module {
-        folder: "src/server/access",
-        protos: &["src/server/access/proto"],
+        folder: "src/base/access",
+        protos: &["src/base/access/proto"],
         files: &["andante/access/v1/access.proto"],
         settings: |builder| builder.btree_map(".").build_client(false).build_server(false),
         descriptors: None,
     },
     Module {
-        folder: "src/server/node",
-        protos: &["src/server/node/proto"],
+        folder: "src/base/records",
+        protos: &["src/base/records/proto"],
         files: &[
             "andante/node/v1/activity.proto",
             "andante/node/v1/backups.proto",
@@ -80,8 +80,8 @@ const MODULES: &[Module] = &[
         descriptors: None,
     },
     Module {
-        folder: "src/server/peer",
-        protos: &["src/server/peer/proto", "src/campaign/proto"],
+        folder: "src/router/peer",
+        protos: &["src/router/peer/proto", "src/campaign/proto"],
         files: &["andante/peer/v1/peer.proto"],
         settings: |builder| builder.extern_path(".andante.book.v1", "::andante_campaign::proto"),
         descriptors: None,

@@ -2,10 +2,18 @@
 
 use std::sync::Arc;
 
+use andante_api::v1;
+use andante_base::{
+    access::{AccessError, Grant, NewToken, Role, Roles, TokenInfo},
+    owners,
+    rpc::Method,
+};
+use andante_campaign::proto;
 use andante_cluster::{
     host::{ProposeError, SettingError},
     security::{ReplacementStep, SecurityError},
 };
+use andante_management::WriteError;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -13,15 +21,7 @@ use super::{
     call::Api,
     error::ApiError,
 };
-use crate::{
-    access::{AccessError, Grant, NewToken, Role, Roles, TokenInfo},
-    campaigns::WriteError,
-    node::RotateError,
-    owners,
-    rpc::Method,
-};
-use andante_api::v1;
-use andante_campaign::proto;
+use crate::node::RotateError;
 
 pub(crate) struct AccessHandler(pub(crate) Arc<Api>);
 
@@ -36,13 +36,13 @@ impl v1::access_service_server::AccessService for AccessHandler {
         api.answer(Method::CreateToken, &metadata, "", |deadline| async move {
             let roles = roles(&request.roles)?;
             if roles.has(Role::Reader) || !request.owners.is_empty() {
-                api.require_level(crate::feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
+                api.require_level(andante_base::feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
             }
             if roles.has(Role::Feed) || roles.has(Role::Reversal) {
-                api.require_level(crate::feature::FEED, "the roles feed and reversal")?;
+                api.require_level(andante_base::feature::FEED, "the roles feed and reversal")?;
             }
             if roles.has(Role::Privacy) {
-                api.require_level(crate::feature::PRIVACY, "tokens with the role privacy")?;
+                api.require_level(andante_base::feature::PRIVACY, "tokens with the role privacy")?;
             }
             let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
             let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
@@ -73,7 +73,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RevokeToken, &metadata, "", |deadline| async move {
-            let id = crate::access::parse_id(&request.id).ok_or_else(|| {
+            let id = andante_base::access::parse_id(&request.id).ok_or_else(|| {
                 ApiError::invalid("id", "must be 16 hexadecimal digits, as shown in the list of tokens")
             })?;
             let info = api.node.access().revoke(id, api.node.agreed_ms(), deadline).await?;
@@ -125,7 +125,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
                 Err(_) => return Err(ApiError::invalid("step", "must be a known step")),
             };
             if step.is_some() {
-                api.require_level(crate::feature::NEW_AUTHORITY, "replacements of the certificate authority")?;
+                api.require_level(andante_base::feature::NEW_AUTHORITY, "replacements of the certificate authority")?;
             }
             Ok(api.node.replace_authority(step, &caller(&extensions), deadline).await?)
         })
@@ -140,7 +140,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RotateTokenKeys, &metadata, "", |deadline| async move {
             if request.drop_old {
-                api.require_level(crate::feature::LATE_OUTCOMES, "rotations that drop the old keys")?;
+                api.require_level(andante_base::feature::LATE_OUTCOMES, "rotations that drop the old keys")?;
                 let (next, dropped) = api.node.drop_token_keys(deadline).await?;
                 tracing::warn!(next, ?dropped, by = caller(&extensions), "all earlier token keys were dropped");
                 return Ok(v1::RotateTokenKeysResponse {
@@ -193,7 +193,7 @@ fn shown(info: &TokenInfo) -> v1::AccessToken {
 }
 
 fn id(id: u64) -> String {
-    crate::access::show_id(id)
+    andante_base::access::show_id(id)
 }
 
 /// Name of the caller's access token, for logs and records.

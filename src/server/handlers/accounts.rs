@@ -1,6 +1,11 @@
 //! What only an operator may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1};
+use andante_base::{
+    access::{Denied, Grant, Role},
+    calendar, feature, owners,
+    settings::Currency,
+};
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX},
     proto::{Adjustment, Caller, Refusal},
@@ -8,18 +13,12 @@ use andante_campaign::{
     statement,
 };
 use andante_files::value::money_text;
+use andante_management::WriteError;
+use andante_router::peer::v1::{Days, ReadReport};
 use tokio::time::Instant;
 use tonic::Extensions;
 
 use super::{access::book_caller, admission, call::Api, error::ApiError, validate::Violations};
-use crate::{
-    access::{Denied, Grant, Role},
-    calendar,
-    campaigns::WriteError,
-    feature, owners,
-    peer::v1::{Days, ReadReport},
-    settings::Currency,
-};
 
 pub(super) async fn adjust(
     api: &Api,

@@ -6,8 +6,17 @@ mod tracks;
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{CampaignSpec, OwnerTerms};
+use andante_base::{
+    owners::{
+        self, DEFAULTS, RecordError,
+        credit::{Booking, Shortage, Usage},
+        terms,
+    },
+    records::{OwnerCount, OwnerRecord},
+};
 use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
 use andante_cluster::host::SettingError;
+use andante_management::WriteError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -16,15 +25,6 @@ use super::{
     campaign::{check_owner, new_spec},
     error::ApiError,
     spec::to_wire,
-};
-use crate::{
-    campaigns::WriteError,
-    owners::{
-        self, DEFAULTS, RecordError,
-        credit::{Booking, Shortage, Usage},
-        terms,
-    },
-    records::{OwnerCount, OwnerRecord},
 };
 
 /// The attempts to reserve for one write. A count or a fence takes one each.

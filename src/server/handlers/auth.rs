@@ -7,6 +7,11 @@ use std::{
     time::Duration,
 };
 
+use andante_base::{
+    access::{Denied, Person, Role, TokenInfo},
+    feature,
+    rpc::Method,
+};
 use futures::{
     Stream, StreamExt as _,
     future::{Either, Ready, pending, ready},
@@ -18,12 +23,7 @@ use tonic::{Extensions, Status, metadata::MetadataMap};
 use tower::{Layer, Service};
 
 use super::{call::require_level, contract, error::ApiError, incoming::Arrival};
-use crate::{
-    access::{Denied, Person, Role, TokenInfo},
-    feature,
-    node::Node,
-    rpc::Method,
-};
+use crate::node::Node;
 
 /// Health checks need no token: load balancers and kubelets have none, and the answer reveals nothing.
 const OPEN: &str = "/grpc.health.v1.Health/";
@@ -60,7 +60,7 @@ impl Rules {
 }
 
 /// Refuses calls without the access that they need, and those that no handler could answer. With authentication on,
-/// admitted requests carry a [`Grant`](crate::access::Grant) in their extensions.
+/// admitted requests carry a [`Grant`](andante_base::access::Grant) in their extensions.
 #[derive(Clone)]
 pub(super) struct AuthLayer(Arc<Guard>);
 
@@ -155,7 +155,7 @@ pub(super) struct Credential {
 impl Credential {
     pub(super) fn of(node: &Arc<Node>, metadata: &MetadataMap, extensions: &Extensions) -> Self {
         let header =
-            metadata.get(AUTHORIZATION.as_str()).filter(|_| extensions.get::<crate::access::Grant>().is_some());
+            metadata.get(AUTHORIZATION.as_str()).filter(|_| extensions.get::<andante_base::access::Grant>().is_some());
         Self { node: Arc::clone(node), authorization: header.map(|header| header.as_bytes().to_vec()) }
     }
 

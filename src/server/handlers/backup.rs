@@ -2,7 +2,15 @@
 
 use std::sync::Arc;
 
+use andante_api::v1;
+use andante_base::{
+    backup_records::{self, MANIFEST_LEVEL},
+    rpc::Method,
+};
+use andante_campaign::backup::LedgersDigest;
 use andante_cluster::{ShardId, directory::Directory};
+use andante_management::WriteError;
+use andante_router::peer;
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
@@ -11,15 +19,7 @@ use tokio::time::{Duration, Instant};
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use super::{access::caller, auth::Credential, call::Api, error::ApiError, server::hexadecimal};
-use crate::{
-    backup_records::{self, MANIFEST_LEVEL},
-    campaigns::WriteError,
-    node::{BackedUp, BackupReport, RestoreError},
-    peer,
-    rpc::Method,
-};
-use andante_api::v1;
-use andante_campaign::backup::LedgersDigest;
+use crate::node::{BackedUp, BackupReport, RestoreError};
 
 pub(crate) struct BackupHandler(pub(crate) Arc<Api>);
 

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{self, BlockedTrack};
+use andante_base::{
+    blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
+    feature, owners,
+};
 use andante_campaign::{
     proto::Caller,
     spec::{is_text, wrong_track},
 };
+use andante_management::ReadError;
 use tokio::time::Instant;
 
 use super::{call::Api, campaign::check_owner, error::ApiError, owner};
-use crate::{
-    blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
-    campaigns::ReadError,
-    feature, owners,
-};
 
 /// Clients may retry after this time if the directory has no leader.
 const RETRY_AFTER_MS: u64 = 200;

@@ -2,6 +2,13 @@
 
 use std::{future::Future, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
 
+use andante_base::{
+    owners,
+    rpc::{Method, Pool},
+    settings::Settings,
+    telemetry::CallSpan,
+    work::{Counted, Job},
+};
 use andante_campaign::proto::Caller;
 use andante_cluster::{env::Clock, peer::grpc_timeout};
 use futures::FutureExt as _;
@@ -14,14 +21,7 @@ use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
 use super::error::ApiError;
-use crate::{
-    node::Node,
-    owners,
-    rpc::{Method, Pool},
-    settings::Settings,
-    telemetry::CallSpan,
-    work::{Counted, Job},
-};
+use crate::node::Node;
 
 /// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
 const CLAIM_DEADLINE_MS: u64 = 1_000;
@@ -73,7 +73,7 @@ pub(super) fn require_level(node: &Node, needed: u32, what: &str) -> Result<(), 
     }
     let text = format!(
         "{what} need feature level {needed}, but the cluster uses level {level}. {}",
-        crate::feature::FINISH_UPGRADE
+        andante_base::feature::FINISH_UPGRADE
     );
     Err(ApiError::FeatureLevel { level, text })
 }

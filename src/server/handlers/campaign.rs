@@ -7,6 +7,16 @@ mod content;
 
 use std::{pin::Pin, sync::Arc};
 
+use andante_api::{settings, v1};
+use andante_base::{feature, owners, rpc::Method, work::checkpoint};
+use andante_campaign::{
+    book::carriers::NOT_ONE_BY_ONE,
+    proto::{self, Caller, Content},
+    request::Asked,
+    spec::{validate_new, validate_update},
+    version::Version,
+};
+use andante_management::{CampaignView, ListFilter, ListQuery, WriteError};
 use futures::Stream;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -23,20 +33,6 @@ use super::{
     import, mask, page, report, spec, validate,
     warnings::{update_warnings, warnings},
     watch,
-};
-use crate::{
-    campaigns::{CampaignView, ListFilter, ListQuery, WriteError},
-    feature, owners,
-    rpc::Method,
-    work::checkpoint,
-};
-use andante_api::{settings, v1};
-use andante_campaign::{
-    book::carriers::NOT_ONE_BY_ONE,
-    proto::{self, Caller, Content},
-    request::Asked,
-    spec::{validate_new, validate_update},
-    version::Version,
 };
 
 /// Tries of an update without an etag while other changes interfere.
@@ -391,7 +387,7 @@ pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(
 /// A warning if a campaign contains a blocked track.
 fn blocked_tracks(api: &Api, spec: &proto::Spec, caller: &Caller) -> Vec<String> {
     let block = spec.tracks.iter().find_map(|track| api.node.campaigns().blocked().get(&spec.owner, track));
-    Vec::from_iter(block.map(|block| crate::blocked::describe(&block, caller.owners.is_empty())))
+    Vec::from_iter(block.map(|block| andante_base::blocked::describe(&block, caller.owners.is_empty())))
 }
 
 /// A campaign as it stands now.

@@ -2,14 +2,15 @@
 //! the file merely still has.
 
 use andante_api::v1::{self, BaseVersion, CampaignSpec};
+use andante_base::{access::show_id, feature};
 use andante_campaign::{
     proto::{self, Author, Caller, Change},
     version::Version,
 };
+use andante_management::Named;
 use tokio::time::Instant;
 
 use super::{call::Api, error::ApiError, mask, spec, validate};
-use crate::{access::show_id, campaigns::Named, feature};
 
 pub(super) async fn list(
     api: &Api,

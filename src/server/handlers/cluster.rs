@@ -2,6 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use andante_api::v1;
+use andante_base::{
+    access::{Grant, Role},
+    rpc::Method,
+    settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
+};
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 use tonic_types::FieldViolation;
@@ -13,13 +19,7 @@ use super::{
     mask, operation,
     validate::{self, Violations},
 };
-use crate::{
-    access::{Grant, Role},
-    node::SettingsChangeError,
-    rpc::Method,
-    settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
-};
-use andante_api::v1;
+use crate::node::SettingsChangeError;
 
 /// Largest answer with all steps of its operations.
 const OPERATIONS_BYTES_MAX: usize = 3 << 20;
@@ -256,7 +256,7 @@ impl From<SettingsChangeError> for ApiError {
     fn from(error: SettingsChangeError) -> Self {
         match error {
             SettingsChangeError::Invalid(problems) => {
-                let violation = |problem: crate::settings::SettingsError| {
+                let violation = |problem: andante_base::settings::SettingsError| {
                     FieldViolation::new(format!("settings.{}", problem.field), problem.reason)
                 };
                 ApiError::Invalid(problems.into_iter().map(violation).collect())

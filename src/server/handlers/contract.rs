@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use andante_api::{DOMAIN, reason};
+use andante_base::rpc::Method;
 use http::{HeaderValue, Request};
 use tonic::{Code, Status, metadata::MetadataValue};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::incoming::Arrival;
-use crate::rpc::Method;
 
 /// gRPC clients call it by themselves, and use no connection on which it fails, unless it does not exist.
 const WATCH_HEALTH: &str = "/grpc.health.v1.Health/Watch";

@@ -8,17 +8,16 @@
 use std::{collections::HashMap, time::Duration};
 
 use andante_api::{DOMAIN, reason};
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
-
-use crate::{
+use andante_base::{
     access::{Denied, Role},
-    campaigns::{ReadError, WriteError},
     words,
     work::{Refused, Stalled},
 };
 use andante_campaign::{proto, version::Version};
 use andante_files::value::money_text;
+use andante_management::{ReadError, WriteError};
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 
 /// The header from which the retry policies of gRPC's own libraries take the time before a retry.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
@@ -381,7 +380,7 @@ mod tests {
     use proto::Refusal;
 
     use super::*;
-    use crate::{access::Role, rpc::Pool};
+    use andante_base::{access::Role, rpc::Pool};
 
     #[test]
     fn only_bulk_work_tells_the_retry_policies_of_grpc_when_to_retry() {

@@ -12,11 +12,14 @@ mod rows;
 use std::{collections::BTreeMap, future::Future, sync::Arc};
 
 use andante_api::v1;
+use andante_base::{feature, rpc::Method};
 use andante_campaign::{
     limits::{FEED_BATCH_NAME_BYTES_MAX, FEED_LIMIT_MAX_BYTES, FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX, NAME_BYTES_MAX},
     proto::{self, FeedBatch, FeedCommand, Refusal, feed_command::Action},
     spec::is_name,
 };
+use andante_management::WriteError;
+use andante_router::peer::v1::ReadFeed;
 use futures::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
@@ -26,7 +29,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{access::caller, auth::Credential, call::Api, codec::Encoded, error::ApiError};
-use crate::{campaigns::WriteError, feature, peer::v1::ReadFeed, rpc::Method};
 
 /// The shards that one call reads or changes at the same time.
 const SHARDS_AT_ONCE: usize = 16;

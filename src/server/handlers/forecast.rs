@@ -8,6 +8,11 @@ mod reply;
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{self, OwnerTerms};
+use andante_base::{
+    register::{self, Lookup},
+    rpc::Method,
+    work::{Job, checkpoint},
+};
 use andante_campaign::{
     forecast::Campaign,
     proto::{self, Caller, Spec},
@@ -25,11 +30,6 @@ use super::{
     auth::Credential,
     call::{Api, work_for},
     error::ApiError,
-};
-use crate::{
-    register::{self, Lookup},
-    rpc::Method,
-    work::{Job, checkpoint},
 };
 
 /// The campaigns and the tracks of one call.

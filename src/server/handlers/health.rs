@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+use andante_api::{CLIENT_AGENT, MESSAGE_BYTES_MAX};
+use andante_base::rpc::Method;
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, ready},
@@ -32,8 +34,7 @@ use tonic_health::pb::{
 use tonic_prost::ProstCodec;
 use tower::{Service, service_fn};
 
-use crate::{node::Node, rpc::Method};
-use andante_api::{CLIENT_AGENT, MESSAGE_BYTES_MAX};
+use crate::node::Node;
 
 /// The name under which load balancers ask whether they should send calls to this node.
 const SERVING: &str = "andante.serving";

@@ -6,6 +6,22 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use andante_api::{
+    reason,
+    settings::{self, Presence},
+    v1::{self, CampaignPhase, FieldChange},
+};
+use andante_base::{
+    feature,
+    work::{self, checkpoint},
+};
+use andante_campaign::{
+    proto::{self, Caller},
+    request::Asked,
+    spec::{is_name, validate_update},
+    version::Version,
+};
+use andante_management::{CampaignView, Named, ReadError, WriteError};
 use futures::{
     Stream, StreamExt as _,
     stream::{self, BoxStream},
@@ -24,22 +40,6 @@ use super::{
     changes,
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
-};
-use crate::{
-    campaigns::{CampaignView, Named, ReadError, WriteError},
-    feature,
-    work::{self, checkpoint},
-};
-use andante_api::{
-    reason,
-    settings::{self, Presence},
-    v1::{self, CampaignPhase, FieldChange},
-};
-use andante_campaign::{
-    proto::{self, Caller},
-    request::Asked,
-    spec::{is_name, validate_update},
-    version::Version,
 };
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.

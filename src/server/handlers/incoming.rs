@@ -13,6 +13,10 @@ use std::{
     time::Duration,
 };
 
+use andante_base::{
+    access::{Person, ServerTls},
+    metrics::Metrics,
+};
 use andante_cluster::env::{Incoming, Io};
 use futures::{Stream, StreamExt as _, future::BoxFuture, stream};
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -25,10 +29,6 @@ use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
 
 use super::batching::Batching;
-use crate::{
-    access::{Person, ServerTls},
-    metrics::Metrics,
-};
 
 /// Pause after a failed accept. Its usual cause, a lack of file descriptors, lasts longer than an immediate retry.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

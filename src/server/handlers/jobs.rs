@@ -8,6 +8,11 @@ use std::{
     task::{Context, Poll},
 };
 
+use andante_base::{
+    access::{Grant, Role},
+    rpc::{Class, Method, Pool},
+    work::{Job, Tenant, Workload},
+};
 use bytes::Bytes;
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -22,11 +27,6 @@ use tonic::{Status, body::Body};
 use tower::{Layer, Service};
 
 use super::{error::ApiError, incoming::Arrival};
-use crate::{
-    access::{Grant, Role},
-    rpc::{Class, Method, Pool},
-    work::{Job, Tenant, Workload},
-};
 
 /// Stands behind authorization, and behind the layer that answers scores and claims.
 #[derive(Clone)]
@@ -130,7 +130,7 @@ mod tests {
     use tonic_types::StatusExt as _;
 
     use super::*;
-    use crate::settings::Settings;
+    use andante_base::settings::Settings;
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_that_is_not_read_gives_its_place_back_and_ends_with_an_error() {

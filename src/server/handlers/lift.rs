@@ -1,6 +1,7 @@
 //! `GetLift`.
 
 use andante_api::v1;
+use andante_base::feature;
 use andante_campaign::{
     lift::{Estimate, Group, Lift},
     proto::Caller,
@@ -8,7 +9,6 @@ use andante_campaign::{
 use tokio::time::Instant;
 
 use super::{call::Api, error::ApiError, report};
-use crate::feature;
 
 pub(super) async fn get(
     api: &Api,

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use andante_api::{
+    settings::{self, Kind, Presence, SETTINGS, Setting},
+    v1::{CampaignSpec, FieldChange},
+};
+use andante_base::words;
+use andante_campaign::proto;
 use prost_types::FieldMask;
 use tonic_types::FieldViolation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::validate::Violations;
-use crate::words;
-use andante_api::{
-    settings::{self, Kind, Presence, SETTINGS, Setting},
-    v1::{CampaignSpec, FieldChange},
-};
-use andante_campaign::proto;
 
 /// Bytes of a list's entries in one side of a [`FieldChange`]; the others are counted.
 const LIST_BYTES: usize = 180;

@@ -1,15 +1,15 @@
 //! Operations in `ClusterService`: validation of requests, and errors.
 
+use andante_api::v1::{self, OperationKind};
+use andante_campaign::limits::REQUEST_ID_BYTES_MAX;
 use andante_cluster::{
     directory::{BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, REPLICATION_FACTORS, STEP_TIMEOUT_MS},
     host::{OperationError, ProposeError},
 };
+use andante_management::{ReadError, WriteError};
 use tonic_types::FieldViolation;
 
 use super::{error::ApiError, validate::Violations};
-use crate::campaigns::{ReadError, WriteError};
-use andante_api::v1::{self, OperationKind};
-use andante_campaign::limits::REQUEST_ID_BYTES_MAX;
 
 /// Time before a retry when the directory does not answer.
 const RETRY_AFTER_MS: u64 = 200;
@@ -48,7 +48,7 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     bad.check(
         timeout_ms == 0 || STEP_TIMEOUT_MS.contains(&timeout_ms),
         || "spec.step_timeout_ms".into(),
-        || crate::words::outside(timeout_ms, *STEP_TIMEOUT_MS.start(), *STEP_TIMEOUT_MS.end()),
+        || andante_base::words::outside(timeout_ms, *STEP_TIMEOUT_MS.start(), *STEP_TIMEOUT_MS.end()),
     );
     bad.finish()?;
     spec.ok_or_else(|| vec![FieldViolation::new("spec", "is missing")])

@@ -9,7 +9,9 @@ mod request;
 use std::sync::Arc;
 
 use andante_api::v1::{self, SelectionAction};
+use andante_base::{feature, owners, rpc::Method, work::Job};
 use andante_campaign::proto::Caller;
+use andante_management::selection::Selection;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -24,7 +26,6 @@ use super::{
     error::ApiError,
     owner,
 };
-use crate::{feature, owners, rpc::Method, selection::Selection, work::Job};
 
 /// The entries of one change. A list may name a track more than once.
 const ENTRIES_MAX: usize = 200_000;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
+use andante_base::{feature, rpc::Method};
+use andante_campaign::spec::is_text;
 use tonic::{Request, Response, Status};
 
 use super::{access::book_caller, call::Api, error::ApiError, validate};
-use crate::{feature, rpc::Method};
-use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
-use andante_campaign::spec::is_text;
 
 pub(crate) struct OutcomeHandler(pub(crate) Arc<Api>);
 

@@ -6,11 +6,22 @@ use std::{
 };
 
 use andante_api::v1::{self, BlockedTrack, CampaignPhase};
+use andante_base::{
+    blocked::{BlockError, SUSPENSION, suspensions_of},
+    feature,
+    owners::{self, DEFAULTS, RecordError, terms},
+    records::{OwnerRecord, Payment},
+    register::{self, Lookup},
+    rpc::{Method, Pool},
+    words,
+    work::checkpoint,
+};
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX},
     proto::Spec,
     spec::is_text,
 };
+use andante_management::{ListFilter, ListQuery, WriteError};
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -26,17 +37,6 @@ use super::{
     error::ApiError,
     opt_in,
     spec::to_wire,
-};
-use crate::{
-    blocked::{BlockError, SUSPENSION, suspensions_of},
-    campaigns::{ListFilter, ListQuery, WriteError},
-    feature,
-    owners::{self, DEFAULTS, RecordError, terms},
-    records::{OwnerRecord, Payment},
-    register::{self, Lookup},
-    rpc::{Method, Pool},
-    words,
-    work::checkpoint,
 };
 
 /// The campaigns that a response lists as not fitting. The others are only counted.

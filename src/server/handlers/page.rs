@@ -1,15 +1,15 @@
 //! Page tokens: opaque to callers, and valid only for the filter of their list.
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::error::ApiError;
-use crate::campaigns::Position;
 use andante_api::v1;
 use andante_campaign::{
     limits::{NAME_BYTES_MAX, TIME_MAX_MS},
     spec::is_name,
 };
+use andante_management::Position;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::error::ApiError;
 
 /// The first byte of a token of a list by name. The filter's hash and the last name follow.
 const BY_NAME: u8 = 1;

@@ -9,6 +9,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use andante_base::{access::Person, work::Workload};
 use andante_cluster::env::{Incoming, Io, Network};
 use futures::{
     FutureExt as _, Stream,
@@ -24,7 +25,6 @@ use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
 
 use super::incoming::{Arrival, Connection};
-use crate::{access::Person, work::Workload};
 
 /// The buffer of a connection inside the process, in each direction.
 const BUFFER_BYTES: usize = 256 << 10;

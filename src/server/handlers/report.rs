@@ -4,7 +4,10 @@ use andante_api::{
     minor_unit,
     v1::{self, ReportDimension},
 };
+use andante_base::{calendar, feature, owners, rpc::Pool, work::checkpoint};
 use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
+use andante_management::ReportError;
+use andante_router::peer::v1::{Days, ReadReport};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
@@ -13,14 +16,6 @@ use super::{
     call::Api,
     error::ApiError,
     validate::{self, Violations},
-};
-use crate::{
-    calendar,
-    campaigns::ReportError,
-    feature, owners,
-    peer::v1::{Days, ReadReport},
-    rpc::Pool,
-    work::checkpoint,
 };
 
 /// The rows of one message. Encoding them takes about as long as one piece of bulk work may.

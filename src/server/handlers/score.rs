@@ -5,6 +5,13 @@ use std::{
     task::{Context, Poll},
 };
 
+use andante_api::v1;
+use andante_base::{
+    feature,
+    rpc::{Method, Pool},
+    work::Refused,
+};
+use andante_router::ScoreCall;
 use futures::future::{BoxFuture, Either};
 use http::HeaderMap;
 use tokio::time::Instant;
@@ -17,13 +24,6 @@ use super::{
     error::ApiError,
     validate,
 };
-use crate::{
-    feature,
-    router::ScoreCall,
-    rpc::{Method, Pool},
-    work::Refused,
-};
-use andante_api::v1;
 
 /// The headers that refuse a score request and a claim under overload. Encoding them each time would cost too much.
 static REFUSALS: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {

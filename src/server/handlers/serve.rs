@@ -1,10 +1,21 @@
 //! Listens, serves, drains.
 
-use async_recursion::async_recursion as boxed;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use andante_api::{
+    BACKUP_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX,
+    v1::{
+        self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
+        campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
+        forecast_service_server::ForecastServiceServer, opt_in_service_server::OptInServiceServer,
+        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
+        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
+    },
+};
+use andante_base::access::ServerTls;
 use andante_cluster::env::{Env, Incoming};
 use anyhow::Context as _;
+use async_recursion::async_recursion as boxed;
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, ready},
@@ -37,17 +48,7 @@ use super::{
     server::ServerHandler,
     track::TrackHandler,
 };
-use crate::{access::ServerTls, node::Node};
-use andante_api::{
-    BACKUP_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX,
-    v1::{
-        self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
-        campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        forecast_service_server::ForecastServiceServer, opt_in_service_server::OptInServiceServer,
-        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
-        server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
-    },
-};
+use crate::node::Node;
 
 /// Requests at once on one connection, so that one client can't use up the node's memory.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1_024;

@@ -2,19 +2,19 @@
 
 use std::{fmt::Write as _, sync::Arc};
 
-use tonic::{Request, Response, Status};
-
-use super::{call::Api, error::ApiError};
-use crate::{
+use andante_api::{CANDIDATES_MAX, EVENTS_MAX, MESSAGE_BYTES_MAX, PAGE_SIZE_MAX, v1};
+use andante_base::{
     access::{Grant, Role},
-    campaigns::WriteError,
-    node::ConfirmClockError,
     rpc::Method,
     settings::Settings,
     surface_list,
 };
-use andante_api::{CANDIDATES_MAX, EVENTS_MAX, MESSAGE_BYTES_MAX, PAGE_SIZE_MAX, v1};
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
+use andante_management::WriteError;
+use tonic::{Request, Response, Status};
+
+use super::{call::Api, error::ApiError};
+use crate::node::ConfirmClockError;
 
 pub(crate) struct ServerHandler(pub(crate) Arc<Api>);
 

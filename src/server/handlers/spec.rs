@@ -2,23 +2,23 @@
 
 use std::collections::HashSet;
 
-use tonic_types::FieldViolation;
-
-use super::validate::Violations;
-pub(super) use crate::wire_spec::to_wire;
-use crate::{
+use andante_api::{settings::SETTINGS, v1};
+use andante_base::{
     calendar,
-    campaigns::CampaignView,
     wire_spec::{self, money, plays},
     words,
 };
-use andante_api::{settings::SETTINGS, v1};
 use andante_campaign::{
     limits::{MARKETS_MAX, MICROS_MAX, SURFACES_MAX, TRACKS_MAX},
     proto,
     spec::{FieldError, Limit},
     version::Version,
 };
+use andante_management::CampaignView;
+use tonic_types::FieldViolation;
+
+use super::validate::Violations;
+pub(super) use andante_base::wire_spec::to_wire;
 
 /// Settings for the book, with their defaults.
 ///

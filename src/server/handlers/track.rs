@@ -3,6 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use andante_api::v1::{self, TrackFailure};
+use andante_base::{
+    feature,
+    register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter},
+    rpc::Method,
+    work::checkpoint,
+};
 use andante_campaign::{
     proto::{Caller, Track, TrackChange, TrackResult},
     spec::wrong_track,
@@ -17,12 +23,6 @@ use super::{
     campaign::check_owner,
     error::ApiError,
     owner,
-};
-use crate::{
-    feature,
-    register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter},
-    rpc::Method,
-    work::checkpoint,
 };
 
 const PAGE_SIZE_DEFAULT: usize = 100;

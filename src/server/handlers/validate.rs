@@ -1,9 +1,7 @@
 //! Validation of requests, as pure functions: errors name every invalid field with its limit.
 
-use tonic_types::FieldViolation;
-
-use crate::{router::ScoreCall, words};
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
+use andante_base::words;
 use andante_campaign::{
     limits::{
         DISPLAY_NAME_BYTES_MAX, HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX,
@@ -12,6 +10,8 @@ use andante_campaign::{
     spec::{is_market_code, is_name, is_surface},
     version::Version,
 };
+use andante_router::ScoreCall;
+use tonic_types::FieldViolation;
 
 /// Bytes of a listener's id.
 pub(super) const LISTENER_BYTES_MAX: usize = 128;

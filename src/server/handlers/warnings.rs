@@ -1,5 +1,6 @@
 //! Warnings about settings of a campaign that are valid but unwise, or probably meant otherwise.
 
+use andante_base::words::amount;
 use andante_campaign::{
     day::DAY_MS,
     limits::{HOLD_DEFAULT_MS, MICROS_MAX, REPORTING_MS, USUAL_TRACK_MS},
@@ -7,8 +8,6 @@ use andante_campaign::{
     spec::shortest_hold_ms,
 };
 use andante_files::value::{length_text, money_text};
-
-use crate::words::amount;
 
 /// Campaigns that can deliver less than this share of their budget get a warning.
 const DELIVERABLE: f64 = 0.99;

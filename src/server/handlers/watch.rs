@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use andante_api::v1;
+use andante_campaign::proto;
+use andante_management::PacingView;
 use futures::{Stream, stream};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tonic::{Status, metadata::MetadataMap};
@@ -12,9 +15,6 @@ use super::{
     error::ApiError,
     spec, validate,
 };
-use crate::campaigns::PacingView;
-use andante_api::v1;
-use andante_campaign::proto;
 
 struct Watch {
     api: Arc<Api>,

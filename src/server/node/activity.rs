@@ -1,6 +1,5 @@
 //! Records the node's activity, keeps it in a file across restarts, and collects that of the other nodes.
 
-use async_recursion::async_recursion as boxed;
 use std::{
     collections::BTreeMap,
     fs,
@@ -10,21 +9,7 @@ use std::{
 };
 
 use andante_api::v1;
-use andante_cluster::{
-    NodeId,
-    directory::OperationStep,
-    env::{Blocking, Clock, Env},
-    host::{Host, Leadership},
-};
-use futures::future::join_all;
-use parking_lot::Mutex;
-use prost::Message as _;
-use tokio::time::{Duration, Instant, sleep, timeout_at};
-use tonic::{Code, Request, Response, Status, transport::Channel};
-
-use super::{Node, NodeConfig, NodeInfo};
-use crate::{
-    activity::{self, Activity, PERIOD_MS, Recording, Sample, View},
+use andante_base::{
     metrics::{CallCounts, Metrics, Space},
     records::{
         ReadActivityRequest, ReadDiagnosticsRequest, ReadDiagnosticsResponse,
@@ -33,8 +18,23 @@ use crate::{
     },
     settings::VersionedSettings,
     telemetry,
-    topology::Topology,
 };
+use andante_cluster::{
+    NodeId,
+    directory::OperationStep,
+    env::{Blocking, Clock, Env},
+    host::{Host, Leadership},
+};
+use andante_router::topology::Topology;
+use andante_status::activity::{self, Activity, PERIOD_MS, Recording, Sample, View};
+use async_recursion::async_recursion as boxed;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep, timeout_at};
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use super::{Node, NodeConfig, NodeInfo};
 
 /// The file in the data directory. It is never synced, and a node does without it if it is missing or damaged.
 const FILE: &str = "activity";

@@ -1,5 +1,7 @@
 //! Takes the steps that replace the cluster's certificate authority.
 
+use andante_api::v1;
+use andante_base::access::AccessError;
 use andante_cluster::{
     NodeId,
     directory::Directory,
@@ -10,8 +12,6 @@ use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use tokio::time::{Duration, Instant};
 
 use super::Node;
-use crate::access::AccessError;
-use andante_api::v1;
 
 /// The time that each node has to say which authorities it uses.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,14 +7,16 @@
 //!
 //! Programs that do not know this setting keep and ignore it, so that it needs no feature level.
 
+use andante_api::v1::{BackupStatus, Remark};
+use andante_base::{
+    directory_setting,
+    records::{BackupSchedule, BackupSchedules},
+};
 use andante_cluster::{directory::Directory, host::SettingError};
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::Node;
-use crate::directory_setting;
-use crate::records::{BackupSchedule, BackupSchedules};
-use andante_api::v1::{BackupStatus, Remark};
 
 /// Name of the directory's setting.
 const SETTING: &str = "backups";

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use andante_base::{
+    access::Access,
+    metrics::Metrics,
+    records::{CertificateLife, CertificateUse},
+};
 use andante_cluster::{
     host::Host,
     security::{Authorities, Authority, Validity},
 };
-
-use crate::{
-    access::Access,
-    metrics::Metrics,
-    records::{CertificateLife, CertificateUse},
-    status::certificates::{self, Expiry},
-};
+use andante_status::certificates::{self, Expiry};
 
 /// The log repeats its warning about a certificate after this time.
 const REMIND_AFTER_MS: u64 = 3_600_000;

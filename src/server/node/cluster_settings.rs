@@ -9,24 +9,23 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use andante_base::{
+    directory_setting,
+    feature::{self, CLUSTER_SETTINGS},
+    metrics::Metrics,
+    records,
+    settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
+};
 use andante_cluster::{
     directory::Directory,
     host::{Host, SettingError},
 };
+use andante_router::topology::Topology;
 use anyhow::Context as _;
 use prost::Message as _;
 use tokio::{
     task::JoinHandle,
     time::{Duration, Instant, sleep},
-};
-
-use crate::records;
-use crate::{
-    directory_setting,
-    feature::{self, CLUSTER_SETTINGS},
-    metrics::Metrics,
-    settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
-    topology::Topology,
 };
 
 /// Name of the directory's setting.
@@ -45,7 +44,7 @@ pub enum SettingsChangeError {
     /// Some nodes may run programs that obey only their own configuration; nothing changed. Upgrade them.
     #[error(
         "the cluster's feature level is {level}. These settings can be changed from level {needed} on. {}",
-        crate::feature::FINISH_UPGRADE
+        andante_base::feature::FINISH_UPGRADE
     )]
     FeatureLevel {
         /// The cluster's.
@@ -309,9 +308,9 @@ mod tests {
             heal_after_ms: 300_000,
             promoted_share: 1.0,
             skip_margin: 0.3,
-            currency: crate::settings::Currency::UNNAMED,
+            currency: andante_base::settings::Currency::UNNAMED,
             listener_cost_limit: 0.0,
-            surface_cost_limits: crate::settings::BySurface::new(),
+            surface_cost_limits: andante_base::settings::BySurface::new(),
             listener_cap: 0,
             protect_rivals: true,
             balance_after_ms: 0,

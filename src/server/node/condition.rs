@@ -2,21 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use andante_base::{
+    metrics::{CallWindow, Metrics},
+    records::{
+        ReadConditionRequest, ReadConditionResponse,
+        condition_service_client::ConditionServiceClient,
+        condition_service_server::{ConditionService, ConditionServiceServer},
+    },
+};
 use andante_cluster::{NodeId, env::Clock, host::Host};
+use andante_status::Condition;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
-
-use crate::records::{
-    ReadConditionRequest, ReadConditionResponse,
-    condition_service_client::ConditionServiceClient,
-    condition_service_server::{ConditionService, ConditionServiceServer},
-};
-use crate::{
-    metrics::{CallWindow, Metrics},
-    status::Condition,
-};
 
 /// The condition of this node, as the sampler saw it last. Clones share it.
 #[derive(Clone)]

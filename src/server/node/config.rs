@@ -7,10 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use andante_actor::shard::BookObserver;
+use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
 use andante_cluster::host::{HostConfig, Join};
 use tokio::runtime::Handle;
-
-use crate::{feature::FEATURE_LEVEL, settings::Settings, shard::BookObserver};
 
 /// Configuration of a node.
 #[derive(Debug, Clone)]

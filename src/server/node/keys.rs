@@ -13,27 +13,25 @@
 
 use std::sync::Arc;
 
+use andante_base::{
+    clock::NodeClock,
+    directory_setting,
+    records::{TokenKey, TokenKeySet},
+    settings::{ClusterSettings, KEY_LEAD_MS, Settings, SettingsInForce},
+};
+use andante_campaign::token::{TOKEN_KEYS_MAX, TokenKeys};
 use andante_cluster::{
     directory::Directory,
     env::Rng,
     host::{Host, Leadership, SettingError},
 };
+use andante_router::{Router, topology::Topology};
 use anyhow::Context;
 use prost::Message;
 use tokio::{
     task::JoinHandle,
     time::{Duration, Instant, MissedTickBehavior, interval},
 };
-
-use crate::records::{TokenKey, TokenKeySet};
-use crate::{
-    clock::NodeClock,
-    directory_setting,
-    router::Router,
-    settings::{ClusterSettings, KEY_LEAD_MS, Settings, SettingsInForce},
-    topology::Topology,
-};
-use andante_campaign::token::{TOKEN_KEYS_MAX, TokenKeys};
 
 /// Name of the directory's setting.
 const SETTING: &str = "token_keys";
@@ -356,7 +354,7 @@ fn drop_old(set: &TokenKeySet, now_ms: u64, lives: KeyLives) -> Option<TokenKeyS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::VersionedSettings;
+    use andante_base::settings::VersionedSettings;
     use andante_campaign::{
         limits::HOLD_MAX_MS,
         token::{Origin, TokenDetails, TokenError, TokenFields},

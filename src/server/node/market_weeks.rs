@@ -14,6 +14,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use andante_actor::weeks::MarketWeeks;
+use andante_base::{clock::NodeClock, directory_setting, records};
 use andante_campaign::{
     markets::typical_shape,
     traffic::HOUR_MS,
@@ -23,15 +25,13 @@ use andante_cluster::{
     directory::Directory,
     host::{Host, SettingError},
 };
+use andante_router::Router;
 use prost::Message as _;
 use tokio::{
     sync::Mutex,
     task::JoinHandle,
     time::{Duration, Instant, sleep, timeout_at},
 };
-
-use crate::records;
-use crate::{clock::NodeClock, directory_setting, router::Router, weeks::MarketWeeks};
 
 /// Names of the directory's settings begin with this; the market follows.
 const PREFIX: &str = "market_week.";

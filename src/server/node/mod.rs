@@ -24,7 +24,6 @@ mod tables;
 mod upgrade;
 mod verified_time;
 
-use async_recursion::async_recursion as boxed;
 use std::{
     net::SocketAddr,
     sync::{
@@ -33,11 +32,26 @@ use std::{
     },
 };
 
+use andante_actor::{
+    node::NodeMessage,
+    shard::{Role, Shard},
+};
+use andante_base::{
+    access::{Access, CertificateSource, ServerTls},
+    clock::NodeClock,
+    metrics::Metrics,
+    settings::{ClusterSettings, Settings, SettingsInForce, VersionedSettings},
+    work::Workload,
+};
+use andante_campaign::{proto, token::campaign_key};
 use andante_cluster::{
     ShardId,
     env::{Env, Rng},
     host::{FatalReason, Host, Leadership, SettingError, Standing},
 };
+use andante_management::Campaigns;
+use andante_router::{Router, exchange::Exchange, topology::Topology};
+use async_recursion::async_recursion as boxed;
 use prost::Message;
 use ractor::ActorRef;
 use tokio::{
@@ -45,28 +59,13 @@ use tokio::{
     time::{Duration, Instant},
 };
 
+use self::{activity::Recorder, condition::OwnCondition, keys::KeyLives, market_weeks::WeekRecorder};
 pub use backup_schedules::BackupReport;
 pub use cluster_settings::{SettingsChangeError, cluster_settings_of};
 pub use config::{NodeConfig, PeerConfig};
 pub use keys::{KeyRotation, RotateError};
 pub use restore::{BackedUp, RestoreError};
 pub use stored::{StateDigest, StoredShard, stored_digests};
-
-use self::{activity::Recorder, condition::OwnCondition, keys::KeyLives, market_weeks::WeekRecorder};
-use crate::{
-    access::{Access, CertificateSource, ServerTls},
-    actor::node::NodeMessage,
-    campaigns::Campaigns,
-    clock::NodeClock,
-    exchange::Exchange,
-    metrics::Metrics,
-    router::Router,
-    settings::{ClusterSettings, Settings, SettingsInForce, VersionedSettings},
-    shard::{Role, Shard},
-    topology::Topology,
-    work::Workload,
-};
-use andante_campaign::{proto, token::campaign_key};
 
 /// The timeout for setting back the time of one shard.
 const SET_TIME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -254,7 +253,7 @@ impl Node {
 
     /// The key that hashes listeners for the feed and the decision log. It is created if there is none.
     pub(crate) async fn listener_key(&self, deadline: Instant) -> Result<[u8; 32], SettingError> {
-        crate::listener_keys::current(&self.host, &*self.rng, deadline).await
+        andante_base::listener_keys::current(&self.host, &*self.rng, deadline).await
     }
 
     /// A random number for an id that must not repeat.

@@ -1,20 +1,20 @@
 //! The operations part of the API.
 
-use async_recursion::async_recursion as boxed;
 use std::sync::Arc;
 
+use andante_api::v1;
+use andante_campaign::token::campaign_key;
 use andante_cluster::{
     NodeId, ShardId,
     directory::{Operation, OperationStep},
     host::{Begin, ChangeOperation, Leadership, OperationError},
     placement::plan::Goal,
 };
+use andante_status::operation::{self, Absence};
+use async_recursion::async_recursion as boxed;
 use tokio::time::{Duration, Instant};
 
 use super::Node;
-use crate::operation::{self, Absence};
-use andante_api::v1;
-use andante_campaign::token::campaign_key;
 
 /// Timeout for a node's report.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);

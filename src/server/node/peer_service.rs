@@ -7,24 +7,25 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use andante_cluster::{ShardId, peer::grpc_timeout};
-use futures::{Stream, StreamExt as _, stream};
-use tokio::time::{Duration, Instant};
-use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
-
-use crate::{
-    campaigns::{Campaigns, Read, ShardParts},
-    exchange::Exchange,
+use andante_base::{
     metrics::PeerCall,
+    telemetry::{CallSpan, Received},
+    work::{Job, Tenant, Workload},
+};
+use andante_cluster::{ShardId, peer::grpc_timeout};
+use andante_management::{Campaigns, Read, ShardParts};
+use andante_router::{
+    Router,
+    exchange::Exchange,
     peer::v1::{
         self,
         router_service_server::{RouterService, RouterServiceServer},
     },
-    router::Router,
-    telemetry::{CallSpan, Received},
     topology::Topology,
-    work::{Job, Tenant, Workload},
 };
+use futures::{Stream, StreamExt as _, stream};
+use tokio::time::{Duration, Instant};
+use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 /// The timeout of a read whose caller sends none.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);

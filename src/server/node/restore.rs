@@ -8,31 +8,31 @@
 //!
 //! An interrupted restore can be started again at any point.
 
-use async_recursion::async_recursion as boxed;
 use std::collections::BTreeMap;
 
-use andante_cluster::{ShardId, host::SettingError};
-use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
-use prost::Message as _;
-use tokio::time::Instant;
-
-use super::{Node, SettingsChangeError};
-use crate::{
+use andante_api::v1;
+use andante_base::{
     backup_records,
     blocked::BlockError,
-    campaigns::{ReadError, WriteError},
     feature, listener_keys,
     owners::{self, RecordError},
-    peer::v1::ShardSummary,
     records::BackupRecords,
     settings::ClusterSettings,
 };
-use andante_api::v1;
 use andante_campaign::{
     backup::LedgersDigest,
     proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track, restore::Step},
     token::{campaign_key, track_key},
 };
+use andante_cluster::{ShardId, host::SettingError};
+use andante_management::{ReadError, WriteError};
+use andante_router::peer::v1::ShardSummary;
+use async_recursion::async_recursion as boxed;
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{Node, SettingsChangeError};
 
 /// Shards that are read at once. A node serves as many reads for backups.
 const SHARDS_AT_ONCE: usize = 4;

@@ -6,12 +6,22 @@ use std::{
     sync::Arc,
 };
 
+use andante_actor::shard::Role;
+use andante_base::{
+    access::Access,
+    clock::NodeClock,
+    metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
+    rpc::Method,
+    settings::SettingsInForce,
+};
 use andante_cluster::{
     directory::{Directory, OperationState},
     env::Blocking,
     host::{Host, Leadership, Standing},
     storage::LogStats,
 };
+use andante_router::topology::Topology;
+use andante_status::{self as status, Condition, Difference, Reports};
 use tokio::{
     task::JoinHandle,
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
@@ -20,16 +30,6 @@ use tokio::{
 use super::{
     activity::Recorder, backup_schedules::furthest_behind, certificates::CertificateWatch, condition::OwnCondition,
     status::replication_factor, tables,
-};
-use crate::{
-    access::Access,
-    clock::NodeClock,
-    metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
-    rpc::Method,
-    settings::SettingsInForce,
-    shard::Role,
-    status::{self, Condition, Difference, Reports},
-    topology::Topology,
 };
 
 const EVERY: Duration = Duration::from_secs(1);

@@ -1,15 +1,37 @@
 //! Starts a node: first the cluster host, then what the directory holds, then the actors and the parts that serve
 //! requests.
 
-use async_recursion::async_recursion as boxed;
 use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
+use andante_actor::{
+    node::{NodeMessage, NodeSupervisor, send_ticks},
+    shard::{Role, ShardTable},
+    supervisor::ShardArgs,
+    weeks::MarketWeeks,
+};
+use andante_base::{
+    access::Access,
+    clock::NodeClock,
+    feature::{CLUSTER_SETTINGS, FORECASTS},
+    metrics::Metrics,
+    settings::{Settings, SettingsInForce},
+    work::Workload,
+};
+use andante_campaign::token::TokenKeys;
 use andante_cluster::{
     Machine, ShardId,
     env::{Blocking, Env},
     host::{Host, StartError},
 };
+use andante_management::Campaigns;
+use andante_router::{
+    Router,
+    counters::Counters,
+    exchange::Exchange,
+    topology::{self, Catalog, Topology},
+};
 use anyhow::Context;
+use async_recursion::async_recursion as boxed;
 use ractor::{Actor, ActorRef};
 use tokio::{
     runtime::Handle,
@@ -29,26 +51,6 @@ use super::{
     sampler::{self, Sampled},
     verified_time,
 };
-use crate::{
-    access::Access,
-    actor::{
-        node::{NodeMessage, NodeSupervisor, send_ticks},
-        supervisor::ShardArgs,
-    },
-    campaigns::Campaigns,
-    clock::NodeClock,
-    counters::Counters,
-    exchange::Exchange,
-    feature::{CLUSTER_SETTINGS, FORECASTS},
-    metrics::Metrics,
-    router::Router,
-    settings::{Settings, SettingsInForce},
-    shard::{Role, ShardTable},
-    topology::{self, Catalog, Topology},
-    weeks::MarketWeeks,
-    work::Workload,
-};
-use andante_campaign::token::TokenKeys;
 
 /// The timeout of a start. A single node leads all its shards within moments, unless its disk is slow.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

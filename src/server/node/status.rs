@@ -1,16 +1,15 @@
 //! The cluster's status, from the reports of all nodes.
 
-use async_recursion::async_recursion as boxed;
-
+use andante_api::v1;
 use andante_cluster::directory::Directory;
+use andante_status::{self as status, Reports, Seen, Stuck};
+use async_recursion::async_recursion as boxed;
 use tokio::{
     sync::Mutex,
     time::{Duration, Instant, sleep},
 };
 
 use super::Node;
-use crate::status::{self, Reports, Seen, Stuck};
-use andante_api::v1;
 
 /// A node that does not answer within this counts as down: a probe takes milliseconds, an election about a second.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,10 +1,11 @@
 //! Stops a node: it hands over its shards, returns its unissued tokens and closes its stores.
 
-use async_recursion::async_recursion as boxed;
 use std::sync::atomic::Ordering;
 
+use andante_actor::node::NodeMessage;
 use andante_cluster::host::Standing;
 use anyhow::Context;
+use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use tokio::{
     task::JoinHandle,
@@ -12,7 +13,6 @@ use tokio::{
 };
 
 use super::{Node, StateDigest};
-use crate::actor::node::NodeMessage;
 
 /// Time for actors to return their unused tokens when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

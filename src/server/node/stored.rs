@@ -1,21 +1,18 @@
 //! The state of a stopped node, read in two independent ways.
 
-use async_recursion::async_recursion as boxed;
 use std::{path::Path, sync::Arc};
 
+use andante_actor::shard::{BookMachine, Shard};
+use andante_base::settings::Settings;
 use andante_cluster::{
     Machine, ShardId,
     env::Env,
     host::{MachineFactory, StartError, recover_stopped, replay_logs},
 };
+use andante_router::topology::Catalog;
 use anyhow::Context;
+use async_recursion::async_recursion as boxed;
 use serde::Serialize;
-
-use crate::{
-    settings::Settings,
-    shard::{BookMachine, Shard},
-    topology::Catalog,
-};
 
 /// A hash over a shard's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

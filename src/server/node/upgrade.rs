@@ -1,12 +1,12 @@
 //! Finalizes an upgrade that the nodes hold.
 
+use andante_api::v1;
+use andante_base::feature;
 use andante_cluster::host::{OperationError, ProposeError, SettingError};
 use async_recursion::async_recursion as boxed;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Node;
-use crate::feature;
-use andante_api::v1;
 
 /// The time that each node has to say which program it runs.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);

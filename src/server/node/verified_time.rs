@@ -1,4 +1,4 @@
-//! Stores the node's [verified time](crate::clock) in its data directory, so that it survives a restart.
+//! Stores the node's [verified time](andante_base::clock) in its data directory, so that it survives a restart.
 
 use std::{
     fs,
@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
+use andante_base::clock::NodeClock;
 use andante_cluster::env::Blocking;
+use andante_router::topology::Topology;
 use tokio::time::sleep;
-
-use crate::{clock::NodeClock, topology::Topology};
 
 /// The file holds UTC milliseconds as text.
 const FILE: &str = "clock";

@@ -3,18 +3,18 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{CampaignSpec, OwnerTerms};
+use andante_base::{
+    register::{Lookup, READ_MAX},
+    work::checkpoint,
+};
 use andante_campaign::proto::Spec;
 use andante_files::value;
+use andante_management::{OPTIONAL_WAIT, ReadError};
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
 use super::{Admission, record, terms_of};
-use crate::{
-    campaigns::{OPTIONAL_WAIT, ReadError},
-    handlers::error::ApiError,
-    register::{Lookup, READ_MAX},
-    work::checkpoint,
-};
+use crate::handlers::error::ApiError;
 
 /// The forbidden tracks that a refusal names.
 const NAMED_MAX: usize = 10;

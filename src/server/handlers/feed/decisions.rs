@@ -4,15 +4,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{self, WatchDecisionsResponse};
 use andante_campaign::limits::FEED_READERS_MAX;
+use andante_router::peer::v1::TakeDecisions;
 use futures::{Stream, future::join_all};
 use tokio::time::{Duration, Instant, sleep_until};
 use tonic::Status;
 
 use super::{Sender, check_name, spawn_stream};
-use crate::{
-    handlers::{call::Api, error::ApiError},
-    peer::v1::TakeDecisions,
-};
+use crate::handlers::{call::Api, error::ApiError};
 
 /// The time between two polls of all nodes. Each poll fetches up to 1 MiB of records from each node.
 const POLL: Duration = Duration::from_millis(200);

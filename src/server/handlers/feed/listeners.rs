@@ -1,14 +1,11 @@
 //! `LookUpListeners`: finds the hashes under which listeners appear in the feed and the decision log.
 
 use andante_api::{LOOK_UP_LISTENERS_MAX, v1};
+use andante_base::{feature, listener_keys};
 use andante_campaign::token::{listener_hash, pseudonym};
 use tokio::time::Instant;
 
-use crate::{
-    feature,
-    handlers::{call::Api, error::ApiError, validate::LISTENER_BYTES_MAX},
-    listener_keys,
-};
+use crate::handlers::{call::Api, error::ApiError, validate::LISTENER_BYTES_MAX};
 
 pub(super) async fn look_up(
     api: &Api,

@@ -6,16 +6,14 @@ use std::{
 };
 
 use andante_api::v1::feed_service_server::SERVICE_NAME;
+use andante_base::rpc::Method;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use tonic::{Status, body::Body, server::NamedService};
 use tower::{Service, service_fn};
 
 use super::FeedHandler;
-use crate::{
-    handlers::codec::{decode, grpc},
-    rpc::Method,
-};
+use crate::handlers::codec::{decode, grpc};
 
 impl NamedService for FeedHandler {
     const NAME: &'static str = SERVICE_NAME;

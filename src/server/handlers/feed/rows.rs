@@ -3,6 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1;
+use andante_management::{FeedShard, reader_id};
+use andante_router::peer::v1::ReadFeed;
 use futures::{Stream, future::try_join_all};
 use prost::Message as _;
 use tokio::{
@@ -12,11 +14,7 @@ use tokio::{
 use tonic::Status;
 
 use super::{SHARDS_AT_ONCE, Sender, by_shard, check_name, check_shard, no_reader, spawn_stream, wrong_cursor};
-use crate::{
-    campaigns::{FeedShard, reader_id},
-    handlers::{call::Api, codec::Encoded, error::ApiError},
-    peer::v1::ReadFeed,
-};
+use crate::handlers::{call::Api, codec::Encoded, error::ApiError};
 
 /// The pause after a shard has had no further rows.
 const POLL: Duration = Duration::from_millis(250);

@@ -3,19 +3,17 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{self, CampaignSpec, ForecastCampaignsRequest};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
     limits::MICROS_MAX,
     proto::{self, Spec},
     spec::{is_name, validate_update},
 };
+use andante_management::{CampaignView, Forecast, Inquiry};
 
 use super::{Asker, reply};
-use crate::{
-    campaigns::{CampaignView, Forecast, Inquiry},
-    handlers::{admission::Admission, campaign::check_owner, error::ApiError, import::given_settings, spec},
-    work::checkpoint,
-};
+use crate::handlers::{admission::Admission, campaign::check_owner, error::ApiError, import::given_settings, spec};
 
 /// The campaigns that a reply names as losers.
 const LOSERS_MAX: usize = 20;

@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1;
+use andante_base::{
+    owners,
+    register::{Lookup, READ_MAX, TrackFilter},
+    work::checkpoint,
+};
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Limit, Question},
@@ -12,15 +17,10 @@ use andante_campaign::{
     token::track_key,
 };
 use andante_files::value::{clean, fold};
+use andante_management::{Forecast, Inquiry, ListFilter, ListQuery};
 
 use super::{Asker, TRACKS_MAX, reply};
-use crate::{
-    campaigns::{Forecast, Inquiry, ListFilter, ListQuery},
-    handlers::{campaign::check_owner, error::ApiError, owner, validate::Violations},
-    owners,
-    register::{Lookup, READ_MAX, TrackFilter},
-    work::checkpoint,
-};
+use crate::handlers::{campaign::check_owner, error::ApiError, owner, validate::Violations};
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;
 const ARTISTS_MAX: usize = 1_000;

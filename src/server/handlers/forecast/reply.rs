@@ -1,19 +1,19 @@
 //! The parts that all replies with forecasts share, and their sentences. A label reads these, so they name no field.
 
 use andante_api::v1::{self, ForecastLimit};
+use andante_base::{
+    register::{self, Lookup},
+    work::checkpoint,
+};
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Campaign, Limit, Prediction, REQUESTS_MIN, TrackPrediction, market_code},
     proto::{Spec, Track},
     token::track_key,
 };
+use andante_management::Basis;
 
 use super::Asker;
-use crate::{
-    campaigns::Basis,
-    register::{self, Lookup},
-    work::checkpoint,
-};
 
 /// The tracks that a forecast lists with their figures, and in each of its gaps.
 pub(super) const TRACKS_LISTED: usize = 50;

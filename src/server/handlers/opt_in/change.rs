@@ -6,11 +6,17 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{CampaignSpec, OptInTrack, OwnerTerms, SelectionAction, SelectionChange, SelectionDifference};
+use andante_base::{owners::terms, wire_spec, work::checkpoint};
 use andante_campaign::{
     limits::{MICROS_MAX, OPT_IN_TRACKS_MAX},
     proto::{Caller, Spec},
 };
 use andante_files::value::fold;
+use andante_management::{
+    WriteError,
+    selection::{self, Change, Plan, Room, Selection},
+};
+use andante_router::peer::v1::CarriersPart;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -19,15 +25,7 @@ use super::{
     owner_of,
     request::{self, Resolved, Resolver},
 };
-use crate::{
-    campaigns::WriteError,
-    handlers::{admission, blocked::read_directory, call::Api, error::ApiError},
-    owners::terms,
-    peer::v1::CarriersPart,
-    selection::{self, Change, Plan, Room, Selection},
-    wire_spec,
-    work::checkpoint,
-};
+use crate::handlers::{admission, blocked::read_directory, call::Api, error::ApiError};
 
 /// The attempts of one change. A raised fence, a round of writes and each interference take one.
 const ROUNDS_MAX: u32 = 12;

@@ -1,11 +1,17 @@
 //! `ExportOptIns`: turns the logs of carriers into records, one shard after the other.
 
 use andante_api::v1::{self, OptInRecord};
+use andante_base::{
+    calendar, feature,
+    register::{self, NAME_BYTES_MAX},
+    work::checkpoint,
+};
 use andante_campaign::{
     day::DAY_MS,
     limits::CARRIER_KEPT_MS,
     proto::{Caller, OptInTargets},
 };
+use andante_router::peer::v1::{CarrierView, ReadCarriers};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -13,13 +19,7 @@ use super::{
     lists::{PAGE_BYTES, wrong_token},
     owner_of,
 };
-use crate::{
-    calendar, feature,
-    handlers::{call::Api, error::ApiError},
-    peer::v1::{CarrierView, ReadCarriers},
-    register::{self, NAME_BYTES_MAX},
-    work::checkpoint,
-};
+use crate::handlers::{call::Api, error::ApiError};
 
 /// The parts of shards that one page reads at most.
 const PAGE_PARTS: usize = 64;

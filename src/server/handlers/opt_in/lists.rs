@@ -3,17 +3,15 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use andante_api::v1::{self, SelectedArtist, SelectedTrack};
+use andante_base::work::checkpoint;
 use andante_campaign::{proto::Caller, token::track_key};
 use andante_files::value::{clean, fold};
+use andante_management::selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::change::max_tracks;
-use crate::{
-    handlers::{call::Api, error::ApiError},
-    selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH},
-    work::checkpoint,
-};
+use crate::handlers::{call::Api, error::ApiError};
 
 const PAGE_SIZE_DEFAULT: u32 = 1_000;
 const PAGE_SIZE_MAX: u32 = 5_000;

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{self, OptInTrack, OwnerTerms, RefusedTrack, SelectionAction, SelectionChange};
+use andante_base::{
+    register::{self, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
+    work::checkpoint,
+};
 use andante_campaign::{
     limits::{MARKETS_MAX, OPT_IN_TRACKS_MAX, SURFACES_MAX},
     proto::{Caller, Track},
     spec::{is_text, wrong_market, wrong_surface, wrong_track},
 };
 use andante_files::value::{self, clean, fold};
+use andante_management::selection::Change;
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::{
-    handlers::{call::Api, error::ApiError, validate::Violations},
-    register::{self, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
-    selection::Change,
-    work::checkpoint,
-};
+use crate::handlers::{call::Api, error::ApiError, validate::Violations};
 
 /// The artists that a change can name.
 const ARTISTS_MAX: usize = 1_000;

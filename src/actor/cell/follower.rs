@@ -1,0 +1,154 @@
+//! A cell's work on a node that does not lead its shard: it reports to the leader and applies the answer.
+//!
+//! A cell that can get no allowance *relies on the leader* for each token. It stops asking for an allowance, and its calls
+//! for tokens carry its reports. A leader of feature level 4 refuses no cell and lets none be quiet.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Block, Cell, CellSettings, HolderState, LeaderAnswer, ScoreQuery};
+use andante_campaign::{
+    controller::{
+        schedule::{Moment, Quiet},
+        sharing::Report,
+    },
+    proto::{Holder, Shrink},
+};
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The leader had no tokens when it last answered.
+    leader_lacks_tokens: AtomicBool,
+    /// The latest answer showed that the cell gets no allowance, and that the leader reads reports in calls for tokens.
+    relies_on_leader: AtomicBool,
+}
+
+/// A cell's side of the exchange with its leader.
+#[derive(Clone, Copy)]
+pub struct Follower<'a>(pub(super) &'a Cell);
+
+impl<'a> Follower<'a> {
+    fn state(self) -> &'a State {
+        &self.0.activity().follower
+    }
+
+    /// Makes a step on this `node`. Returns the report for the leader, and the shrinks that the leader should propose.
+    /// A dormant cell starts a holder with the next epoch.
+    pub fn report(self, node: Holder, at: Moment, next_epoch: impl FnOnce() -> u64) -> (Report, Vec<Shrink>) {
+        self.0.schedule().sleep();
+        let cell_epoch = self.0.tokens().begin_if_dormant(next_epoch);
+        (self.step(Holder { cell_epoch, ..node }, at), self.0.tokens().take_shrinks())
+    }
+
+    /// The report that a call for one of the leader's tokens carries, if the cell relies on the leader and has not just
+    /// reported. It has no shrinks, because the caller of a score or a claim may cancel the call.
+    pub fn carried_report(self, node: Holder, at: Moment) -> Option<Report> {
+        if !self.relies_on_leader() || !self.0.schedule().has_waited_a_tick(at.monotonic_ms) {
+            return None;
+        }
+        let cell_epoch = self.0.tokens().running_epoch().filter(|_| !self.0.shard.hosts_actors())?;
+        self.0.schedule().sleep();
+        let report = self.step(Holder { cell_epoch, ..node }, at);
+        if self.0.tokens().has_shrinks() {
+            self.0.schedule().wake_now();
+        }
+        Some(report)
+    }
+
+    /// Like [`Follower::report`], for a node that stops. It ends the holder and returns all unissued tokens.
+    pub fn final_report(self, node: Holder, at: Moment) -> (Report, Vec<Shrink>) {
+        self.0.schedule().sleep();
+        self.0.tokens().end_current(HolderState::Dormant);
+        (self.step(Holder { cell_epoch: 0, ..node }, at), self.0.tokens().take_shrinks())
+    }
+
+    fn step(self, holder: Holder, at: Moment) -> Report {
+        let (tokens, schedule) = (self.0.tokens(), self.0.schedule());
+        let may_hold = self.may_hold(&self.0.view().settings);
+        if tokens.block().is_some_and(|block| at.now_ms > block.issue_until_ms || !may_hold) {
+            tokens.seal();
+        }
+        let runs_out = may_hold && schedule.runs_out(at);
+        let seen = schedule.begin_step(at.monotonic_ms, 0);
+        Report {
+            holder,
+            current: tokens.block().map(|block| block.current()),
+            newest: tokens.newest_installed(),
+            // Without traffic, the cell does not ask the leader to reserve money again.
+            runs_out: runs_out && seen.has_demand(),
+            seen,
+        }
+    }
+
+    /// Applies the leader's answer to this report.
+    pub fn apply(self, report: &Report, answer: LeaderAnswer) {
+        if report.runs_out && answer.granted.is_empty() && !answer.is_refused {
+            // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
+            self.0.schedule().request_step();
+        }
+        self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
+        let relies_on_leader = answer.is_refused || answer.quiet_ms > 0 && !self.may_hold(&self.0.view().settings);
+        self.state().relies_on_leader.store(relies_on_leader, Ordering::Relaxed);
+        if !self.0.shard.knows_listeners() {
+            // Only a node without a replica in sync needs this. The book of any other node is as recent as the answer.
+            self.0.funds.set_nothing_free(answer.nothing_free);
+        }
+        self.0.set_capped_until(answer.capped_until_ms);
+        self.0.publish_weights(answer.weights);
+        if let Some(qualities) = answer.qualities {
+            self.0.publish_qualities(qualities);
+        }
+        let tokens = self.0.tokens();
+        match answer.actor {
+            // If the cell has no holder, its next report starts one.
+            HolderState::Running | HolderState::Dormant => tokens.set_state(HolderState::Dormant),
+            failed => self.actor_failed(failed),
+        }
+        // If the holder has ended, the installation returns the whole allowance.
+        answer.granted.into_iter().for_each(|granted| tokens.install(Block::granted(report.holder, granted)));
+        if self.0.state() == HolderState::Running {
+            let is_supplied = relies_on_leader || tokens.block().is_some_and(|block| block.has_left());
+            self.0.schedule().begin_quiet(Quiet::after_answer(answer.quiet_ms, is_supplied));
+        }
+        if tokens.has_shrinks() {
+            self.0.schedule().wake_now();
+        }
+    }
+
+    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed or went to an older leader.
+    pub fn apply_carried(self, report: &Report, answer: Option<LeaderAnswer>) {
+        let Some(mut answer) = answer else { return self.state().relies_on_leader.store(false, Ordering::Relaxed) };
+        // Only the exchange receives allowances, because it also returns their tokens when they expire.
+        if !std::mem::take(&mut answer.granted).is_empty() {
+            self.0.schedule().request_step();
+        }
+        self.apply(report, answer);
+    }
+
+    /// Stops issuing tokens, because the campaign's actor on the leader has failed or is quarantined.
+    pub fn actor_failed(self, state: HolderState) {
+        if !self.0.shard.hosts_actors() {
+            self.0.tokens().end_current(state);
+            self.0.tokens().set_state(state);
+        }
+    }
+
+    /// Whether this node may hold an allowance. With a frequency cap, it must know what listeners got from all nodes.
+    pub(super) fn may_hold(self, settings: &CellSettings) -> bool {
+        !settings.frequency.is_set() || self.0.shard.knows_listeners()
+    }
+
+    /// Whether the leader had tokens when it last answered. Before its first answer, the cell assumes that it has.
+    pub(super) fn leader_has_tokens(self) -> bool {
+        !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is worth asking the leader for a slot's token. The latest answer of a cell that relies on the leader may
+    /// be old, and it often dates from the moment after the leader's only token was taken. Free money then decides.
+    pub(super) fn expects_token(self, query: &ScoreQuery) -> bool {
+        self.leader_has_tokens() || self.relies_on_leader() && self.0.can_get_allowance(query.moment())
+    }
+
+    pub(super) fn relies_on_leader(self) -> bool {
+        self.state().relies_on_leader.load(Ordering::Relaxed)
+    }
+}

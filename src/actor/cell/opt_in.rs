@@ -1,0 +1,70 @@
+//! What is different for the cell of an opt-in: when it may bid, and what it counts after the contest.
+
+use andante_api::v1::DecisionReason;
+use andante_campaign::{
+    explain::LostReason,
+    opt_in::{OptInSlate, OptInTerms},
+    score::{Intent, need},
+};
+
+use super::{Cell, OffTarget, ScoreQuery, SlateBid, Standing};
+
+/// Whether opt-ins may bid in a request. Only a limit on listener cost bounds them, and it needs a slate.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum OptInAccess {
+    /// The request does not say where its slate ends.
+    NoSlate,
+    /// Its surface has no limit.
+    NoLimit,
+    /// They bid on these terms.
+    Open(OptInTerms),
+}
+
+impl OptInAccess {
+    /// The terms, or the reason why opt-ins do not bid.
+    #[inline]
+    pub fn terms(self) -> Result<OptInTerms, OffTarget> {
+        match self {
+            Self::NoSlate => Err(OffTarget::NoSlate),
+            Self::NoLimit => Err(OffTarget::NoLimit),
+            Self::Open(terms) => Ok(terms),
+        }
+    }
+}
+
+impl Cell {
+    /// Counts the opportunity of an opt-in's bid and what became of it, here and in `slate`. Returns the decision.
+    /// `lacks_room` says that the bid could have entered the slate, had the slate allowed more promoted tracks.
+    ///
+    /// The opportunity counts for the artist's floor if a score of the boost cap would have won it.
+    #[inline]
+    pub fn conclude_opt_in(
+        &self,
+        query: &ScoreQuery,
+        bid: &SlateBid,
+        (standing, lacks_room): (Standing, bool),
+        slate: &mut OptInSlate,
+        is_dry_run: bool,
+    ) -> DecisionReason {
+        let Ok(terms) = query.opt_ins.terms() else { return DecisionReason::NoCostLimit };
+        let is_won = standing.winner == Some(self.key);
+        let is_open = standing.winner.is_none() && need(bid.relevance, standing.cutoff) < bid.cap;
+        self.count_opportunity(query, (0.0, true), 1, is_dry_run);
+        slate.boost_cap = slate.boost_cap.max(bid.cap);
+        if (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none() && query.intent != Intent::Preview {
+            self.traffic().due(terms.floor_share);
+            slate.opportunities += 1;
+            slate.wins += u32::from(is_won);
+        }
+        let refusal = match bid.refusal {
+            _ if is_won => return DecisionReason::Promoted,
+            Some(refusal) => refusal,
+            None if standing.winner.is_some() => (Some(LostReason::SharedTrack), DecisionReason::Outbid),
+            None if lacks_room => (Some(LostReason::PromotedShare), DecisionReason::NoSlot),
+            None if !is_open => (Some(LostReason::BoostCap), DecisionReason::BoostCap),
+            None if terms.is_crowded_out => (Some(LostReason::PaidFirst), DecisionReason::ListenerCost),
+            None => (Some(LostReason::ListenerCost), DecisionReason::ListenerCost),
+        };
+        self.refuse(query, refusal)
+    }
+}

@@ -1,0 +1,411 @@
+//! The score path of a cell: bid for a candidate, and issue a token for a winner.
+
+use std::sync::atomic::Ordering;
+
+use super::{Cell, CellSettings, HolderState, OptInAccess, View};
+use andante_api::v1::DecisionReason;
+use andante_campaign::{
+    controller::schedule::Moment,
+    explain::LostReason,
+    guardrails::Capped,
+    merge::chance,
+    score::{Intent, Verdict, bounded, scattered},
+};
+
+/// The parts of a score request that are the same for all its candidates.
+#[derive(Debug, Clone, Copy)]
+pub struct ScoreQuery {
+    /// The node's time in UTC milliseconds.
+    pub now_ms: u64,
+    /// The node's monotonic time.
+    pub monotonic_ms: u64,
+    /// Hash of the listener.
+    pub listener: u64,
+    /// Hash of the surface.
+    pub surface: u64,
+    /// The two letters of the market.
+    pub market: [u8; 2],
+    /// What the request asks for. A claim has the intent of its offer.
+    pub intent: Intent,
+    /// The typical relevance of the request's source. It is above 0.
+    pub typical_relevance: f64,
+    /// The cluster's margin of skips, above which a track is held back.
+    pub skip_margin: f64,
+    /// Whether opt-ins may bid, and on which terms.
+    pub opt_ins: OptInAccess,
+    /// The seed of the request's random choices. Each request has another one.
+    pub seed: u64,
+}
+
+impl ScoreQuery {
+    /// The value of a candidate to a campaign: its relevance on the scale of its source, with a little random scatter.
+    #[inline]
+    pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
+        scattered(bounded(relevance / self.typical_relevance), self.random(campaign, track))
+    }
+
+    #[inline]
+    pub(super) fn moment(&self) -> Moment {
+        Moment { now_ms: self.now_ms, monotonic_ms: self.monotonic_ms }
+    }
+
+    /// A random number from 0 to 1 that depends on the request and on both arguments.
+    #[inline]
+    pub(super) fn random(&self, salt: u64, track: u64) -> f64 {
+        chance(self.seed ^ track, salt) as f64 / 2f64.powi(64)
+    }
+}
+
+/// A campaign's bid for a candidate.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Bid {
+    /// The promotion score. It is above 0.
+    pub score: f64,
+    /// What the campaign pays for a delivery.
+    pub price_micros: u64,
+}
+
+/// A token that a cell has issued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Taken {
+    /// The number of its allowance.
+    pub number: u32,
+    /// Its sequence number within the allowance.
+    pub sequence: u32,
+    /// Its longest hold time.
+    pub hold_ms: u64,
+    /// Its price.
+    pub price_micros: u64,
+}
+
+/// Why a cell issued no token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TakeRefused {
+    /// The campaign is paused, ended or outside its flight, or its actor is dead, hung or quarantined.
+    NotServing,
+    /// The listener has reached the campaign's frequency cap.
+    FrequencyCap,
+    /// The current allowance has no token left.
+    NoAllowance,
+    /// This cell has no token, but the leader may have one. The caller should ask it.
+    AtLeader,
+}
+
+/// Why a request with one of the campaign's tracks did not match its targeting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OffTarget {
+    /// The request came from this market, which the campaign does not target.
+    Market([u8; 2]),
+    /// The request came from a surface that the campaign does not target.
+    Surface,
+    /// The campaign carries an opt-in, and the request did not say where its slate ends.
+    NoSlate,
+    /// The campaign carries an opt-in, and the surface has no limit on listener cost.
+    NoLimit,
+}
+
+impl OffTarget {
+    /// The two letters of a market, or a number below 3 for any other cause.
+    pub fn code(self) -> u16 {
+        match self {
+            Self::Market(market) => u16::from_be_bytes(market),
+            Self::Surface => 0,
+            Self::NoSlate => 1,
+            Self::NoLimit => 2,
+        }
+    }
+
+    /// The market with this packed country code.
+    pub fn from_code(code: u16) -> Self {
+        match code {
+            0 => Self::Surface,
+            1 => Self::NoSlate,
+            2 => Self::NoLimit,
+            market => Self::Market(market.to_be_bytes()),
+        }
+    }
+}
+
+/// What a campaign knows about the track of an opportunity.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Admitted {
+    /// The factor on its value.
+    pub(super) quality: f64,
+    /// Whether listeners skip it too often, and whether it must stay out of this request for that reason.
+    pub(super) is_disliked: bool,
+    pub(super) is_held_back: bool,
+}
+
+/// Why a campaign does not promote a candidate: the loss that its cell counts, and the decision that callers see.
+pub(super) type Refusal = (Option<LostReason>, DecisionReason);
+
+impl View {
+    /// The higher of the campaign's two relevance floors, on the scale of this request.
+    #[inline]
+    pub(super) fn floor(&self, query: &ScoreQuery) -> f64 {
+        self.weights.relevance_floor.max(self.settings.relative_floor * query.typical_relevance)
+    }
+}
+
+impl Cell {
+    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
+    /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
+    pub fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
+        self.bid_as(query, track, relevance, false)
+    }
+
+    /// Like [`Cell::bid`]. A preview that is a dry run is not counted and does not wake the campaign's actor.
+    pub fn bid_as(
+        &self,
+        query: &ScoreQuery,
+        track: u64,
+        relevance: f64,
+        is_dry_run: bool,
+    ) -> Result<Bid, DecisionReason> {
+        let view = self.view.load();
+        let Admitted { quality, is_held_back, .. } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let (value, price_micros) = (quality * query.value(self.key, track, relevance), view.settings.price_micros);
+        self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
+        if is_held_back {
+            return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));
+        }
+        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
+        let Verdict::Promote(score) = verdict else { return Err(self.why_paced(query)) };
+        self.check_delivery(query, &view).map_err(|refusal| self.refuse(query, refusal))?;
+        Ok(Bid { score, price_micros })
+    }
+
+    /// Checks that a candidate is an opportunity.
+    #[inline]
+    pub(super) fn admit(
+        &self,
+        query: &ScoreQuery,
+        view: &View,
+        (track, relevance): (u64, f64),
+        is_dry_run: bool,
+    ) -> Result<Admitted, DecisionReason> {
+        self.wake_for(query, view, track, is_dry_run)?;
+        if relevance.is_nan() || relevance < view.floor(query) {
+            let reason =
+                if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
+            return Err(self.refuse(query, (Some(LostReason::RelevanceFloor), reason)));
+        }
+        let quality = view.qualities.get(track);
+        if quality.is_held_back(query.skip_margin) {
+            // The few candidates that a disliked track keeps must be able to win, so that it can recover.
+            let is_held_back = query.random(!self.key, track) >= view.weights.probe_chance;
+            return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
+        }
+        Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })
+    }
+
+    /// Checks the targeting, and has the next tick look at what the cell counts for this request.
+    #[inline]
+    pub(super) fn wake_for(
+        &self,
+        query: &ScoreQuery,
+        view: &View,
+        track: u64,
+        is_dry_run: bool,
+    ) -> Result<(), DecisionReason> {
+        self.check_targeting(query, track, &view.settings)?;
+        let quarantined = self.state() == HolderState::Quarantined;
+        // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
+        if !(is_dry_run || (quarantined && self.shard.hosts_actors())) {
+            self.schedule().wake();
+        }
+        if quarantined { Err(DecisionReason::NoAllowance) } else { Ok(()) }
+    }
+
+    /// Counts an opportunity of this value. The pacer does not plan to buy one that `is_closed`.
+    #[inline]
+    pub(super) fn count_opportunity(
+        &self,
+        query: &ScoreQuery,
+        (value, is_closed): (f64, bool),
+        price_micros: u64,
+        is_dry_run: bool,
+    ) {
+        if query.intent == Intent::Preview {
+            if !is_dry_run {
+                self.traffic().preview(if is_closed { 0.0 } else { value }, price_micros);
+            }
+        } else if self.traffic().opportunity(value, is_closed, price_micros) == self.schedule().step_threshold() {
+            self.schedule().wake_now();
+        }
+    }
+
+    /// Counts the loss, unless the request is a preview, and returns the decision.
+    #[inline]
+    pub(super) fn refuse(&self, query: &ScoreQuery, (lost, reason): Refusal) -> DecisionReason {
+        if let Some(lost) = lost.filter(|_| query.intent != Intent::Preview) {
+            self.traffic().lost(lost);
+        }
+        reason
+    }
+
+    #[inline]
+    pub(super) fn why_paced(&self, query: &ScoreQuery) -> DecisionReason {
+        if self.is_capped(query.now_ms) { DecisionReason::DailyCap } else { DecisionReason::Pacing }
+    }
+
+    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens.
+    #[inline]
+    pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<(), Refusal> {
+        let wins = self.traffic().wins();
+        if !view.weights.throttle.allows(wins, query.now_ms) {
+            if wins > 0 {
+                // The cell has used up its part of the credit, and only the leader can give it more.
+                self.needs_answer(query);
+            }
+            return Err((None, self.why_paced(query)));
+        }
+        if view.settings.frequency.cap > 0 {
+            self.frequency_cap().check(query).map_err(|capped| match capped {
+                Capped::Listener => (Some(LostReason::FrequencyCap), DecisionReason::FrequencyCap),
+                Capped::Full => (Some(LostReason::ListenerLimit), DecisionReason::ListenerLimit),
+            })?;
+        }
+        let can_get_token = || {
+            let is_follower = !self.shard.hosts_actors();
+            if query.intent == Intent::Slots {
+                return is_follower && self.follower().expects_token(query);
+            }
+            let at_leader = is_follower && self.follower().leader_has_tokens();
+            !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.moment()))
+        };
+        if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
+            return Ok(());
+        }
+        // The leader may have tokens again since its latest answer.
+        self.needs_answer(query);
+        let reason = match (self.funds.is_nothing_free(), self.is_capped(query.now_ms)) {
+            (true, _) => DecisionReason::BudgetReserved,
+            (false, true) => DecisionReason::DailyCap,
+            (false, false) => DecisionReason::NoAllowance,
+        };
+        Err((Some(LostReason::NoAllowance), reason))
+    }
+
+    /// Ends a follower's quiet, because an outdated answer may have cost it a placement.
+    fn needs_answer(&self, query: &ScoreQuery) {
+        if query.intent != Intent::Preview {
+            self.schedule().end_quiet();
+        }
+    }
+
+    #[inline]
+    fn check_targeting(&self, query: &ScoreQuery, track: u64, settings: &CellSettings) -> Result<(), DecisionReason> {
+        if !settings.delivers(query.now_ms) {
+            return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
+        }
+        let off_target = settings.off_target(query.market, query.surface);
+        if let Some(off_target) = off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.is_opt_in)) {
+            if query.intent != Intent::Preview {
+                self.sample_off_target(off_target, query.now_ms);
+            }
+            return Err(match off_target {
+                OffTarget::Market(_) => DecisionReason::OtherMarket,
+                OffTarget::Surface => DecisionReason::OtherSurface,
+                OffTarget::NoSlate => DecisionReason::NoSlateLength,
+                OffTarget::NoLimit => DecisionReason::NoCostLimit,
+            });
+        }
+        if settings.tracks.binary_search(&track).is_err() {
+            return Err(DecisionReason::Unspecified);
+        }
+        if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
+    }
+
+    /// The relevance that a candidate of this request needs to pass the floors and the pacing threshold.
+    pub fn relevance_needed(&self, query: &ScoreQuery, track: u64) -> f64 {
+        let view = self.view.load();
+        let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
+        (value / f64::from(view.qualities.get(track).factor) * query.typical_relevance).max(view.floor(query))
+    }
+
+    /// The score that a candidate of this request would get without the random factor.
+    pub fn steady_score(&self, query: &ScoreQuery, track: u64, relevance: f64) -> f64 {
+        let view = self.view.load();
+        let value = f64::from(view.qualities.get(track).factor) * bounded(relevance / query.typical_relevance);
+        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, view.settings.price_micros);
+        if relevance < view.settings.relative_floor * query.typical_relevance { 0.0 } else { verdict.score() }
+    }
+
+    /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
+    /// asked.
+    pub fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
+        let taken = self.try_take(query, &self.view.load().settings);
+        match taken {
+            Ok(_) | Err(TakeRefused::AtLeader) => self.traffic().won(),
+            Err(_) => self.traffic().lost(LostReason::NoAllowance),
+        }
+        taken
+    }
+
+    pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
+        if !settings.delivers(query.now_ms) {
+            return Err(TakeRefused::NotServing);
+        }
+        if self.shard.hosts_actors() {
+            return self.take_here(query, settings);
+        }
+        match self.follower().may_hold(settings).then(|| self.take_here(query, settings)) {
+            Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
+            _ if self.follower().expects_token(query) => Err(TakeRefused::AtLeader),
+            _ => Err(TakeRefused::NoAllowance),
+        }
+    }
+
+    fn take_here(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
+        if !self.tokens().is_serving(query.monotonic_ms) {
+            return Err(TakeRefused::NotServing);
+        }
+        let block = self.tokens().borrow_block();
+        let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
+        // An offer has promised the current price, and the allowance may have been granted at another one.
+        let has_other_price = query.intent == Intent::Offers && block.price_micros != settings.price_micros;
+        if has_other_price || block.number < settings.recalled_below {
+            self.tokens().give_back();
+            return Err(TakeRefused::NoAllowance);
+        }
+        let sequence = if settings.frequency.is_set() {
+            self.frequency_cap().take(query, block)?
+        } else {
+            block.take(query.now_ms)
+        };
+        let sequence = sequence.ok_or(TakeRefused::NoAllowance)?;
+        let takes = self.traffic().taken(block.price_micros);
+        if self.shard.hosts_actors() {
+            self.shard.note_take(query.monotonic_ms);
+        } else if takes == 1 {
+            // The report tells the leader about the take, and the answer shows whether the actor still works.
+            self.schedule().wake_now();
+        }
+        if self.schedule().outlook(Some(block)).is_used_up_soon(query.monotonic_ms) {
+            self.schedule().wake_now();
+        }
+        Ok(Taken { number: block.number, sequence, hold_ms: block.hold_ms, price_micros: block.price_micros })
+    }
+
+    /// Records the first off-target request of each minute. The two lowest bytes of the sample hold its
+    /// [code](OffTarget::code). The higher bytes hold the minute, counted from 1.
+    pub fn sample_off_target(&self, off_target: OffTarget, now_ms: u64) {
+        let minute = now_ms / 60_000 + 1;
+        if self.activity().off_target.load(Ordering::Relaxed) >> 16 != minute {
+            self.activity().off_target.store((minute << 16) | u64::from(off_target.code()), Ordering::Relaxed);
+            if !self.shard.hosts_actors() {
+                self.schedule().wake();
+            }
+        }
+    }
+
+    /// The off-target sample of this minute or the previous one.
+    pub fn off_target(&self, now_ms: u64) -> Option<OffTarget> {
+        let sample = self.activity.get()?.off_target.load(Ordering::Relaxed);
+        if sample == 0 || (sample >> 16) < now_ms / 60_000 {
+            return None;
+        }
+        Some(OffTarget::from_code(sample as u16))
+    }
+}

@@ -1,0 +1,93 @@
+//! Settings of a campaign, in the form that the score path reads.
+
+use andante_campaign::{book::CampaignState, guardrails::FrequencyLimit, markets::served_as, proto::State, token};
+
+use super::OffTarget;
+
+/// Settings of a campaign, in the form that the score path reads.
+#[derive(Debug)]
+pub struct CellSettings {
+    /// The campaign's name.
+    pub name: Box<str>,
+    /// Its owner.
+    pub owner: Box<str>,
+    /// The revision of its settings and state.
+    pub revision: u64,
+    /// Allowances with a lower number are recalled.
+    pub recalled_below: u32,
+    /// Hashes of the tracks that it may promote, sorted.
+    pub tracks: Box<[u64]>,
+    /// Hashes of its surfaces; empty: all.
+    pub surfaces: Box<[u64]>,
+    /// Its markets, sorted; empty: all.
+    pub markets: Box<[[u8; 2]]>,
+    /// Start of the flight.
+    pub start_ms: u64,
+    /// End of the flight, exclusive.
+    pub end_ms: u64,
+    /// Price of a delivery of the next allowance, micros.
+    pub price_micros: u64,
+    /// Whether the budget is a number of plays. The price is then 1, which callers see as 0.
+    pub counts_plays: bool,
+    /// Whether it carries an opt-in.
+    pub is_opt_in: bool,
+    /// The relevance floor, as a multiple of the typical relevance.
+    pub relative_floor: f64,
+    /// Frequency cap.
+    pub frequency: FrequencyLimit,
+    /// Whether its state is ACTIVE.
+    pub active: bool,
+}
+
+impl CellSettings {
+    /// From the campaign's state in the book.
+    pub fn new(campaign: &CampaignState) -> Self {
+        let spec = &campaign.spec;
+        let mut tracks: Vec<u64> = campaign.promotable_tracks().map(token::track_key).collect();
+        tracks.sort_unstable();
+        let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
+        let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
+        markets.sort_unstable();
+        Self {
+            name: spec.name.as_str().into(),
+            owner: spec.owner.as_str().into(),
+            revision: campaign.revision,
+            recalled_below: campaign.recalled_below,
+            tracks: tracks.into(),
+            surfaces: spec.surfaces.iter().map(|surface| token::surface_hash(surface)).collect(),
+            markets: markets.into(),
+            start_ms: spec.start_ms,
+            end_ms: spec.end_ms,
+            price_micros: spec.price_micros,
+            counts_plays: spec.counts_plays,
+            is_opt_in: spec.opt_in.is_some(),
+            relative_floor: spec.relative_floor,
+            frequency: FrequencyLimit::from(&**spec),
+            active: campaign.state == State::Active,
+        }
+    }
+
+    /// A price of this campaign as money.
+    pub fn money(&self, price_micros: u64) -> u64 {
+        if self.counts_plays { 0 } else { price_micros }
+    }
+
+    /// The part of the targeting that a request from this market and surface does not match.
+    #[inline]
+    pub(super) fn off_target(&self, market: [u8; 2], surface: u64) -> Option<OffTarget> {
+        if !self.markets.is_empty() && self.markets.binary_search(&served_as(market)).is_err() {
+            return Some(OffTarget::Market(market));
+        }
+        let is_targeted = self.surfaces.iter().any(|targeted| token::is_same_surface(*targeted, surface));
+        (!self.surfaces.is_empty() && !is_targeted).then_some(OffTarget::Surface)
+    }
+
+    pub(super) fn flight_ms(&self) -> u64 {
+        self.end_ms.saturating_sub(self.start_ms)
+    }
+
+    /// Whether it is active and within its flight.
+    pub(crate) fn delivers(&self, now_ms: u64) -> bool {
+        self.active && (self.start_ms..self.end_ms).contains(&now_ms)
+    }
+}

@@ -1,0 +1,171 @@
+//! What a cell counts between two steps.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use andante_campaign::{
+    explain::{Losses, LostReason},
+    pacing::{SAMPLES, StepInput},
+};
+
+/// Counters on the score path; relaxed, since only their sums matter.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    opportunities: AtomicU64,
+    value_sum_bits: AtomicU64,
+    price_sum_micros: AtomicU64,
+    previews: AtomicU64,
+    offered: AtomicU64,
+    claimed: AtomicU64,
+    throttled: AtomicU64,
+    takes: AtomicU64,
+    taken_micros: AtomicU64,
+    floor_due_bits: AtomicU64,
+    /// The offers and slots that were won with the current throttle. A step does not reset this.
+    wins: AtomicU64,
+    lost: [AtomicU64; LostReason::COUNTED],
+    /// Value per micro of the latest opportunities, as the bits of a float.
+    ratios: [AtomicU32; SAMPLES],
+}
+
+fn add_f64(bits: &AtomicU64, x: f64) {
+    let mut old = bits.load(Ordering::Relaxed);
+    loop {
+        let new = (f64::from_bits(old) + x).to_bits();
+        match bits.compare_exchange_weak(old, new, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) => return,
+            Err(current) => old = current,
+        }
+    }
+}
+
+impl Traffic {
+    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
+    /// Returns how many there are since the previous step. If it `is_closed`, as for a track that is held back, it is
+    /// sampled with a value of 0, so that the pacer does not plan to buy it.
+    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> u64 {
+        let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
+        self.sample(before, if is_closed { 0.0 } else { value }, price_micros);
+        add_f64(&self.value_sum_bits, value);
+        self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
+        before + 1
+    }
+
+    /// Counts a candidate of a preview that would have been an opportunity. The samples of opportunities take priority.
+    pub(crate) fn preview(&self, value: f64, price_micros: u64) {
+        let before = self.previews.fetch_add(1, Ordering::Relaxed);
+        if self.opportunities() == 0 {
+            self.sample(before, value, price_micros);
+        }
+    }
+
+    fn sample(&self, position: u64, value: f64, price_micros: u64) {
+        let ratio = (value / price_micros.max(1) as f64) as f32;
+        self.ratios[position as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
+    }
+
+    /// Counts the placements that the floor promises an opt-in for one opportunity.
+    pub(super) fn due(&self, placements: f64) {
+        add_f64(&self.floor_due_bits, placements);
+    }
+
+    /// Counts an offer that is sent to a caller.
+    pub fn offered(&self) {
+        self.offered.fetch_add(1, Ordering::Relaxed);
+        self.won();
+    }
+
+    /// Counts an offer or a slot for the throttle.
+    pub(super) fn won(&self) {
+        self.wins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn wins(&self) -> u64 {
+        self.wins.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn reset_wins(&self) {
+        self.wins.store(0, Ordering::Relaxed);
+    }
+
+    /// Counts a take as a claim.
+    pub(super) fn claimed(&self) {
+        self.claimed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts another node's claim that the token throttle has refused.
+    pub(super) fn throttled(&self) {
+        self.throttled.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Brings the counters into the processor's cache.
+    pub(super) fn preload(&self) {
+        let lost = self.lost[LostReason::NoSlot as usize].load(Ordering::Relaxed);
+        std::hint::black_box((self.opportunities(), lost, self.ratios[0].load(Ordering::Relaxed)));
+    }
+
+    /// Opportunities since the previous step.
+    pub fn opportunities(&self) -> u64 {
+        self.opportunities.load(Ordering::Relaxed)
+    }
+
+    /// Counts a token that was taken. Returns how many there are since the previous step.
+    pub fn taken(&self, price_micros: u64) -> u64 {
+        self.taken_micros.fetch_add(price_micros, Ordering::Relaxed);
+        self.takes.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Tokens taken since the previous step.
+    pub(crate) fn takes(&self) -> u64 {
+        self.takes.load(Ordering::Relaxed)
+    }
+
+    /// Counts a lost placement.
+    pub fn lost(&self, reason: LostReason) {
+        self.lost_many(reason, 1);
+    }
+
+    /// Counts `count` lost placements.
+    pub fn lost_many(&self, reason: LostReason, count: u32) {
+        self.lost[reason as usize].fetch_add(count.into(), Ordering::Relaxed);
+    }
+
+    /// Reads the counts, as pacing takes them, and resets them. Counts of a request under way may fall into either
+    /// step.
+    pub fn drain(&self) -> StepInput {
+        let take = |counter: &AtomicU64| counter.swap(0, Ordering::Relaxed);
+        StepInput {
+            opportunities: take(&self.opportunities),
+            value_sum: f64::from_bits(take(&self.value_sum_bits)),
+            ratios: self.ratios.each_ref().map(|ratio| f32::from_bits(ratio.load(Ordering::Relaxed))),
+            price_sum_micros: take(&self.price_sum_micros) as f64,
+            previews: take(&self.previews),
+            offered: take(&self.offered),
+            claimed: take(&self.claimed),
+            throttled: take(&self.throttled),
+            takes: take(&self.takes),
+            taken_micros: take(&self.taken_micros),
+            floor_due: f64::from_bits(take(&self.floor_due_bits)),
+            lost: Losses::new(self.lost.each_ref().map(take)),
+            ..StepInput::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn draining_reads_everything_once() {
+        let traffic = Traffic::default();
+        traffic.opportunity(1.5, false, 2);
+        traffic.opportunity(0.25, true, 2);
+        traffic.taken(7);
+        traffic.lost(LostReason::NoSlot);
+        let counts = traffic.drain();
+        assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (2, 1.75, 4.0));
+        assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::NoSlot]), (1, 7, 1));
+        assert_eq!(counts.ratios[..2], [0.75, 0.0]);
+        assert_eq!(StepInput { ratios: [0.0; SAMPLES], ..traffic.drain() }, StepInput::default());
+    }
+}

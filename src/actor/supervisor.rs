@@ -1,0 +1,383 @@
+//! Supervises one shard: its campaigns' actors ([`children`](super::children)) and their requests to the log
+//! ([`tick_proposer`](super::tick_proposer)), through all changes of leadership.
+//!
+//! | leadership | what happens |
+//! |---|---|
+//! | this node becomes leader | a session begins; active campaigns' cells get allowances, then actors ([`takeover`]) |
+//! | this node becomes leader again, in a new term | the same; running actors stay and keep their allowances |
+//! | this node gets its quorum back, in the same term | it proposes again |
+//! | no leader is known | cells issue their remaining tokens for some seconds, and nothing is proposed |
+//! | another node leads | actors end, and the cells keep their allowances as followers |
+
+use std::sync::Arc;
+
+use andante_base::{
+    clock::NodeClock,
+    feature,
+    metrics::Metrics,
+    settings::{Settings, SettingsInForce},
+};
+use andante_campaign::{
+    book::CampaignState,
+    proto::{Grant, Holder},
+};
+use andante_cluster::host::{Host, Leadership};
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
+use tokio::{sync::watch, task::JoinHandle, time::Duration};
+
+use super::{
+    campaign::ActorRequest,
+    children::{Children, Ended},
+    takeover,
+    tick_proposer::{EntryOutcome, EntryResult, TickProposer},
+};
+use crate::{
+    cell::HolderState,
+    shard::{Role, Shard},
+};
+
+/// Messages to a shard's supervisor.
+#[derive(Debug)]
+pub(crate) enum ShardMessage {
+    /// The node's tick.
+    Tick,
+    /// A request of a campaign's actor.
+    Request {
+        /// The campaign.
+        key: u64,
+        /// The request.
+        request: Box<ActorRequest>,
+    },
+    /// A tick's entry was applied, or not.
+    EntryDone(EntryResult),
+    /// A closing was applied, or not.
+    Closed {
+        /// The session in which it was proposed.
+        session: u64,
+    },
+    /// The pause after a failed entry is over.
+    Retry,
+    /// The timeout of draining is over.
+    GiveUp,
+    /// The shard's leadership changed.
+    Leadership(Leadership),
+    /// Make a campaign's actor panic; replies with its holder.
+    Crash(u64, RpcReplyPort<Option<Holder>>),
+    /// End all actors and give back their unissued tokens; replies when that is applied.
+    Drain(RpcReplyPort<()>),
+}
+
+/// Arguments of a shard's supervisor.
+#[derive(Clone)]
+pub struct ShardArgs {
+    /// The shard.
+    pub shard: Arc<Shard>,
+    /// Its log.
+    pub host: Arc<Host>,
+    /// Its leadership.
+    pub leadership: watch::Receiver<Leadership>,
+    /// Node time.
+    pub clock: Arc<NodeClock>,
+    /// The node's settings.
+    pub settings: Arc<Settings>,
+    /// The settings on which all nodes agree.
+    pub cluster_settings: SettingsInForce,
+    /// Metrics.
+    pub metrics: Arc<Metrics>,
+}
+
+/// How long draining waits for a leader that applies the shrinks: an election takes a second or two.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The supervisor.
+pub(crate) struct ShardSupervisor;
+
+/// State of a shard's supervisor.
+pub(crate) struct ShardState {
+    args: ShardArgs,
+    children: Children,
+    proposer: TickProposer,
+    /// The latest term in which this node was leader.
+    term: u64,
+    /// No more actors are started.
+    draining: bool,
+    drained: Option<RpcReplyPort<()>>,
+    follower: JoinHandle<()>,
+}
+
+impl Drop for ShardState {
+    fn drop(&mut self) {
+        self.follower.abort();
+    }
+}
+
+/// Sends the supervisor the current leadership, and every change.
+fn follow(
+    host: &Host,
+    mut leadership: watch::Receiver<Leadership>,
+    supervisor: ActorRef<ShardMessage>,
+) -> JoinHandle<()> {
+    host.tasks().finite("shard_leadership", async move {
+        loop {
+            let current = *leadership.borrow_and_update();
+            let sent = supervisor.send_message(ShardMessage::Leadership(current));
+            if sent.is_err() || leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    })
+}
+
+impl Actor for ShardSupervisor {
+    type Msg = ShardMessage;
+    type State = ShardState;
+    type Arguments = ShardArgs;
+
+    async fn pre_start(&self, myself: ActorRef<Self::Msg>, args: ShardArgs) -> Result<ShardState, ActorProcessingErr> {
+        args.shard.set_next_due(0);
+        let mut proposer = TickProposer::new(&args);
+        // Return the unissued tokens that an earlier supervisor left in the cells.
+        for cell in args.shard.cells() {
+            proposer.add_shrinks(cell.tokens().take_shrinks());
+        }
+        // An earlier supervisor may have set another role. This one must first learn that it leads.
+        args.shard.set_role(Role::Following, args.clock.monotonic_ms());
+        Ok(ShardState {
+            children: Children::new(args.clone()),
+            proposer,
+            term: 0,
+            draining: false,
+            drained: None,
+            follower: follow(&args.host, args.leadership.clone(), myself),
+            args,
+        })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<Self::Msg>,
+        message: ShardMessage,
+        state: &mut ShardState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            ShardMessage::Tick => state.tick(&myself).await,
+            ShardMessage::Request { key, request } => state.actor_request(&myself, key, *request),
+            ShardMessage::EntryDone(result) => state.entry_done(&myself, result),
+            ShardMessage::Closed { session } => state.proposer.closed(session),
+            ShardMessage::Retry => state.maybe_propose(&myself),
+            ShardMessage::GiveUp => state.give_up(),
+            ShardMessage::Leadership(leadership) => state.leadership_changed(&myself, &leadership),
+            ShardMessage::Crash(key, reply) => drop(reply.send(state.children.crash(key))),
+            ShardMessage::Drain(reply) => state.drain(&myself, reply),
+        }
+        state.publish_due();
+        Ok(())
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<Self::Msg>,
+        event: SupervisionEvent,
+        state: &mut ShardState,
+    ) -> Result<(), ActorProcessingErr> {
+        let ended = match event {
+            SupervisionEvent::ActorFailed(actor, error) => {
+                state.children.stopped(&actor, None, Some(error.to_string()))
+            }
+            SupervisionEvent::ActorTerminated(actor, last, reason) => {
+                state.children.stopped(&actor, last.and_then(|mut last| last.take().ok()), reason)
+            }
+            _ => None,
+        };
+        if let Some(ended) = ended {
+            state.ended(ended);
+            state.maybe_propose(&myself);
+        }
+        state.publish_due();
+        Ok(())
+    }
+}
+
+impl ShardState {
+    async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
+        let now_ms = self.args.clock.now_ms();
+        self.args.metrics.ticks.inc();
+        if self.args.shard.local.supervisor_ticked(self.args.clock.monotonic_ms()) {
+            self.args.metrics.cells_suspended.inc();
+        }
+        if self.args.shard.take_time_set() {
+            let shrinks = self.children.restart_all();
+            self.proposer.add_shrinks(shrinks);
+        }
+        let starting = !self.draining && self.args.shard.role().hosts_actors();
+        self.children.tick(myself, now_ms, starting).await;
+        self.args.shard.update_stale_weights();
+        self.proposer.maybe_close(myself, now_ms);
+        self.maybe_propose(myself);
+    }
+
+    fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, request: ActorRequest) {
+        self.proposer.add_shrinks(request.shrinks);
+        // The grants of an actor that has ended are dropped, because no other holder may use them.
+        if self.children.is_running(key, request.epoch) {
+            if let Some(checkpoint) = request.checkpoint {
+                self.proposer.add_checkpoint(key, checkpoint);
+            }
+            if request.last {
+                self.children.stop(key).into_iter().for_each(|ended| self.ended(ended));
+            } else if self.children.stays(key, request.epoch) {
+                if request.idle {
+                    self.children.retire(key);
+                } else {
+                    if request.grants.is_empty() {
+                        self.children.park(key);
+                    }
+                    self.proposer.add_grants(key, request.grants);
+                    if let Some(at) = request.wake_ms {
+                        self.children.wake_at(key, at);
+                    }
+                }
+            }
+        }
+        self.children.request_received(key);
+        if !self.children.has_pending_requests() {
+            self.maybe_propose(myself);
+        }
+    }
+
+    fn ended(&mut self, Ended { key, shrinks }: Ended) {
+        self.proposer.drop_grant(key);
+        self.proposer.add_shrinks(shrinks);
+    }
+
+    fn entry_done(&mut self, myself: &ActorRef<ShardMessage>, result: EntryResult) {
+        let EntryResult { session, outcome, grants, interim_grants, shrinks } = result;
+        let mut keys: Vec<u64> = grants.iter().map(|grant| grant.campaign).collect();
+        keys.dedup();
+        self.children.entry_done(&keys);
+        if outcome == EntryOutcome::Applied {
+            self.children.wake_at_ends(&grants);
+        }
+        let current = self.proposer.entry_done(myself, session, outcome, shrinks);
+        let unused = if current && outcome == EntryOutcome::Applied && !self.draining {
+            self.children.interim_holders.granted(&self.args.shard, interim_grants)
+        } else {
+            self.children.interim_holders.not_granted(&interim_grants);
+            interim_grants
+        };
+        // Grants that were surely not applied need no shrink.
+        if matches!(outcome, EntryOutcome::Applied | EntryOutcome::Unknown) {
+            self.proposer.add_shrinks(takeover::give_back(unused));
+            let node = self.children.node();
+            let never_installed = |grant: &Grant| takeover::never_installed(&self.args.shard, node, grant);
+            let unused = grants.into_iter().filter(never_installed).collect();
+            self.proposer.add_shrinks(takeover::give_back(unused));
+        }
+        self.maybe_propose(myself);
+    }
+
+    fn leadership_changed(&mut self, myself: &ActorRef<ShardMessage>, leadership: &Leadership) {
+        let before = self.args.shard.role();
+        let role = before.after(leadership);
+        let now_ms = self.args.clock.monotonic_ms();
+        match (role, leadership) {
+            (Role::Leading, Leadership::Leader { term }) if *term != self.term || before == Role::Following => {
+                self.term = *term;
+                self.lead(myself);
+            }
+            // The term is the same, so no other node was leader meanwhile.
+            (Role::Leading, _) if before == Role::Isolated => {
+                tracing::info!(shard = %self.args.shard.id, term = self.term, "the quorum is back");
+                self.args.shard.set_role(role, now_ms);
+                self.proposer.resume();
+            }
+            (Role::Isolated, _) if before != Role::Isolated => {
+                tracing::info!(
+                    shard = %self.args.shard.id,
+                    term = self.term,
+                    "lost the quorum; this node issues its remaining tokens for a few seconds and proposes nothing"
+                );
+                self.args.shard.set_role(role, now_ms);
+                self.proposer.isolate();
+            }
+            (Role::Following, _) if before != Role::Following => {
+                tracing::info!(shard = %self.args.shard.id, term = self.term, ?leadership, "stepped down as leader; stopping the actors of the shard");
+                self.args.shard.set_role(role, now_ms);
+                self.proposer.follow();
+                let stay = !self.draining && feature::level(&self.args.host.directory().borrow()) >= feature::HOLDERS;
+                let shrinks = self.children.depose(stay);
+                self.proposer.add_shrinks(shrinks);
+            }
+            _ => {}
+        }
+        self.maybe_propose(myself);
+    }
+
+    fn lead(&mut self, myself: &ActorRef<ShardMessage>) {
+        let shard = self.args.shard.clone();
+        let waiting = self.proposer.lead();
+        self.children.entry_done(&waiting);
+        // Setting the time in an earlier term has already sealed all cells.
+        shard.take_time_set();
+        shard.mark_due_dirty();
+        let mut requested = 0;
+        if !self.draining {
+            let children = &mut self.children;
+            let now_ms = self.args.clock.now_ms();
+            let skip =
+                |campaign: &CampaignState| children.has_holder(campaign.key) || children.has_failed(campaign, now_ms);
+            let grants =
+                takeover::grants(&shard, children.node(), now_ms, self.args.settings.allowance_life_max_ms, skip);
+            requested = grants.len();
+            children.interim_holders.request(&grants);
+            self.proposer.add_interim_grants(grants);
+            // Propose this entry first, because the cells have no tokens until it is applied.
+            self.proposer.maybe_propose(myself);
+        }
+        tracing::info!(shard = %shard.id, term = self.term, requested, "became leader");
+        shard.set_role(Role::Leading, self.args.clock.monotonic_ms());
+    }
+
+    fn maybe_propose(&mut self, myself: &ActorRef<ShardMessage>) {
+        self.proposer.maybe_propose(myself);
+        self.maybe_drained();
+    }
+
+    fn drain(&mut self, myself: &ActorRef<ShardMessage>, reply: RpcReplyPort<()>) {
+        self.draining = true;
+        self.drained = Some(reply);
+        myself.send_after(DRAIN_TIMEOUT, || ShardMessage::GiveUp);
+        let shrinks = self.children.interim_holders.give_up();
+        self.proposer.add_shrinks(shrinks);
+        // This includes the allowances that the cells hold as followers.
+        for cell in self.args.shard.cells() {
+            cell.tokens().end_current(HolderState::Dormant);
+            self.proposer.add_shrinks(cell.tokens().take_shrinks());
+        }
+        self.children.retire_all();
+        self.maybe_propose(myself);
+    }
+
+    fn give_up(&mut self) {
+        self.proposer.give_up();
+        self.maybe_drained();
+    }
+
+    fn maybe_drained(&mut self) {
+        if self.children.is_empty()
+            && self.proposer.is_settled()
+            && let Some(reply) = self.drained.take()
+        {
+            drop(reply.send(()));
+        }
+    }
+
+    /// Publishes when this shard's next tick is due even without traffic.
+    fn publish_due(&self) {
+        let stale = if self.args.shard.has_stale_weights() { 0 } else { u64::MAX };
+        self.args.shard.set_next_due(stale.min(self.children.due_ms()).min(self.proposer.due_ms()));
+    }
+}
+
+#[cfg(test)]
+mod tests;

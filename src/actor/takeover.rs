@@ -1,0 +1,232 @@
+//! Lets a new leader issue tokens at once, before it has started the campaigns' actors.
+//!
+//! One entry requests an allowance for every recently active campaign, each for a new holder. The cells issue tokens as
+//! soon as it is applied. Their actors are then started at a bounded rate.
+//!
+//! Until a campaign's actor has started, the shard's supervisor is the cell's *interim holder*, so no cell issues
+//! tokens unsupervised. The cells suspend themselves if the supervisor hangs, and a guard seals them if it ends. The
+//! actor inherits the holder, the allowance and its sequence counter. The supervisor holds at most [`GRANTS_MAX`]
+//! cells.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use andante_campaign::{
+    book::{Book, CampaignState},
+    controller::take_over,
+    proto::{self, Holder},
+};
+
+use super::campaign::SealGuard;
+use crate::{
+    cell::{Block, Cell, HolderState},
+    shard::Shard,
+};
+
+/// Grants in the entry of a takeover. Other campaigns get theirs a tick or two after their next score.
+pub(super) const GRANTS_MAX: usize = 4_096;
+/// A campaign counts as active for this long after its latest allowance ends. An actor without traffic becomes idle
+/// after the same time.
+const ACTIVE_MS: u64 = 120_000;
+
+/// The supervisor as the holder of one cell.
+pub(super) struct InterimHolder {
+    guard: SealGuard,
+    allowance: u32,
+}
+
+impl InterimHolder {
+    pub(super) fn epoch(&self) -> u64 {
+        self.guard.epoch
+    }
+
+    /// The number of the cell's allowance.
+    pub(super) fn allowance(&self) -> u32 {
+        self.allowance
+    }
+
+    pub(super) fn is_of(&self, cell: &Arc<Cell>) -> bool {
+        Arc::ptr_eq(&self.guard.cell, cell)
+    }
+
+    /// The campaign's actor holds the cell from now on.
+    pub(super) fn hand_over(mut self) {
+        self.guard.end_state = None;
+    }
+}
+
+/// The cells that the supervisor holds until their actors are started.
+#[derive(Default)]
+pub(super) struct InterimHolders {
+    /// Campaigns whose allowances are requested, with their holders' epochs.
+    requested: BTreeMap<u64, u64>,
+    holders: BTreeMap<u64, InterimHolder>,
+    /// Campaigns whose actors are to be started, most recently active first. Some may have one already.
+    queue: VecDeque<u64>,
+}
+
+impl InterimHolders {
+    /// Notes requested allowances, most recently active campaigns first.
+    pub(super) fn request(&mut self, grants: &[proto::Grant]) {
+        self.requested = grants.iter().map(|grant| (grant.campaign, epoch(grant))).collect();
+        self.queue.extend(grants.iter().map(|grant| grant.campaign));
+    }
+
+    /// Whether an allowance for this campaign is requested.
+    pub(super) fn is_requested(&self, key: u64) -> bool {
+        self.requested.contains_key(&key)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Installs the granted allowances after the entry was applied. Returns the grants that are no longer needed.
+    pub(super) fn granted(&mut self, shard: &Shard, grants: Vec<proto::Grant>) -> Vec<proto::Grant> {
+        let book = shard.book();
+        let mut unused = Vec::new();
+        for grant in grants {
+            let (key, epoch) = (grant.campaign, epoch(&grant));
+            if self.requested.get(&key) != Some(&epoch) {
+                unused.push(grant);
+                continue;
+            }
+            self.requested.remove(&key);
+            let campaign = book.campaign(key).filter(|campaign| campaign.incarnation == grant.incarnation);
+            let allowance = campaign.and_then(|campaign| campaign.open.get(&grant.number));
+            if let Some(allowance) = allowance.filter(|allowance| Some(allowance.holder) == grant.holder)
+                && let Some(cell) = shard.cell(key)
+            {
+                cell.tokens().begin(epoch);
+                cell.tokens().install(Block::new(allowance));
+                let guard = SealGuard { cell, epoch, end_state: Some(HolderState::Failed) };
+                self.holders.insert(key, InterimHolder { guard, allowance: grant.number });
+            }
+        }
+        unused
+    }
+
+    /// Forgets the requests of an entry that failed or whose result is unknown.
+    pub(super) fn not_granted(&mut self, grants: &[proto::Grant]) {
+        for grant in grants {
+            if self.requested.get(&grant.campaign) == Some(&epoch(grant)) {
+                self.requested.remove(&grant.campaign);
+            }
+        }
+    }
+
+    /// The campaign whose actor is to be started next.
+    pub(super) fn next(&mut self) -> Option<u64> {
+        while let Some(key) = self.queue.pop_front() {
+            if self.holders.contains_key(&key) {
+                return Some(key);
+            }
+        }
+        None
+    }
+
+    /// Moves campaigns to the end of the queue.
+    pub(super) fn postpone(&mut self, keys: Vec<u64>) {
+        self.queue.extend(keys);
+    }
+
+    /// Whether the supervisor holds this campaign's cell.
+    pub(super) fn has(&self, key: u64) -> bool {
+        self.holders.contains_key(&key)
+    }
+
+    /// The holder that the campaign's new actor inherits from.
+    pub(super) fn take(&mut self, key: u64) -> Option<InterimHolder> {
+        self.holders.remove(&key)
+    }
+
+    /// Lets the cells keep their allowances as followers, each under a new epoch, because another node leads.
+    pub(super) fn outlive(&mut self, next_epoch: impl Fn() -> u64) {
+        for mut holder in std::mem::take(&mut self.holders).into_values() {
+            holder.guard.end_state = None;
+            holder.guard.cell.tokens().outlive_actor(next_epoch());
+        }
+    }
+
+    /// Seals all cells; returns the shrinks that give back their unissued tokens.
+    pub(super) fn give_up(&mut self) -> Vec<proto::Shrink> {
+        self.requested.clear();
+        self.queue.clear();
+        let mut given_up = Vec::new();
+        for mut holder in std::mem::take(&mut self.holders).into_values() {
+            holder.guard.end_state = Some(HolderState::Dormant);
+            let cell = holder.guard.cell.clone();
+            drop(holder);
+            given_up.extend(cell.tokens().take_shrinks());
+        }
+        given_up
+    }
+}
+
+fn epoch(grant: &proto::Grant) -> u64 {
+    grant.holder.map_or(0, |holder| holder.cell_epoch)
+}
+
+/// The shrinks that return whole allowances, of which no token was or will be issued.
+pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
+    let shrink = |grant: proto::Grant| proto::Shrink {
+        campaign: grant.campaign,
+        incarnation: grant.incarnation,
+        number: grant.number,
+        issued: 0,
+        holder: grant.holder,
+    };
+    grants.into_iter().map(shrink).collect()
+}
+
+/// Whether this grant was for an actor on this `node` that ended before it could install the allowance.
+pub(super) fn never_installed(shard: &Shard, node: Holder, grant: &proto::Grant) -> bool {
+    let own = |holder: Holder| (holder.node_id, holder.boot_id) == (node.node_id, node.boot_id);
+    if !grant.holder.is_some_and(own) {
+        return false;
+    }
+    let cell = shard.cell(grant.campaign).filter(|cell| cell.incarnation == grant.incarnation);
+    cell.is_some_and(|cell| cell.tokens().never_installed(epoch(grant), grant.number))
+}
+
+/// Grants for recently active campaigns, most recent first, with new holders. Publishes the weights that their
+/// actors will begin with, too. `skip`: campaigns that need no grant or must not get one.
+pub(super) fn grants(
+    shard: &Shard,
+    node: Holder,
+    now_ms: u64,
+    life_max_ms: u64,
+    skip: impl Fn(&CampaignState) -> bool,
+) -> Vec<proto::Grant> {
+    let book = shard.book();
+    // Shard time may be ahead of this node's clock: the book counts from the later one.
+    let now_ms = now_ms.max(book.shard_time_ms());
+    let mut grants = Vec::new();
+    // The loop takes no other lock, and does not take the book's lock again.
+    for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
+        let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
+        let today = andante_base::calendar::today(&book, campaign, now_ms);
+        let (weights, grant) = take_over(now_ms, campaign, today, shard.next_pacer(campaign), holder, life_max_ms);
+        if let Some(cell) = shard.cell(campaign.key) {
+            cell.publish_weights(weights);
+        }
+        grants.extend(grant);
+    }
+    grants
+}
+
+/// The campaigns that recently had an allowance, most recently granted first.
+fn active(book: &Book, now_ms: u64) -> Vec<&CampaignState> {
+    let mut active: Vec<(u64, &CampaignState)> = Vec::new();
+    for campaign in book.unpacked().filter(|campaign| campaign.is_eligible(now_ms)) {
+        let latest = [campaign.open.last_key_value(), campaign.closed.last_key_value()];
+        let latest = latest.into_iter().flatten().map(|(_, allowance)| allowance).max_by_key(|a| a.number);
+        if let Some(latest) = latest.filter(|allowance| allowance.issue_until_ms + ACTIVE_MS > now_ms) {
+            active.push((latest.granted_ms, campaign));
+        }
+    }
+    active.sort_by_key(|(granted_ms, campaign)| (std::cmp::Reverse(*granted_ms), campaign.key));
+    active.into_iter().map(|(_, campaign)| campaign).collect()
+}

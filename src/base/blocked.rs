@@ -1,0 +1,280 @@
+//! Three kinds of block: a track for all campaigns, a track for one owner's campaigns, and a suspended owner. The
+//! directory holds them, and every node keeps their hashes for the score path.
+//!
+//! Each setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse`. The three kinds of blocks have separate
+//! settings, so that owners cannot use up the operator's room.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+};
+
+use andante_api::v1::{BlockedTrack, ListBlockedTracksResponse as Part};
+use andante_campaign::{key_hash::KeyState, token::track_key};
+use andante_cluster::{
+    directory::{Directory, MAX_SETTING_BYTES},
+    host::{Host, SettingError},
+};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::{task::AbortHandle, time::Instant};
+
+use crate::{directory_setting, owners};
+
+/// The number of settings over which the tracks are spread. Together they hold about 30,000 tracks with short reasons,
+/// and their list fits into one gRPC message.
+const PARTS: u64 = 48;
+/// The number of further settings for the blocks of owners. They hold about 10,000 blocks.
+const OWNER_PARTS: u64 = 12;
+/// The last setting, which has the suspensions.
+const SUSPENSIONS_PART: u64 = PARTS + OWNER_PARTS;
+/// The track id of a block that suspends its owner.
+pub const SUSPENSION: &str = "";
+/// The longest reason, in bytes.
+pub const REASON_BYTES_MAX: usize = 200;
+
+/// The hashes of the blocked tracks.
+pub type TrackSet = HashSet<u64, KeyState>;
+
+/// The blocks of single owners.
+#[derive(Debug, Default)]
+pub struct OwnerBlocks {
+    suspended: HashSet<String>,
+    /// The owners that have blocked each track, by its hash.
+    by_track: HashMap<u64, Vec<String>, KeyState>,
+}
+
+impl OwnerBlocks {
+    /// Whether the campaigns of this owner may not promote the track with this hash.
+    pub fn stops(&self, owner: &str, track: u64) -> bool {
+        let owner = &*owners::normal(owner);
+        self.suspended.contains(owner)
+            || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| one == owner))
+    }
+
+    /// Whether some owner is suspended or has blocked this track. If not, scoring need not look up a campaign's owner.
+    #[inline]
+    pub fn concern(&self, track: u64) -> bool {
+        !self.suspended.is_empty() || self.by_track.contains_key(&track)
+    }
+}
+
+/// Why a block was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum BlockError {
+    #[error(
+        "the list is full. It holds about 30,000 blocked tracks, 10,000 blocks of owners and 1,000 suspensions. Lift \
+         those that no campaign needs"
+    )]
+    /// The list has reached its limit. Remove a block first.
+    Full,
+    /// There is no such block, so nothing changed.
+    #[error("the track is not blocked")]
+    NotBlocked,
+    /// The directory did not confirm the write.
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+}
+
+#[derive(Default)]
+struct Known {
+    tracks: ArcSwap<TrackSet>,
+    /// `None` if no owner has a block.
+    of_owners: ArcSwapOption<OwnerBlocks>,
+    /// The sum of the revisions of the settings that `tracks` reflects. It grows with every change.
+    revisions: Mutex<u64>,
+}
+
+/// The blocked tracks, as one node knows them.
+pub struct Blocked {
+    host: Arc<Host>,
+    known: Arc<Known>,
+    follower: AbortHandle,
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.follower.abort();
+    }
+}
+
+impl Blocked {
+    /// Reads the blocked tracks and follows the directory from now on.
+    pub fn start(host: Arc<Host>) -> Self {
+        let (mut directory, known) = (host.directory(), Arc::new(Known::default()));
+        known.refresh(&directory.borrow_and_update());
+        let followed = known.clone();
+        let follower = host.tasks().vital("blocked_tracks", async move {
+            while directory.changed().await.is_ok() {
+                let current = directory.borrow_and_update().clone();
+                followed.refresh(&current);
+            }
+        });
+        Self { host, known, follower: follower.abort_handle() }
+    }
+
+    /// The hashes of the blocked tracks. Reading them takes no lock.
+    #[inline]
+    pub fn hashes(&self) -> Guard<Arc<TrackSet>> {
+        self.known.tracks.load()
+    }
+
+    /// The blocks of single owners, if there are any. Reading them takes no lock.
+    #[inline]
+    pub fn of_owners(&self) -> Guard<Option<Arc<OwnerBlocks>>> {
+        self.known.of_owners.load()
+    }
+
+    /// Whether a block of this owner or its suspension stops the track with this hash.
+    pub fn stops(&self, owner: &str, track: u64) -> bool {
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.stops(owner, track))
+    }
+
+    /// Whether this owner is suspended.
+    pub fn is_suspended(&self, owner: &str) -> bool {
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.suspended.contains(&*owners::normal(owner)))
+    }
+
+    /// The suspension of an owner, if it has one.
+    pub fn suspension(&self, owner: &str) -> Option<BlockedTrack> {
+        self.find(&owners::normal(owner), SUSPENSION)
+    }
+
+    /// The block that keeps a track out of this owner's campaigns, if there is one. A block for all campaigns comes first.
+    pub fn get(&self, owner: &str, track_id: &str) -> Option<BlockedTrack> {
+        let hash = track_key(track_id);
+        let for_all = self.hashes().contains(&hash).then(|| self.find("", track_id)).flatten();
+        let is_blocked = || self.of_owners().as_ref().is_some_and(|blocks| blocks.by_track.contains_key(&hash));
+        for_all.or_else(|| is_blocked().then(|| self.find(&owners::normal(owner), track_id)).flatten())
+    }
+
+    fn find(&self, owner: &str, track_id: &str) -> Option<BlockedTrack> {
+        let blocks = part(&self.host.directory().borrow(), part_of(owner, track_id));
+        blocks.into_iter().find(|block| key(block) == (owner, track_id))
+    }
+
+    /// Blocks tracks, or replaces their blocks. This node obeys when the call returns, and the others as soon as the
+    /// change reaches them.
+    pub async fn block(&self, tracks: &[BlockedTrack], deadline: Instant) -> Result<(), BlockError> {
+        let mut parts: BTreeMap<u64, BTreeMap<(&str, &str), &BlockedTrack>> = BTreeMap::new();
+        for track in tracks {
+            parts.entry(part_of(&track.owner, &track.track_id)).or_default().insert(key(track), track);
+        }
+        for (number, added) in parts {
+            let add = |tracks: &mut Vec<BlockedTrack>| {
+                tracks.retain(|track| !added.contains_key(&key(track)));
+                tracks.extend(added.values().copied().cloned());
+                Ok(())
+            };
+            self.change(number, add, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes a block and returns it. The caller must have brought this node's copy of the directory up to date.
+    pub async fn unblock(&self, owner: &str, track_id: &str, deadline: Instant) -> Result<BlockedTrack, BlockError> {
+        let remove = |tracks: &mut Vec<BlockedTrack>| {
+            tracks.extract_if(.., |track| key(track) == (owner, track_id)).last().ok_or(BlockError::NotBlocked)
+        };
+        self.change(part_of(owner, track_id), remove, deadline).await
+    }
+
+    async fn change<T>(
+        &self,
+        number: u64,
+        change: impl Fn(&mut Vec<BlockedTrack>) -> Result<T, BlockError>,
+        deadline: Instant,
+    ) -> Result<T, BlockError> {
+        let name = setting(number);
+        let changed = directory_setting::change(&self.host, &name, deadline, |directory| {
+            let mut tracks = part(directory, number);
+            let result = change(&mut tracks)?;
+            let value = Part { tracks }.encode_to_vec();
+            if value.len() > MAX_SETTING_BYTES { Err(BlockError::Full) } else { Ok((value, result)) }
+        });
+        let (result, _) = changed.await?;
+        let directory = self.host.directory().borrow().clone();
+        self.known.refresh(&directory);
+        Ok(result)
+    }
+}
+
+/// All blocks and suspensions in a directory, sorted by track and owner.
+pub fn blocked_tracks_of(directory: &Directory) -> Vec<BlockedTrack> {
+    let mut tracks: Vec<BlockedTrack> = (0..=SUSPENSIONS_PART).flat_map(|number| part(directory, number)).collect();
+    tracks.sort_by(|one, other| (&one.track_id, &one.owner).cmp(&(&other.track_id, &other.owner)));
+    tracks
+}
+
+/// The suspensions in a directory.
+pub fn suspensions_of(directory: &Directory) -> Vec<BlockedTrack> {
+    part(directory, SUSPENSIONS_PART)
+}
+
+/// The tracks that single owners have blocked.
+pub fn owner_blocks_of(directory: &Directory) -> impl Iterator<Item = BlockedTrack> {
+    (PARTS..SUSPENSIONS_PART).flat_map(|number| part(directory, number))
+}
+
+/// A block in words. Only the operator reads the reason of a block for all campaigns.
+pub fn describe(block: &BlockedTrack, is_operator: bool) -> String {
+    let BlockedTrack { track_id, reason, .. } = block;
+    match (block.owner.is_empty(), is_operator) {
+        (true, true) => format!("the track {track_id:?} is blocked in all campaigns: {reason:?}"),
+        (true, false) => format!("the track {track_id:?} is blocked in all campaigns"),
+        (false, _) => format!("the track {track_id:?} is blocked in this owner's campaigns: {reason:?}"),
+    }
+}
+
+impl Known {
+    fn refresh(&self, directory: &Directory) {
+        let stored = (0..=SUSPENSIONS_PART).filter_map(|number| directory.settings.get(&setting(number)));
+        let revisions = stored.map(|setting| setting.revision).sum();
+        let mut known = self.revisions.lock();
+        if revisions > *known {
+            *known = revisions;
+            let tracks = (0..PARTS).flat_map(|number| part(directory, number));
+            self.tracks.store(Arc::new(tracks.map(|track| track_key(&track.track_id)).collect()));
+            let suspended = suspensions_of(directory).into_iter().map(|block| block.owner).collect();
+            let mut blocks = OwnerBlocks { suspended, ..OwnerBlocks::default() };
+            for block in owner_blocks_of(directory) {
+                blocks.by_track.entry(track_key(&block.track_id)).or_default().push(block.owner);
+            }
+            let is_empty = blocks.suspended.is_empty() && blocks.by_track.is_empty();
+            self.of_owners.store((!is_empty).then(|| Arc::new(blocks)));
+        }
+    }
+}
+
+/// The shares of their room that the blocked tracks, the blocks of owners and the suspensions take. Each is that of the
+/// fullest setting.
+pub fn fill(directory: &Directory) -> [f64; 3] {
+    let bytes = |number| directory.settings.get(&setting(number)).map_or(0, |setting| setting.value.len());
+    let fullest =
+        [(0..PARTS).map(bytes).max(), (PARTS..SUSPENSIONS_PART).map(bytes).max(), Some(bytes(SUSPENSIONS_PART))];
+    fullest.map(|bytes| bytes.unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64)
+}
+
+/// What distinguishes a block from all others.
+fn key(block: &BlockedTrack) -> (&str, &str) {
+    (&block.owner, &block.track_id)
+}
+
+/// The number of the setting that has a block.
+fn part_of(owner: &str, track_id: &str) -> u64 {
+    match (owner, track_id) {
+        ("", _) => track_key(track_id) % PARTS,
+        (_, SUSPENSION) => SUSPENSIONS_PART,
+        _ => PARTS + track_key(track_id) % OWNER_PARTS,
+    }
+}
+
+fn setting(number: u64) -> String {
+    format!("blocked_tracks/{number}")
+}
+
+fn part(directory: &Directory, number: u64) -> Vec<BlockedTrack> {
+    let stored = directory.settings.get(&setting(number)).map(|setting| Part::decode(&*setting.value));
+    stored.and_then(Result::ok).unwrap_or_default().tracks
+}

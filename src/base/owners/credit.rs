@@ -1,0 +1,312 @@
+//! Keeps an owner's bookings within its credit limit and its quota of campaigns. These are pure functions.
+//!
+//! A write first *reserves* its increase in the owner's record, and then goes to its shard with the reservation's
+//! stamp. A write that fails leaves too much reserved, which is safe. A *count* returns that surplus, together with what
+//! was cut or is over:
+//!
+//! 1. It takes a fence above all stamps so far, and raises every shard to it. A write with an earlier stamp has then
+//!    been applied or never will be.
+//! 2. It reads what the owner's campaigns can still spend, and then what they have spent. In this order, a play in
+//!    between counts twice instead of not at all.
+//! 3. It stores the result. The owner has booked that result plus everything that was reserved since step 1.
+//!
+//! Stamps follow the clock only so that one owner's fence seldom stops another owner's write. A clock matters for the
+//! limit in one place, which is the decision that a flight and its late window are over. The caller must therefore
+//! pass a time that has not jumped ahead.
+
+use andante_campaign::{
+    day::DAY_MS,
+    limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_KEPT_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS},
+    proto::{Campaign, Spec, State},
+};
+use andante_files::value::money_text;
+use andante_machine::mutant;
+
+use crate::records::{OwnerCount, OwnerRecord, OwnerSpend};
+
+/// A count is repeated after this time, so that it includes what was booked without a reservation. The operator's
+/// campaigns for an owner without a credit limit are booked in that way.
+const COUNT_VALID_MS: u64 = 3_600_000;
+/// The money of a day can change for less than this number of days.
+const RECENT_DAYS: u32 = (LATE_WINDOW_MAX_MS / DAY_MS) as u32 + 25;
+/// The other forms of an owner's name whose spend counts. No new ones can be stored.
+const SPELLINGS_MAX: usize = 8;
+
+/// What an owner has booked, or what a write adds to that.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The money that counts towards the credit limit.
+    pub micros: u64,
+    /// The campaigns that count towards the quota.
+    pub campaigns: u64,
+}
+
+/// The creation of a campaign, or an update of the `old` one.
+#[derive(Debug, Clone, Copy)]
+pub struct Booking<'a> {
+    /// The campaign before an update.
+    pub old: Option<&'a Campaign>,
+    /// The settings after the write.
+    pub new: &'a Spec,
+    /// The most campaigns that the caller may bring the owner to. 0 means no limit.
+    pub quota: u64,
+}
+
+/// Why nothing was reserved.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// The record has no valid count.
+    Uncounted,
+    /// The booking exceeds a limit, as this message says.
+    Exceeds(String),
+}
+
+impl Booking<'_> {
+    /// The old campaign with its settings, if it belongs to the same owner.
+    fn kept(&self) -> Option<(&Campaign, &Spec)> {
+        self.old.and_then(|old| Some((old, old.spec.as_ref()?))).filter(|(_, spec)| spec.owner == self.new.owner)
+    }
+
+    /// Whether one of the owner's limits applies to this booking.
+    pub fn is_limited(&self, record: &OwnerRecord) -> bool {
+        let (new, has_limit) = (self.new, record.credit_limit_micros.is_some());
+        let Some((_, old)) = self.kept() else { return has_limit || self.quota > 0 };
+        has_limit
+            && (new.budget_micros > old.budget_micros
+                || new.end_ms > old.end_ms
+                || new.late_window_ms > old.late_window_ms)
+    }
+
+    /// What it adds. The latest count may have returned the money of campaigns that were over at `counted_ms`.
+    pub fn increase(&self, now_ms: u64, counted_ms: u64) -> Usage {
+        let settled_micros = self.old.map_or(0, |old| old.settled_micros);
+        let unspent = |spec: &Spec, at_ms| {
+            let is_over = spec.counts_plays || self.old.is_some_and(|old| is_over(old, spec, at_ms));
+            if is_over { 0 } else { spec.budget_micros.saturating_sub(settled_micros) }
+        };
+        let before = self.kept().map(|(_, old)| unspent(old, now_ms.max(counted_ms)));
+        let micros = unspent(self.new, now_ms).saturating_sub(before.unwrap_or(0));
+        Usage { micros, campaigns: before.is_none().into() }
+    }
+
+    /// Adds an increase to what is booked, or says which limit that would exceed.
+    pub fn add(&self, record: &OwnerRecord, booked: Usage, more: Usage) -> Result<Usage, String> {
+        let (owner, quota, after) = (&record.name, self.quota, booked.plus(more));
+        if more.campaigns > 0 && quota > 0 && after.campaigns > quota {
+            return Err(format!(
+                "the owner {owner:?} has reached its quota of campaigns, which is {quota}. Delete campaigns that are \
+                 over, or ask the operator for a higher quota"
+            ));
+        }
+        match record.credit_limit_micros {
+            Some(limit) if more.micros > 0 && after.micros > limit => {
+                let [needed, free, limit] = [more.micros, limit.saturating_sub(booked.micros), limit].map(money_text);
+                Err(format!(
+                    "this books {needed}, but the owner {owner:?} has only {free} left of its credit limit of {limit}. \
+                     Lower a budget, or ask the operator for more credit"
+                ))
+            }
+            _ => Ok(after),
+        }
+    }
+
+    /// Reserves the increase in the owner's record, and returns the stamp for the write.
+    pub fn reserve(&self, record: &mut OwnerRecord, now_ms: u64) -> Result<u64, Shortage> {
+        let is_valid = |count: &OwnerCount| {
+            count.at_ms.abs_diff(now_ms) < COUNT_VALID_MS
+                && count.spend.is_some() == record.credit_limit_micros.is_some()
+        };
+        let count = record.count.filter(is_valid).ok_or(Shortage::Uncounted)?;
+        let more = self.increase(now_ms, count.at_ms);
+        self.add(record, record.booked(), more).map_err(Shortage::Exceeds)?;
+        if !(self.old.is_some() && mutant!(RaiseNotReserved)) {
+            record.reserved_micros = record.reserved_micros.wrapping_add(more.micros);
+        }
+        record.reserved_campaigns = record.reserved_campaigns.wrapping_add(more.campaigns);
+        record.stamp = record.stamp.max(now_ms);
+        Ok(record.stamp)
+    }
+}
+
+impl Usage {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            micros: self.micros.saturating_add(other.micros),
+            campaigns: self.campaigns.saturating_add(other.campaigns),
+        }
+    }
+}
+
+impl OwnerCount {
+    /// What the count has found.
+    pub fn usage(&self) -> Usage {
+        let spent_micros = self.spend.map_or(0, |spend| spend.micros);
+        Usage { micros: self.unspent_micros.saturating_add_signed(spent_micros), campaigns: self.campaigns }
+    }
+
+    /// Counts one of the owner's campaigns.
+    pub fn add(&mut self, campaign: &Campaign) {
+        let unspent_micros = match &campaign.spec {
+            Some(spec) if spec.counts_plays => 0,
+            Some(spec) if !is_over(campaign, spec, self.at_ms) => {
+                spec.budget_micros.saturating_sub(campaign.settled_micros)
+            }
+            _ => campaign.open_micros,
+        };
+        self.campaigns += 1;
+        self.unspent_micros = self.unspent_micros.saturating_add(unspent_micros);
+    }
+}
+
+impl OwnerRecord {
+    /// An upper bound on what the owner has booked.
+    fn booked(&self) -> Usage {
+        let count = self.count.unwrap_or_default();
+        count.usage().plus(Usage {
+            micros: self.reserved_micros.wrapping_sub(count.reserved_micros),
+            campaigns: self.reserved_campaigns.wrapping_sub(count.reserved_campaigns),
+        })
+    }
+
+    /// Begins a count, and returns it with its fence but without campaigns.
+    pub fn begin_count(&mut self, now_ms: u64) -> OwnerCount {
+        let fence = self.stamp.max(now_ms);
+        self.stamp = fence + 1;
+        let (reserved_micros, reserved_campaigns) = (self.reserved_micros, self.reserved_campaigns);
+        OwnerCount { fence, at_ms: now_ms, reserved_micros, reserved_campaigns, ..OwnerCount::default() }
+    }
+
+    /// Stores a count, unless a later one was faster. `shard_fence` is the highest fence that a shard has reported.
+    pub fn finish_count(&mut self, count: OwnerCount, shard_fence: u64) {
+        self.stamp = self.stamp.max(shard_fence + 1);
+        if self.count.is_none_or(|stored| stored.fence < count.fence) {
+            self.count = Some(count);
+        }
+    }
+
+    /// Remembers another form of the name, so that its spend still counts after its campaigns are deleted.
+    pub fn add_spelling(&mut self, name: &str) {
+        let is_new = name != self.name && self.spellings.iter().all(|known| known != name);
+        if is_new && self.spellings.len() < SPELLINGS_MAX {
+            self.spellings.push(name.to_owned());
+        }
+    }
+
+    /// The first day for which [`OwnerRecord::spend`] needs what is owed.
+    pub fn first_recent_day(&self, today: u32) -> u32 {
+        self.count.and_then(|count| count.spend).map_or(today.saturating_sub(RECENT_DAYS), |spend| spend.from_day)
+    }
+
+    /// What the owner has spent since it got a credit limit. `owed` has the money of each recent day, in order.
+    pub fn spend(&self, owed: &[(u32, i64)], today: u32) -> OwnerSpend {
+        let since = |from_day: u32| {
+            owed.iter().filter(|(day, _)| *day >= from_day).fold(0_i64, |sum, (_, micros)| sum.saturating_add(*micros))
+        };
+        let first_day = self.first_recent_day(today);
+        let micros = match self.count.and_then(|count| Some((count.at_ms, count.spend?))) {
+            None => 0,
+            // Histories may have expired since the last count, so all that was booked then counts as spent.
+            Some((at_ms @ 1.., _)) if u64::from(today) * DAY_MS > at_ms + HISTORY_KEPT_MS => {
+                i64::try_from(self.booked().micros).unwrap_or(i64::MAX)
+            }
+            Some((_, old)) => old.micros.saturating_add(since(first_day).saturating_sub(old.recent_micros)),
+        };
+        let from_day = first_day.max(today.saturating_sub(RECENT_DAYS));
+        OwnerSpend { micros, from_day, recent_micros: since(from_day) }
+    }
+}
+
+/// Whether a campaign with these settings can bill nothing beyond its open allowances.
+fn is_over(campaign: &Campaign, spec: &Spec, at_ms: u64) -> bool {
+    let window_ms = campaign.longest_late_window_ms.max(spec.late_window_ms);
+    let has_late_plays = window_ms > 0 && campaign.next_allowance > 1;
+    let stopped_ms = match campaign.state() {
+        State::Ended | State::Deleting if !has_late_plays => return true,
+        State::Ended | State::Deleting => spec.end_ms.min(campaign.updated_ms),
+        _ => spec.end_ms,
+    };
+    at_ms >= stopped_ms + if has_late_plays { ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS + window_ms } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: u64 = 20_000 * DAY_MS;
+
+    fn spec(budget_micros: u64, end_ms: u64) -> Spec {
+        Spec { owner: "north".into(), budget_micros, end_ms, ..Spec::default() }
+    }
+
+    fn campaign(spec: Spec, state: State) -> Campaign {
+        let (spec, state) = (Some(spec), state.into());
+        Campaign {
+            spec,
+            state,
+            settled_micros: 30,
+            open_micros: 5,
+            next_allowance: 2,
+            updated_ms: NOW_MS,
+            ..Default::default()
+        }
+    }
+
+    /// Finishes a count that has found this much unspent money.
+    fn finish(record: &mut OwnerRecord, count: OwnerCount, unspent_micros: u64) {
+        record.finish_count(OwnerCount { unspent_micros, spend: Some(OwnerSpend::default()), ..count }, count.fence);
+    }
+
+    #[test]
+    fn a_count_returns_only_what_was_reserved_before_its_fence() {
+        let mut record = OwnerRecord { credit_limit_micros: Some(100), ..OwnerRecord::default() };
+        let reserve = |record: &mut OwnerRecord, micros| {
+            Booking { old: None, new: &spec(micros, NOW_MS + 1), quota: 0 }.reserve(record, NOW_MS)
+        };
+        assert_eq!(reserve(&mut record, 1), Err(Shortage::Uncounted));
+        let first = record.begin_count(NOW_MS);
+        finish(&mut record, first, 0);
+        let lost = reserve(&mut record, 60).expect("fits");
+        let (slow, count) = (record.begin_count(NOW_MS), record.begin_count(NOW_MS));
+        let later = reserve(&mut record, 40).expect("fits");
+        assert!(first.fence < lost && lost <= slow.fence && count.fence < later);
+        assert!(matches!(reserve(&mut record, 1), Err(Shortage::Exceeds(_))));
+        finish(&mut record, count, 0);
+        finish(&mut record, slow, 99);
+        assert_eq!(record.booked().micros, 40);
+    }
+
+    #[test]
+    fn unspent_money_returns_when_nothing_can_bill_and_an_extension_books_it_again() {
+        let late = Spec { late_window_ms: DAY_MS, ..spec(100, NOW_MS) };
+        for (spec, state, at_ms, unspent_micros) in [
+            (spec(100, NOW_MS + 1), State::Paused, NOW_MS, 70),
+            (spec(100, NOW_MS + 1), State::Ended, NOW_MS, 5),
+            (spec(100, NOW_MS), State::Active, NOW_MS, 5),
+            (late.clone(), State::Ended, NOW_MS + DAY_MS, 70),
+            (late, State::Ended, NOW_MS + 2 * DAY_MS, 5),
+        ] {
+            let mut count = OwnerCount { at_ms, ..OwnerCount::default() };
+            count.add(&campaign(spec, state));
+            assert_eq!(count.unspent_micros, unspent_micros, "{state:?} at {at_ms}");
+        }
+        let (old, new) = (campaign(spec(100, NOW_MS + 1), State::Active), spec(110, NOW_MS + DAY_MS));
+        let increase = |new, counted_ms| Booking { old: Some(&old), new, quota: 0 }.increase(NOW_MS, counted_ms);
+        assert_eq!([NOW_MS, NOW_MS + 1].map(|counted_ms| increase(&new, counted_ms).micros), [10, 80]);
+        assert_eq!(increase(&Spec { owner: "south".into(), ..new.clone() }, 0), Usage { micros: 80, campaigns: 1 });
+    }
+
+    #[test]
+    fn spend_counts_from_the_first_count_and_outlives_the_histories() {
+        let mut record = OwnerRecord::default();
+        let mut count = |owed: &[(u32, i64)], today: u32| {
+            let (spend, at_ms) = (record.spend(owed, today), u64::from(today) * DAY_MS);
+            record.count = Some(OwnerCount { at_ms, unspent_micros: 7, spend: Some(spend), ..OwnerCount::default() });
+            spend.micros
+        };
+        assert_eq!(count(&[(999, 50)], 1_000), 0);
+        assert_eq!(count(&[(999, 53), (1_001, 10)], 1_001), 13, "a late play counts");
+        assert_eq!(count(&[(999, 53), (1_001, 8)], 1_300), 11, "a reversal returns credit");
+        assert_eq!(count(&[(1_600, 1)], 1_600), 12);
+        assert_eq!(count(&[], 2_200), 19);
+    }
+}

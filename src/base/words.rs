@@ -1,0 +1,74 @@
+//! The values of a campaign's settings as people read them.
+//!
+//! The same message reaches a programmer, the command line and the console, and none of them rewrites it. A message
+//! therefore calls a setting by its title, and gives amounts and lengths of time in everyday units.
+
+use andante_api::settings::{Kind, Presence, Setting};
+use andante_files::value::{length_text, money_text};
+
+/// The finding of the check `TRACKS_ALLOWED` for a campaign that may promote all of its tracks.
+pub const NO_TRACK_IS_BLOCKED: &str = "None of its tracks is blocked.";
+
+/// A value for people, from its text in a `FieldChange` or from [`Setting::text`].
+pub fn value(setting: &Setting, text: &str) -> String {
+    match (setting.kind, text.parse::<u64>()) {
+        (Kind::TimeZone(_), _) if text.is_empty() => "UTC".to_owned(),
+        (Kind::Targets(_), _) if text.is_empty() => "all".to_owned(),
+        _ if text.is_empty() => "none".to_owned(),
+        (Kind::Billable(_), _) => format!("{}s", text.to_lowercase()),
+        (Kind::Text(_) | Kind::Tracks(_) | Kind::Targets(_), _) => text.to_owned(),
+        (_, Ok(0)) if setting.presence == Presence::Optional => "none".to_owned(),
+        (Kind::Money(_), Ok(micros)) => money_text(micros),
+        (Kind::Duration(_) | Kind::Window(_), Ok(ms)) => length_text(ms),
+        (Kind::Start(_) | Kind::End(_), Ok(ms)) => {
+            let at = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+            at.map_or_else(|| text.to_owned(), |at| at.to_string())
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// An amount that the reader may want to enter, in both units: `0.02 (20000 micros)`.
+pub fn amount(micros: u64) -> String {
+    format!("{} ({micros} micro{})", money_text(micros), if micros == 1 { "" } else { "s" })
+}
+
+/// The limits of a length of time: `from 10 seconds to 1 hour`.
+pub fn lengths(min_ms: u64, max_ms: u64) -> String {
+    if min_ms == 0 {
+        return format!("at most {}", length_text(max_ms));
+    }
+    format!("from {} to {}", length_text(min_ms), length_text(max_ms))
+}
+
+/// Why a length of time is refused.
+pub fn outside(value_ms: u64, min_ms: u64, max_ms: u64) -> String {
+    format!("must be {}, but is {}", lengths(min_ms, max_ms), length_text(value_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::settings::named;
+
+    use super::*;
+
+    #[test]
+    fn a_value_is_shown_by_its_kind() {
+        for (field, text, expected) in [
+            ("display_name", "0", "0"),
+            ("display_name", "", "none"),
+            ("time_zone", "", "UTC"),
+            ("markets", "", "all"),
+            ("billable", "IMPRESSION", "impressions"),
+            ("budget_micros", "1500000", "1.50"),
+            ("budget_micros", "0", "0.00"),
+            ("daily_cap_micros", "0", "none"),
+            ("hold_ms", "90000", "90 seconds"),
+            ("late_window_ms", "0", "none"),
+            ("end_ms", "1767225600120", "2026-01-01T00:00:00.12Z"),
+            ("boost_cap", "0.625", "0.625"),
+        ] {
+            assert_eq!(value(named(field).unwrap(), text), expected, "{field}");
+        }
+    }
+}

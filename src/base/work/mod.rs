@@ -1,0 +1,247 @@
+//! Admission: decides which calls a node takes on, and when bulk work may use a processor.
+//!
+//! The table in [`rpc`](crate::rpc) gives each RPC a [`Pool`] of places, and each pool belongs to a [`Class`].
+//!
+//! - `places` shares the places of a pool among callers, and keeps a reserve for operators.
+//! - `job` runs a call in short pieces, and `turns` lets the pieces of bulk work yield to scores.
+//! - `load` finds out whether scores arrive and whether they wait too long.
+//!
+//! Under load, a node first slows bulk work down, then refuses new bulk work, and at last refuses the scores and claims
+//! that have waited too long. Load never makes it refuse outcomes, single calls, backups or the feed.
+
+mod job;
+mod load;
+mod places;
+mod turns;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use prometheus_client::metrics::gauge::Gauge;
+
+pub use self::job::{Job, charge, checkpoint, is_yielding};
+pub use self::places::{Place, Stalled, Tenant};
+use self::{
+    load::Load,
+    places::{Limits, Places},
+    turns::Turns,
+};
+use crate::{
+    metrics::{Metrics, ShedReason},
+    rpc::{Class, Pool},
+    settings::Settings,
+};
+
+/// The time before a retry of a call that takes milliseconds.
+const SHORT_RETRY: Duration = Duration::from_millis(20);
+/// The time before a retry of bulk work.
+const BULK_RETRY: Duration = Duration::from_secs(1);
+
+/// The limits of each pool. One owner gets at most half of the places of a shared pool that are not reserved.
+fn limits(pool: Pool, settings: &Settings) -> Limits {
+    match pool {
+        // Claims have their own places, because waiting claims must not shut out score requests.
+        Pool::Scores | Pool::Claims => Limits::unshared(settings.max_scores_in_flight),
+        Pool::Outcomes => Limits::unshared(settings.max_events_in_flight),
+        Pool::Calls => Limits::shared(4_096),
+        // Each stream holds up to a megabyte for each shard.
+        Pool::Feed => Limits::unshared(128),
+        Pool::PeerReads => Limits::shared(2_048),
+        // The largest report takes some 400 MB.
+        Pool::Reports => Limits::shared(8).queued().shed().stalling_at_most(Duration::from_secs(600)),
+        // A page of the console makes several queries at once.
+        Pool::Queries => Limits::shared(128).queued().shed(),
+        // An import cannot queue, because its unread records would use up the window of its connection.
+        Pool::Imports => Limits::shared(32).shed(),
+        // One owner can have a thousand watches.
+        Pool::Watches => Limits::shared(2_400).shed(),
+        Pool::Logins => Limits::shared(16).queued(),
+        Pool::Pages => Limits::shared(16).queued().shed(),
+        // The campaigns of a file take much more memory than its size, and each workbook needs a process of its own.
+        Pool::Uploads => Limits::shared(3).queued().shed(),
+        // A stalled backup also holds one of the few copies.
+        Pool::Backups => Limits::unshared(64).stalling_at_most(Duration::from_secs(120)),
+        // Each copy keeps a shard's campaigns of one moment in memory.
+        Pool::ShardCopies => Limits::unshared(4),
+        Pool::PeerScans => Limits::shared(1_024).shed(),
+    }
+}
+
+/// Why a call was not admitted. Nothing was changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// Scores wait too long for a processor.
+    #[error("the node is overloaded, so it refuses further {} for now", .0.holders())]
+    Overload(Pool),
+    /// The pool has no free place.
+    #[error("the node is handling too many {}, so it refused this call", .0.holders())]
+    Full(Pool),
+    /// The free places are kept for other callers.
+    #[error("this caller already has its share of the node's {}, so the node refused this call", .0.holders())]
+    Share(Pool),
+}
+
+impl Refused {
+    /// When a retry makes sense.
+    pub fn retry_after(self) -> Duration {
+        let (Self::Overload(pool) | Self::Full(pool) | Self::Share(pool)) = self;
+        if pool.class() == Class::Bulk { BULK_RETRY } else { SHORT_RETRY }
+    }
+}
+
+/// All work that a node has admitted.
+pub struct Workload {
+    /// By the pool's number.
+    pools: Vec<Arc<Places>>,
+    load: Load,
+    turns: Turns,
+    metrics: Arc<Metrics>,
+}
+
+/// Places of scores, claims or outcomes. They are free again when this is dropped.
+pub struct Counted<'a> {
+    taken: &'a Gauge,
+    count: i64,
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.taken.dec_by(self.count);
+    }
+}
+
+impl Workload {
+    /// Creates empty pools with the limits of these settings.
+    pub fn new(settings: &Settings, metrics: Arc<Metrics>) -> Arc<Self> {
+        let places = |pool: &Pool| Places::new(*pool, limits(*pool, settings), metrics.work.of(*pool).clone());
+        let pools = Pool::ALL.iter().map(places).collect();
+        Arc::new(Self { pools, load: Load::new(settings), turns: Turns::new(), metrics })
+    }
+
+    /// Takes a place. If the pool has a queue, the caller waits for one for at most `patience`.
+    ///
+    /// # Errors
+    /// See [`Refused`].
+    pub async fn admit(&self, pool: Pool, tenant: Tenant, patience: Duration) -> Result<Place, Refused> {
+        let admitted = self.pools[pool as usize].take(tenant, self.load.is_strained(), patience).await;
+        admitted.inspect_err(|refused| self.count(*refused))
+    }
+
+    /// Takes places without a lock, or refuses at once. The pools of scores, claims and outcomes use only this.
+    pub fn admit_counted(&self, pool: Pool, count: usize) -> Result<Counted<'_>, Refused> {
+        let (size, count) = (i64::from(self.pools[pool as usize].size()), i64::try_from(count).unwrap_or(i64::MAX));
+        let taken = &self.metrics.work.of(pool).taken;
+        let add = |before: i64| (count <= size - before).then(|| before + count);
+        if taken.inner().fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+            self.count(Refused::Full(pool));
+            return Err(Refused::Full(pool));
+        }
+        Ok(Counted { taken, count })
+    }
+
+    /// Notes how long a score request or a claim has waited for a processor, and says whether to refuse it. `timeout`
+    /// returns the caller's timeout, which matters only under overload.
+    pub fn sheds_after(&self, pool: Pool, waited: Duration, timeout: impl FnOnce() -> Option<Duration>) -> bool {
+        self.metrics.work.of(pool).wait.observe_micros(waited.as_micros() as u64);
+        let sheds = self.load.sheds_after(waited, timeout);
+        if sheds {
+            self.count(Refused::Overload(pool));
+        }
+        sheds
+    }
+
+    /// Makes bulk work yield, because the node scores for another node.
+    pub fn note_score(&self) {
+        self.load.note_score();
+    }
+
+    /// Whether the node has scored within the last second.
+    pub fn scores_arrive(&self) -> bool {
+        self.load.scores_arrive()
+    }
+
+    /// A flag that is set while the node refuses the scores that have waited too long.
+    pub fn overload_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.load.is_overloaded)
+    }
+
+    fn count(&self, refused: Refused) {
+        let (pool, reason) = match refused {
+            Refused::Overload(pool) => (pool, ShedReason::Overload),
+            Refused::Full(pool) => (pool, ShedReason::Full),
+            Refused::Share(pool) => (pool, ShedReason::Share),
+        };
+        self.metrics.work.of(pool).shed(reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    pub(super) fn workload() -> Arc<Workload> {
+        Workload::new(&Settings::default(), Arc::default())
+    }
+
+    pub(super) fn owner(name: &str) -> Tenant {
+        Tenant::of_token("token", &[name.to_owned()], false)
+    }
+
+    #[test]
+    fn waiting_claims_leave_room_for_score_requests() {
+        let workload = workload();
+        let waiting: Vec<_> = std::iter::from_fn(|| workload.admit_counted(Pool::Claims, 1).ok()).collect();
+        assert_eq!(waiting.len(), Settings::default().max_scores_in_flight as usize);
+        assert!(workload.admit_counted(Pool::Scores, 1).is_ok());
+        let shed = r#"andante_work_shed_calls_total{class="scores",pool="claims",reason="full"} 1"#;
+        assert!(workload.metrics.encode().contains(shed));
+    }
+
+    #[tokio::test]
+    async fn load_sheds_bulk_work_first_and_never_outcomes_backups_or_the_feed() {
+        let workload = workload();
+        let admit = async |pool, tenant| workload.admit(pool, tenant, Duration::ZERO).await;
+        workload.load.set(true, false);
+        for pool in [Pool::Reports, Pool::Queries, Pool::Imports, Pool::Watches, Pool::Pages, Pool::PeerScans] {
+            let refused = admit(pool, owner("north")).await.err();
+            assert_eq!(refused, Some(Refused::Overload(pool)));
+            assert_eq!(refused.map(Refused::retry_after), Some(BULK_RETRY));
+        }
+        assert!(!workload.sheds_after(Pool::Scores, Duration::from_secs(1), || None));
+
+        workload.load.set(true, true);
+        assert!(workload.sheds_after(Pool::Scores, Duration::from_secs(1), || None));
+        assert!(workload.admit_counted(Pool::Outcomes, 1_000).is_ok());
+        for pool in [Pool::Calls, Pool::Feed, Pool::Backups, Pool::ShardCopies, Pool::PeerReads] {
+            assert!(admit(pool, owner("north")).await.is_ok(), "{pool:?}");
+        }
+        let _reserved = admit(Pool::Reports, Tenant::OPERATOR).await.expect("operators keep their reserve");
+        assert_eq!(admit(Pool::Reports, Tenant::OPERATOR).await.err(), Some(Refused::Overload(Pool::Reports)));
+    }
+
+    #[tokio::test]
+    async fn no_owner_can_use_up_a_pool_and_all_owners_together_leave_the_reserve() {
+        let workload = workload();
+        for pool in
+            [Pool::Calls, Pool::Reports, Pool::Queries, Pool::Imports, Pool::Watches, Pool::Pages, Pool::Uploads]
+        {
+            let (mut places, mut shares) = (Vec::new(), Vec::new());
+            while shares.last() != Some(&0) {
+                let (tenant, before) = (owner(&format!("label-{}", shares.len())), places.len());
+                while let Ok(place) = workload.admit(pool, tenant, Duration::ZERO).await {
+                    places.push(place);
+                }
+                shares.push(places.len() - before);
+            }
+            let size = workload.pools[pool as usize].size() as usize;
+            assert!(2 * shares[0] <= size && shares[1] > 0, "{pool:?}: {shares:?}");
+            assert!(pool != Pool::Watches || shares[0] >= 1_000, "{shares:?}");
+            assert!(workload.admit(pool, Tenant::OPERATOR, Duration::ZERO).await.is_ok(), "{pool:?}");
+        }
+    }
+}

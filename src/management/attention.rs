@@ -1,0 +1,237 @@
+//! Finds the campaigns that need attention.
+//!
+//! A read judges a campaign from its present state, so an edit shows at once. Each leader also goes through its campaigns
+//! in the background. It remembers which ones are flagged, because a flag outlasts its threshold, and it projects those
+//! that may fall short. The flags are not stored, so a new leader finds them again.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
+
+use andante_actor::{
+    cell::HolderState,
+    shard::{Role, Shard},
+};
+use andante_api::v1::{Attention, AttentionKind, CampaignPhase};
+use andante_base::{
+    feature,
+    work::{Job, Tenant, checkpoint},
+};
+use andante_campaign::{
+    book::CampaignState,
+    explain::{
+        attention::{can_judge, is_short},
+        projection::Basis,
+    },
+    pacing::Settings,
+};
+use andante_cluster::ShardId;
+use andante_files::value::percent;
+use parking_lot::RwLock;
+use tokio::time::{Duration, Instant, sleep};
+
+use super::{
+    Campaigns, ListFilter,
+    cause::{describe, main_hindrance, whole},
+    explanation::why_blocked,
+    projection::{Progress, most_plays, plays},
+    scan::{Scan, phase},
+};
+
+/// The pause between two looks at which shards this node leads.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The time between two rounds grows with the cluster's campaigns, to 110 s for 100,000.
+const ROUND_EVERY: Duration = Duration::from_secs(10);
+const ROUND_EVERY_PER_CAMPAIGN: Duration = Duration::from_millis(1);
+/// A changed campaign is projected in the next round, and the others at this interval. Each time, all nodes are asked.
+const PROJECT_EVERY_MS: u64 = 300_000;
+/// A round projects campaigns up to these limits. The next round continues after them.
+const PROJECTED_MAX: usize = 500;
+const PROJECTED_TRACKS_MAX: usize = 20_000;
+const FORECAST_WAIT: Duration = Duration::from_secs(10);
+/// A running campaign that has delivered this share of its plan is not projected.
+const ON_PLAN_SHARE: f64 = 0.98;
+
+/// Why a campaign needs attention.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Trouble {
+    Blocked(&'static str),
+    Quarantined,
+    /// It has delivered this share of its plan.
+    Behind(f64),
+    /// Its daily cap allows this share of its budget.
+    LowCap(f64),
+    /// This revision of it is projected to deliver this share of its budget.
+    Short(u64, f64),
+}
+
+/// The flagged campaigns of the shards that this node leads, by their [`id`].
+#[derive(Debug, Default)]
+pub(super) struct Flags(RwLock<BTreeMap<(ShardId, u64, u32), Trouble>>);
+
+/// Which campaigns the earlier rounds have projected.
+#[derive(Debug, Default)]
+struct Projected {
+    /// When the latest round began.
+    round_ms: u64,
+    /// When the latest round began that also projected unchanged campaigns.
+    all_ms: u64,
+    /// The name after which that round had to stop. It is empty if the round got through.
+    after: String,
+}
+
+fn id(shard: &Shard, campaign: &CampaignState) -> (ShardId, u64, u32) {
+    (shard.id, campaign.key, campaign.incarnation)
+}
+
+impl Trouble {
+    fn kind(self) -> AttentionKind {
+        match self {
+            Self::Blocked(_) | Self::Quarantined => AttentionKind::Blocked,
+            Self::Behind(_) => AttentionKind::Behind,
+            Self::LowCap(_) | Self::Short(..) => AttentionKind::FallsShort,
+        }
+    }
+}
+
+impl Flags {
+    fn count(&self, kind: AttentionKind) -> usize {
+        self.0.read().values().filter(|trouble| trouble.kind() == kind).count()
+    }
+}
+
+/// Whether a campaign can need attention at all.
+fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
+    matches!(phase(campaign, now_ms), CampaignPhase::Scheduled | CampaignPhase::Running)
+        && campaign.spec.opt_in.is_none()
+}
+
+fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
+    let from_ms = Settings::from(campaign).plan_starts_ms();
+    now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
+}
+
+/// Whether a campaign that is not flagged is worth a projection, because it lags or has hardly begun.
+fn may_fall_short(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool {
+    is_watched(campaign, now_ms) && {
+        let Progress { billed, awaited, planned, .. } = Progress::of(campaign, shard, now_ms);
+        billed + awaited < ON_PLAN_SHARE * planned || !has_run_enough(campaign, false, now_ms)
+    }
+}
+
+impl Campaigns {
+    /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
+    pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
+        if !is_watched(campaign, now_ms) {
+            return None;
+        }
+        if let Some(why) = why_blocked(&campaign.spec, &campaign.bars, &self.topology.blocked) {
+            return Some(Trouble::Blocked(why));
+        }
+        if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
+            return Some(Trouble::Quarantined);
+        }
+        let flag = self.flags.0.read().get(&id(shard, campaign)).copied();
+        let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
+        let (delivered, was_behind) = (billed + awaited - before, matches!(flag, Some(Trouble::Behind(_))));
+        if is_short(delivered, planned - before, was_behind)
+            && has_run_enough(campaign, was_behind || delivered < 1.0, now_ms)
+        {
+            return Some(Trouble::Behind(billed / planned));
+        }
+        let (most, budget) = (most_plays(campaign, shard, now_ms), plays(campaign, campaign.spec.budget_micros));
+        if is_short(most, budget, matches!(flag, Some(Trouble::LowCap(_)))) {
+            return Some(Trouble::LowCap(most / budget));
+        }
+        flag.filter(|flag| matches!(flag, Trouble::Short(revision, _) if *revision == campaign.revision))
+    }
+
+    /// The same in words, if the cluster's feature level has them.
+    pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
+        let trouble = self.trouble(campaign, shard, now_ms).filter(|_| self.feature_level() >= feature::ATTENTION)?;
+        let (whole, share) = (whole(campaign), percent::<0>);
+        let cause = || {
+            let reason = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
+            reason.map_or_else(String::new, |reason| format!(" The main cause is {}.", describe(reason).1))
+        };
+        let reason = match trouble {
+            Trouble::Blocked(why) => format!("It cannot deliver, because {why}."),
+            Trouble::Quarantined => "It has stopped after a failure. Pause and resume it to restart it.".to_owned(),
+            Trouble::Behind(part) => format!("It has delivered {} of its plan so far.{}", share(part), cause()),
+            Trouble::LowCap(part) => format!("Its daily cap allows only {} of its {whole}.", share(part)),
+            Trouble::Short(_, part) => format!("It is expected to deliver {} of its {whole}.{}", share(part), cause()),
+        };
+        Some(Attention { kind: trouble.kind().into(), reason })
+    }
+
+    /// Keeps the flags and their metric up to date.
+    pub async fn watch_attention(self: Arc<Self>) {
+        let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
+        let metrics = &self.topology.metrics;
+        metrics.set_attention(|kind| self.flags.count(kind));
+        let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
+        loop {
+            sleep(PAUSE).await;
+            let (topology, is_on) = (&self.topology, self.feature_level() >= feature::ATTENTION);
+            let shards: Vec<&Shard> =
+                topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
+            let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
+            if ids != led {
+                self.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+                metrics.set_attention(|kind| self.flags.count(kind));
+                (led, due, projected) = (ids, Instant::now(), Projected::default());
+            }
+            if Instant::now() >= due && !shards.is_empty() {
+                job.run(pin!(self.flag(shards, &mut projected))).await;
+                metrics.set_attention(|kind| self.flags.count(kind));
+                let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
+                due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
+            }
+        }
+    }
+
+    /// Goes through the campaigns of these shards, and projects those for which that is due.
+    async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected) {
+        let (filter, now_ms) = (ListFilter::default(), self.topology.clock.now_ms());
+        let is_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= PROJECT_EVERY_MS;
+        let mut scan = Scan::new(shards, &filter, "");
+        let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
+        while let Some(campaign) = scan.next(now_ms).await {
+            let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
+            let trouble = self.trouble(&campaign, shard, now_ms);
+            flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
+            let is_next =
+                if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
+            let is_doubtful = is_next
+                && match trouble {
+                    Some(trouble) => matches!(trouble, Trouble::Short(..)),
+                    None => may_fall_short(&campaign, shard, now_ms),
+                };
+            is_cut |= is_doubtful && (doubtful.len() >= PROJECTED_MAX || tracks >= PROJECTED_TRACKS_MAX);
+            if is_doubtful && !is_cut {
+                tracks += campaign.spec.tracks.len();
+                doubtful.push((campaign, shard));
+            }
+        }
+        projected.round_ms = now_ms;
+        if is_due {
+            let last = doubtful.last().filter(|_| is_cut);
+            projected.after = last.map(|(campaign, _)| campaign.spec.name.clone()).unwrap_or_default();
+            projected.all_ms = now_ms;
+        }
+        let records: Vec<_> = doubtful.iter().map(|(campaign, _)| Arc::new(campaign.to_proto())).collect();
+        let offered = self.offered_plays(&records, Instant::now() + FORECAST_WAIT).await;
+        for ((campaign, shard), offered) in doubtful.into_iter().zip(offered) {
+            checkpoint().await;
+            // Without a projection, as while a node does not answer, the flag stays as it is.
+            let Some((plays_at_end, basis)) = self.delivery(&campaign, shard, now_ms).project(offered) else {
+                continue;
+            };
+            let budget = plays(&campaign, campaign.spec.budget_micros);
+            let was_short = flags.remove(&id(shard, &campaign)).is_some();
+            let is_credible = was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
+            if is_credible && is_short(plays_at_end.expected.midpoint(plays_at_end.high), budget, was_short) {
+                flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, plays_at_end.expected / budget));
+            }
+        }
+        *self.flags.0.write() = flags;
+    }
+}

@@ -1,0 +1,335 @@
+//! Enforces the term `own_tracks_only` in the campaigns of the shards that this node leads.
+//!
+//! Nothing tells the [`Enforcer`] what to do, so no crash and no race can lose an order. It compares a campaign's bars with
+//! the register and the terms whenever one of the three may have changed, and when the node begins to lead. It notes a
+//! change before it reads, so a later change always leads to another comparison.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    pin::pin,
+    sync::Arc,
+};
+
+use andante_actor::shard::{Role, Shard};
+use andante_api::v1::OwnerTerms;
+use andante_base::{
+    feature,
+    owners::{self, DEFAULTS},
+    register::{self, Lookup},
+    work::{Job, Tenant, checkpoint},
+};
+use andante_campaign::{
+    book::CampaignState,
+    proto::{Bar, CampaignBars, SetBars, State, command::Kind},
+    token::track_key,
+};
+use andante_cluster::{ShardId, directory::Directory};
+use andante_router::peer::v1::ReadRegister;
+use futures::future::join_all;
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Duration, Instant, sleep},
+};
+
+use super::{Campaigns, ListFilter, scan::Scan};
+
+/// The pause between two rounds, and the longer one after a shard has not answered.
+const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+/// The longest wait for a shard.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+/// The tracks that are looked up together. Their bars fit into one command.
+const BATCH_TRACKS: usize = 4_000;
+
+/// The owners whose terms have `own_tracks_only`.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Restricted {
+    by_default: bool,
+    /// The owners for which the opposite holds.
+    exceptions: BTreeSet<String>,
+}
+
+impl Restricted {
+    fn of(directory: &Directory) -> Self {
+        let terms = owners::records(directory).filter_map(|one| Some((one.own_terms()?.own_tracks_only?, one.name)));
+        let terms: Vec<(bool, String)> = terms.collect();
+        let by_default = terms.iter().any(|(is_on, name)| *is_on && name == DEFAULTS);
+        let exceptions = terms.into_iter().filter(|(is_on, _)| *is_on != by_default).map(|(_, name)| name).collect();
+        Self { by_default, exceptions }
+    }
+
+    fn has(&self, owner: &str) -> bool {
+        self.by_default != self.exceptions.contains(&*owners::normal(owner))
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.by_default && self.exceptions.is_empty()
+    }
+}
+
+/// What one node knows between two rounds.
+struct Enforcer {
+    campaigns: Arc<Campaigns>,
+    directory: watch::Receiver<Arc<Directory>>,
+    roles: BTreeMap<ShardId, watch::Receiver<Role>>,
+    restricted: Restricted,
+    /// The shards that this node has led since they were last scanned.
+    led: BTreeSet<ShardId>,
+    /// For each shard of the register, the stamp up to which its changes have been noted.
+    stamps: BTreeMap<ShardId, u64>,
+    /// The keys of the campaigns to compare.
+    pending: BTreeSet<u64>,
+    /// The shards that have not answered in this round.
+    silent: BTreeSet<ShardId>,
+}
+
+impl Campaigns {
+    /// Starts the task that keeps the bars up to date.
+    pub fn enforce_register(self: &Arc<Self>) -> JoinHandle<()> {
+        let mut enforcer = Enforcer {
+            campaigns: self.clone(),
+            directory: self.topology.host.directory(),
+            roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
+            restricted: Restricted::default(),
+            led: BTreeSet::new(),
+            stamps: BTreeMap::new(),
+            pending: BTreeSet::new(),
+            silent: BTreeSet::new(),
+        };
+        enforcer.directory.mark_changed();
+        let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
+        self.topology.host.tasks().vital("bars", async move {
+            loop {
+                sleep(if mem::take(&mut enforcer.silent).is_empty() { PAUSE } else { PAUSE_AFTER_FAILURE }).await;
+                if let Some(news) = enforcer.news() {
+                    job.run(pin!(enforcer.round(news))).await;
+                }
+            }
+        })
+    }
+}
+
+/// What has happened since the previous round.
+struct News {
+    /// The shards that this node has begun to lead.
+    gained: Vec<ShardId>,
+    /// Who was restricted before.
+    before: Restricted,
+    /// Whether a recovery has left a directory that does not know of the register.
+    is_unannounced: bool,
+}
+
+impl Enforcer {
+    /// Collects what needs no message. It is `None` if there is nothing to do.
+    fn news(&mut self) -> Option<News> {
+        let (before, topology) = (self.restricted.clone(), &self.campaigns.topology);
+        if self.directory.has_changed().unwrap_or(false) {
+            let directory = self.directory.borrow_and_update().clone();
+            self.restricted = Restricted::of(&directory);
+        }
+        let (mut gained, mut has_bars, mut has_tracks) = (Vec::new(), false, false);
+        for (shard, roles) in topology.shards.iter().zip(self.roles.values_mut()) {
+            let role = roles.borrow_and_update();
+            let (is_new, leads) = (role.has_changed(), *role == Role::Leading);
+            drop(role);
+            let (changed, book) = (shard.take_changed_campaigns(), shard.book());
+            if !leads || book.is_restoring() {
+                self.led.remove(&shard.id);
+                continue;
+            }
+            gained.extend((self.led.insert(shard.id) || is_new).then_some(shard.id));
+            has_bars |= book.campaigns_with_bars().next().is_some();
+            has_tracks |= book.registered_tracks() > 0;
+            self.pending.extend(changed);
+        }
+        let is_unannounced = has_tracks && !self.campaigns.may_have_register();
+        let is_idle = self.restricted.is_empty() && !has_bars && !is_unannounced;
+        if is_idle || self.led.is_empty() || self.campaigns.feature_level() < feature::REGISTER {
+            // Without stamps, the next round compares all restricted campaigns.
+            (self.pending, self.stamps) = Default::default();
+            return None;
+        }
+        Some(News { gained, before, is_unannounced })
+    }
+
+    async fn round(&mut self, News { gained, before, is_unannounced }: News) {
+        let led = Vec::from_iter(self.led.iter().copied());
+        if !self.note_changed_rights().await {
+            self.note_campaigns(&led, &Restricted::default()).await;
+        } else if before != self.restricted {
+            self.note_campaigns(&led, &before).await;
+        }
+        self.note_campaigns(&gained, &Restricted::default()).await;
+        if is_unannounced && let Err(error) = self.campaigns.announce_register(Instant::now() + WAIT_MAX).await {
+            tracing::debug!(%error, "the track register could not be announced");
+        }
+        if self.pending.is_empty() || self.has_old_terms().await {
+            return;
+        }
+        let (mut batch, mut tracks) = (Vec::new(), 0);
+        for key in mem::take(&mut self.pending) {
+            checkpoint().await;
+            let Some(campaign) = self.to_compare(key) else { continue };
+            tracks += campaign.spec.present_and_coming_tracks().count();
+            batch.push(campaign);
+            if tracks >= BATCH_TRACKS {
+                self.compare(&mem::take(&mut batch)).await;
+                tracks = 0;
+            }
+        }
+        self.compare(&batch).await;
+    }
+
+    /// Whether this node's copy of the terms was behind. Bars are still set while the directory does not answer.
+    async fn has_old_terms(&self) -> bool {
+        let host = &self.campaigns.topology.host;
+        let is_current = Box::pin(host.read_directory(Instant::now() + PAUSE)).await.is_ok();
+        let directory = host.directory().borrow().clone();
+        is_current && Restricted::of(&directory) != self.restricted
+    }
+
+    /// Notes the campaigns with tracks whose rights have changed. Returns false if some of the changes are not known.
+    async fn note_changed_rights(&mut self) -> bool {
+        let (campaigns, deadline) = (self.campaigns.clone(), Instant::now() + WAIT_MAX);
+        let (topology, stamps) = (&campaigns.topology, &self.stamps);
+        let ask = async |shard: ShardId| {
+            let query =
+                ReadRegister { shard: shard.0, changed_since: stamps.get(&shard).copied(), ..Default::default() };
+            // A replica that is behind only reports a change later.
+            if topology.host.has_replica(shard) {
+                return campaigns.register_here(&query).await;
+            }
+            campaigns.read_register(query, deadline).await.ok()
+        };
+        let shards = Vec::from_iter(self.roles.keys().copied());
+        let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
+        let (mut is_complete, mut changed) = (true, BTreeSet::new());
+        for (shard, part) in shards.into_iter().zip(parts) {
+            let Some(part) = part else {
+                self.silent.insert(shard);
+                continue;
+            };
+            self.stamps.insert(shard, part.stamp);
+            is_complete &= part.knows_changes;
+            for track in part.changed {
+                checkpoint().await;
+                changed.insert(track);
+                let catalog = topology.catalog.pin();
+                let promoting = catalog.entries(track).map_or(&[][..], AsRef::as_ref).iter();
+                self.pending
+                    .extend(promoting.filter(|entry| self.led.contains(&entry.shard())).map(|entry| entry.key()));
+                for shard in self.led.iter().filter_map(|shard| topology.shards.get(*shard)) {
+                    self.pending.extend(shard.book().campaigns_barring(track));
+                }
+            }
+        }
+        self.note_coming_tracks(&changed).await;
+        is_complete
+    }
+
+    /// Notes the carriers that have one of these tracks in their next month, which the catalog does not list yet.
+    async fn note_coming_tracks(&mut self, changed: &BTreeSet<u64>) {
+        let shards = self.led.iter().filter_map(|shard| self.campaigns.topology.shards.get(*shard));
+        let shards = shards.filter(|_| !changed.is_empty());
+        let waiting: Vec<u64> = shards.flat_map(|shard| Vec::from_iter(shard.book().waiting_carriers())).collect();
+        for key in waiting {
+            checkpoint().await;
+            let Some(carrier) = self.to_compare(key) else { continue };
+            if carrier.spec.present_and_coming_tracks().any(|track| changed.contains(&track_key(track))) {
+                self.pending.insert(key);
+            }
+        }
+    }
+
+    /// Notes the campaigns of these shards that have bars, and those of the owners that were not restricted `before`.
+    async fn note_campaigns(&mut self, shards: &[ShardId], before: &Restricted) {
+        let topology = &self.campaigns.topology;
+        let shards: Vec<&Shard> = shards.iter().filter_map(|shard| Some(&**topology.shards.get(*shard)?)).collect();
+        for shard in &shards {
+            self.pending.extend(shard.book().campaigns_with_bars());
+        }
+        if self.restricted.is_empty() {
+            return;
+        }
+        let Restricted { by_default, exceptions } = &self.restricted;
+        let owners = exceptions.iter().filter(|_| !by_default).cloned().collect();
+        let filter = ListFilter { owners, any_spelling: !by_default, with_opt_ins: true, ..ListFilter::default() };
+        let mut scan = Scan::new(shards, &filter, "");
+        while let Some(campaign) = scan.next(0).await {
+            if self.restricted.has(&campaign.spec.owner) && !before.has(&campaign.spec.owner) {
+                self.pending.insert(campaign.key);
+            }
+        }
+    }
+
+    /// The campaign with this key, if this node leads it, it can still deliver, and it has or may need a bar.
+    fn to_compare(&self, key: u64) -> Option<Arc<CampaignState>> {
+        let topology = &self.campaigns.topology;
+        let shard = topology.shards.get(topology.host.shard_of(key)).filter(|shard| self.led.contains(&shard.id))?;
+        let stored = shard.book().stored(key)?;
+        let campaign = stored.state();
+        // Shard time comes from a trusted clock, and it passes the end of a flight when the last allowance closes.
+        let is_open = matches!(campaign.state, State::Active | State::Paused)
+            && (campaign.spec.end_ms > shard.book().shard_time_ms() || campaign.spec.next_month().is_some());
+        (is_open && (self.restricted.has(&campaign.spec.owner) || !campaign.bars.is_empty())).then_some(campaign)
+    }
+
+    /// Corrects the bars of some campaigns. A campaign stays pending if a shard that it needs does not answer.
+    async fn compare(&mut self, batch: &[Arc<CampaignState>]) {
+        let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec.owner));
+        let ids: Vec<&str> =
+            restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
+        let lookup = self.look_up(&ids).await;
+        let mut commands: BTreeMap<ShardId, Vec<CampaignBars>> = BTreeMap::new();
+        for campaign in batch {
+            checkpoint().await;
+            let CampaignState { key, incarnation, revision, ref spec, .. } = **campaign;
+            let terms = OwnerTerms { own_tracks_only: Some(self.restricted.has(&spec.owner)), ..OwnerTerms::default() };
+            let bar = |track: &String| {
+                let known = campaign.bar_of(track);
+                if terms.own_tracks_only() && self.silent.contains(&self.campaigns.shard_of_track(track)) {
+                    self.pending.insert(key);
+                    return known.cloned();
+                }
+                let bar = register::forbids(Some(&terms), &spec.owner, track, lookup.track(track))?;
+                Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
+            };
+            let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();
+            bars.sort_by(|one, other| one.track.cmp(&other.track));
+            if *bars != *campaign.bars {
+                let asked = CampaignBars { campaign: key, incarnation, revision, bars };
+                commands.entry(self.campaigns.topology.host.shard_of(key)).or_default().push(asked);
+            }
+        }
+        // A campaign whose revision has changed meanwhile is noted as changed, and so is one whose bars change.
+        let (writer, deadline) = (&self.campaigns, Instant::now() + WAIT_MAX);
+        let write = |(shard, campaigns): (ShardId, Vec<CampaignBars>)| async move {
+            let keys: Vec<u64> = campaigns.iter().map(|asked| asked.campaign).collect();
+            let command = Kind::SetBars(SetBars { campaigns, now_ms: writer.topology.clock.now_ms() });
+            writer.write(shard, command, "", deadline).await.map_err(|_| (shard, keys))
+        };
+        let written = join_all(commands.into_iter().map(write).collect::<Vec<_>>()).await;
+        for (shard, keys) in written.into_iter().filter_map(Result::err) {
+            self.silent.insert(shard);
+            self.pending.extend(keys);
+        }
+    }
+
+    /// Looks up tracks in the shards that answer.
+    async fn look_up(&mut self, ids: &[&str]) -> Lookup {
+        let (mut reads, mut lookup) = (self.campaigns.reads_of(ids).await, Lookup::default());
+        reads.retain(|read| !self.silent.contains(&ShardId(read.shard)));
+        let (shards, deadline) =
+            (Vec::from_iter(reads.iter().map(|read| ShardId(read.shard))), Instant::now() + WAIT_MAX);
+        let reads: Vec<_> = reads.into_iter().map(|read| self.campaigns.read_register(read, deadline)).collect();
+        for (shard, part) in shards.into_iter().zip(join_all(reads).await) {
+            match part {
+                Ok(part) => part.tracks.into_iter().for_each(|track| lookup.add(track)),
+                Err(_) => drop(self.silent.insert(shard)),
+            }
+        }
+        lookup
+    }
+}

@@ -1,0 +1,219 @@
+//! Reads and writes the campaigns that carry opt-ins. Their names begin alike, so a shard reads only those.
+
+use std::collections::BTreeMap;
+
+use andante_base::work::{self, checkpoint};
+use andante_campaign::{
+    book::carriers::owner_key,
+    carrier_names::carrier_prefix,
+    proto::{Author, OptInFence, Refusal, SetCarriers, Update, command::Kind},
+};
+use andante_cluster::ShardId;
+use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCampaignsResponse, ReadCarriers};
+use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{Campaigns, Read, ReadError, WriteError, reads::unavailable};
+use crate::selection::Selection;
+
+/// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
+const PART_NAMES: usize = 256;
+/// A part ends after the carrier with which it reaches this size, so that it fits into a message.
+const PART_BYTES: usize = 512 << 10;
+/// The shards that are read or written at the same time.
+const SHARDS_AT_ONCE: usize = 16;
+/// Roughly what a carrier's records take beside its log.
+const CARRIER_BYTES: u64 = 1 << 10;
+/// One command has carriers with at most this many bytes, unless it has only one. It has fewer while scores arrive.
+const COMMAND_BYTES: usize = 64 << 10;
+const YIELDING_COMMAND_BYTES: usize = 4 << 10;
+
+/// Why some writes of carriers were not applied. A new plan can overcome each of these reasons.
+#[derive(Debug, Default)]
+pub struct Unwritten {
+    /// Whether a later change of the selection has begun.
+    pub is_overtaken: bool,
+    /// Whether a carrier has changed since it was read.
+    pub is_stale: bool,
+    /// The names of new carriers that are taken.
+    pub taken: Vec<String>,
+}
+
+impl Campaigns {
+    /// The number of shards.
+    pub fn shard_count(&self) -> u32 {
+        self.topology.shards.count() as u32
+    }
+
+    /// An owner's selection. Each shard's part is linearizable.
+    pub async fn selection(&self, owner: &str, now_ms: u64, deadline: Instant) -> Result<Selection, ReadError> {
+        let read = Mutex::new((Vec::new(), 0));
+        let take = |part: CarriersPart| {
+            let mut read = read.lock();
+            read.0.extend(part.carriers);
+            read.1 += part.recorded_bytes;
+        };
+        self.for_each_part_of_carriers(owner, &take, deadline).await?;
+        let (views, recorded_bytes) = read.into_inner();
+        Ok(Selection::new(owner, views, recorded_bytes, now_ms).await)
+    }
+
+    /// Passes the present carriers of an owner to `take`, or those of all owners for an empty name.
+    pub async fn for_each_part_of_carriers(
+        &self,
+        owner: &str,
+        take: &(dyn Fn(CarriersPart) + Sync),
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        let read = |shard| async move {
+            let mut next = Some(ReadCarriers { shard, owner: owner.to_owned(), ..ReadCarriers::default() });
+            while let Some(query) = next {
+                let mut part = self.carriers(&query, deadline).await?;
+                next = part.next.take();
+                take(part);
+            }
+            Ok(())
+        };
+        stream::iter(0..self.shard_count()).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect().await
+    }
+
+    /// One part of a shard's carriers.
+    pub async fn carriers(&self, query: &ReadCarriers, deadline: Instant) -> Result<CarriersPart, ReadError> {
+        let (shard, read) = (ShardId(query.shard), Read::Carriers(query.clone()));
+        let remote = |response: ReadCampaignsResponse| Some(response.carriers);
+        // Without a reply from another node, the local replica has been confirmed.
+        let part = match Box::pin(self.read_one(shard, &read, deadline, || None, remote)).await? {
+            Some(remote) => remote,
+            None => self.carriers_here(query).await,
+        };
+        part.ok_or_else(|| unavailable(format!("shard {shard} was moved while it was read")))
+    }
+
+    /// A part from the local replica. It is `None` if that replica has just been removed.
+    pub(super) async fn carriers_here(&self, query: &ReadCarriers) -> Option<CarriersPart> {
+        checkpoint().await;
+        let (shard, prefix) = (self.topology.shards.get(ShardId(query.shard))?, carrier_prefix(&query.owner));
+        let after = query.after.as_str().max(&prefix);
+        let (histories, until) = {
+            let book = shard.book();
+            let (later, until) = book.histories_after(&[], after, PART_NAMES);
+            ([book.histories_of(after), later].concat(), until.filter(|name| name.starts_with(&prefix)))
+        };
+        let next = |after: &str, after_incarnation| ReadCarriers {
+            after: after.to_owned(),
+            after_incarnation,
+            ..query.clone()
+        };
+        let mut part = CarriersPart { next: until.map(|name| next(&name, u32::MAX)), ..CarriersPart::default() };
+        if query.logs_at_ms.is_some() && query.after.is_empty() {
+            part.lost = shard.book().journal().lost;
+        }
+        let mut bytes = 0;
+        for stored in histories.iter().take_while(|stored| stored.name.starts_with(&prefix)) {
+            checkpoint().await;
+            let campaign = stored.campaign();
+            let is_read = *stored.name == *after && campaign.incarnation <= query.after_incarnation;
+            let spec = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some() && !is_read);
+            let Some(spec) = spec.filter(|spec| query.owner.is_empty() || spec.owner == query.owner) else { continue };
+            let log_bytes = stored.opt_in_log_bytes() as u64;
+            part.recorded_bytes += log_bytes + CARRIER_BYTES;
+            if campaign.deleted_ms > 0 && query.logs_at_ms.is_none() {
+                continue;
+            }
+            let (incarnation, known_tracks) =
+                (campaign.incarnation, (spec.tracks.len() + stored.former_tracks()) as u64);
+            let log = query.logs_at_ms.map(|now_ms| stored.opt_in_log(now_ms));
+            let view = CarrierView { campaign: Some(campaign), log_bytes, known_tracks, log };
+            bytes += view.encoded_len();
+            part.carriers.push(view);
+            if bytes >= PART_BYTES {
+                part.next = Some(next(&stored.name, incarnation));
+                break;
+            }
+        }
+        self.topology.host.has_replica(shard.id).then_some(part)
+    }
+
+    /// Raises an owner's fence in every shard, so that no write of an earlier change can be applied any more. The result
+    /// is false if a shard has a higher fence. `stamp` then becomes high enough for the next attempt.
+    pub async fn fence_opt_in(&self, owner: &str, stamp: &mut u64, deadline: Instant) -> Result<bool, WriteError> {
+        let fence = OptInFence { owner: owner_key(owner), stamp: *stamp };
+        // A write with an id is retried while its result is unknown. The retry is refused if the first try was applied.
+        let raise = |shard| self.propose(ShardId(shard), Kind::FenceOptIn(fence), "fence", deadline);
+        for reply in join_all((0..self.shard_count()).map(raise)).await {
+            let reply = reply?;
+            match reply.refusal() {
+                Refusal::Fenced => *stamp = reply.fence.saturating_add(1).max(*stamp),
+                _ => drop(WriteError::unless_applied(reply)?),
+            }
+        }
+        Ok(*stamp == fence.stamp)
+    }
+
+    /// Writes carriers under the fence with this stamp. After an error, any of them may have been written.
+    pub async fn set_carriers(
+        &self,
+        owner: &str,
+        (stamp, not_before_ms): (u64, u64),
+        writes: Vec<Update>,
+        author: Option<&Author>,
+        deadline: Instant,
+    ) -> Result<Unwritten, WriteError> {
+        let name = |write: &Update| write.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default();
+        let mut by_shard: BTreeMap<ShardId, Vec<Update>> = BTreeMap::new();
+        for write in writes {
+            checkpoint().await;
+            by_shard.entry(self.shard_of(&name(&write))).or_default().push(write);
+        }
+        let (fence, unwritten) =
+            (Some(OptInFence { owner: owner_key(owner), stamp }), Mutex::new(Unwritten::default()));
+        let write_shard = |(shard, mut rest): (ShardId, Vec<Update>)| {
+            let unwritten = &unwritten;
+            async move {
+                while !rest.is_empty() {
+                    checkpoint().await;
+                    let carriers = take_command(&mut rest);
+                    let names: Vec<String> = carriers.iter().map(name).collect();
+                    let set = SetCarriers {
+                        fence,
+                        carriers,
+                        author: author.cloned(),
+                        now_ms: self.topology.clock.agreed_ms().max(not_before_ms),
+                    };
+                    let reply = self.propose(shard, Kind::SetCarriers(set), "carriers", deadline).await?;
+                    if reply.refusal() == Refusal::Fenced {
+                        unwritten.lock().is_overtaken = true;
+                        break;
+                    }
+                    for refused in WriteError::unless_applied(reply)?.not_created {
+                        match refused.refusal() {
+                            Refusal::StaleRevision | Refusal::WrongState => unwritten.lock().is_stale = true,
+                            Refusal::AlreadyExists | Refusal::NameCollision => {
+                                unwritten.lock().taken.extend(names.get(refused.position as usize).cloned());
+                            }
+                            _ => return Err(WriteError::Full { reason: refused.detail }),
+                        }
+                    }
+                }
+                Ok(())
+            }
+        };
+        // One shard's failure does not keep a withdrawal from the others.
+        let results: Vec<Result<(), WriteError>> =
+            stream::iter(by_shard).map(write_shard).buffer_unordered(SHARDS_AT_ONCE).collect().await;
+        results.into_iter().collect::<Result<(), _>>().map(|()| unwritten.into_inner())
+    }
+}
+
+/// Takes the writes of one command from the end of a list.
+fn take_command(writes: &mut Vec<Update>) -> Vec<Update> {
+    let (bytes_max, mut bytes) = (if work::is_yielding() { YIELDING_COMMAND_BYTES } else { COMMAND_BYTES }, 0);
+    let fits = |write: &&Update| {
+        bytes += write.encoded_len();
+        bytes <= bytes_max
+    };
+    let count = writes.iter().rev().take_while(fits).count().max(1);
+    writes.split_off(writes.len() - count)
+}

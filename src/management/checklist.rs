@@ -1,0 +1,185 @@
+//! Answers `ExplainCampaign`. This file collects the facts on the campaign's leader, and [`checks`] words them.
+
+mod checks;
+mod opt_in;
+
+use std::sync::Arc;
+
+use andante_actor::{
+    cell::{HolderState, track_key},
+    shard::Role,
+};
+use andante_api::v1::{self, CampaignPhase, CheckResult};
+use andante_campaign::{
+    book::CampaignState,
+    explain::{NO_TRAFFIC_MS, projection::Delivery},
+    proto::{self, Bar, Spec},
+    quality::{Quality, plays::Recent},
+    token::{TRACK_MASK, campaign_key},
+};
+use andante_router::peer;
+use checks::Facts;
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep, timeout_at};
+
+use super::{
+    Campaigns, Read, ReadError,
+    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
+    projection,
+    reads::part_of,
+};
+
+/// An actor publishes its status once a second, so a status of this age is as fresh as can be expected.
+const FRESH_MS: u64 = 1_500;
+/// The longest wait for a fresh status, and the time between two looks at it.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(50);
+/// The longest wait for the forecast that a projection uses.
+const FORECAST_WAIT: Duration = Duration::from_secs(1);
+
+impl Campaigns {
+    /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
+    pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
+        let blocked = &self.topology.blocked;
+        let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
+        checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
+    }
+
+    /// The checklist of a campaign. It is `None` only if no campaign has its name any more.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn checklist(
+        &self,
+        campaign: &Arc<proto::Campaign>,
+        deadline: Instant,
+    ) -> Result<Option<v1::ExplainCampaignResponse>, ReadError> {
+        let name = campaign.spec.as_ref().map_or("", |spec| &spec.name);
+        self.refresh_status(name, deadline).await;
+        let remote = |response: peer::v1::ReadCampaignsResponse| {
+            let checklist = v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()?;
+            Some((checklist, response.recent_delivery.map(projection::from_wire)))
+        };
+        let read = Read::Checklist(name.to_owned());
+        let found = Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote));
+        let Some((mut checklist, delivery)) = found.await? else { return Ok(None) };
+        if let Some(delivery) = delivery.filter(Delivery::needs_forecast) {
+            // The checklist must not fail or be late for the sake of the forecast.
+            let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
+            let offered =
+                timeout_at(until, Box::pin(self.offered_plays(std::slice::from_ref(campaign), deadline))).await;
+            projection::add_projection(&mut checklist, campaign, delivery, offered.unwrap_or_default().pop().flatten());
+        }
+        Ok(Some(checklist))
+    }
+
+    /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
+    pub(super) async fn refresh_status(&self, name: &str, deadline: Instant) {
+        let shard = self.topology.shards.get(self.shard_of(name)).filter(|shard| shard.hosts_actors());
+        let Some(cell) = shard.and_then(|shard| shard.cell(campaign_key(name))) else { return };
+        let (asked_ms, until) = (self.topology.clock.now_ms(), part_of(deadline).min(Instant::now() + WAIT_MAX));
+        while cell.state() == HolderState::Running
+            && cell.status().at_ms + FRESH_MS < asked_ms
+            && Instant::now() < until
+        {
+            cell.schedule().request_step();
+            sleep(POLL).await;
+        }
+    }
+
+    /// The checklist from the local replica. Only the leader knows the campaign's traffic. A scheduled or running
+    /// campaign also has the delivery from which it is projected.
+    pub(super) fn checklist_here(&self, name: &str) -> Option<(v1::ExplainCampaignResponse, Option<Delivery>)> {
+        let pacing = self.pacing_here(name)?;
+        let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shard_of(name))?);
+        let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
+        let (cell, is_leader) = (shard.cell(campaign.key)?, shard.role() == Role::Leading);
+        let (status, settings) = (cell.status(), self.cluster_settings.get());
+        let (phase, has_actor) = (pacing.view.phase(now_ms), is_leader && cell.state() == HolderState::Running);
+        let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
+        let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
+        let tracks = track_qualities(&campaign, settings.skip_margin, now_ms);
+        let trouble = match cell.state() {
+            _ if is_leader && self.topology.host.disk_full() => Some(DISK_FULL),
+            HolderState::Quarantined => Some(QUARANTINED),
+            HolderState::Failed => Some(FAILED),
+            HolderState::Running | HolderState::Dormant => None,
+        };
+        let today = andante_base::calendar::today(&shard.book(), &campaign, now_ms);
+        let tracks_allowed = self.check_blocks(&campaign.spec, &campaign.bars, true);
+        let facts = Facts {
+            campaign: &campaign,
+            pacing: &pacing,
+            is_leader,
+            today,
+            tracks_allowed,
+            trouble,
+            diagnosis,
+            off_target: cell.off_target(now_ms),
+            promoted_share: settings.promoted_share,
+            tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
+        };
+        let checks = checks::all(&facts);
+        let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
+        if campaign.spec.opt_in.is_some() {
+            let checks = opt_in::adapted(checks, &facts, why_unlimited(&campaign.spec, &settings).is_none());
+            let weights = if has_actor { cell.view().weights } else { shard.pacer(&campaign).weights() };
+            let checklist = v1::ExplainCampaignResponse {
+                blocked_by: first_block(&checks),
+                checks,
+                explanation: pacing.view.explanation,
+                settled_micros,
+                tracks,
+                counts_plays: true,
+                floor_factor: Some(weights.floor_factor.into()),
+                ..v1::ExplainCampaignResponse::default()
+            };
+            return Some((checklist, None));
+        }
+        let is_open = matches!(phase, CampaignPhase::Scheduled | CampaignPhase::Running);
+        let mut checklist = v1::ExplainCampaignResponse {
+            blocked_by: first_block(&checks),
+            checks,
+            explanation: pacing.view.explanation,
+            budget_micros,
+            settled_micros,
+            planned_micros: pacing.planned_micros,
+            projected_micros: settled_micros,
+            tracks,
+            counts_plays: campaign.spec.counts_plays,
+            shortfall: self.shortfall(&campaign, shard, now_ms),
+            ..v1::ExplainCampaignResponse::default()
+        };
+        let delivery = is_open.then(|| self.delivery(&campaign, shard, now_ms));
+        if let Some(delivery) = delivery {
+            // The node that answers the caller may replace this with a projection that uses the forecast.
+            projection::add_projection(&mut checklist, &pacing.view.campaign, delivery, None);
+        }
+        Some((checklist, delivery))
+    }
+}
+
+/// The first condition that blocks, or 0.
+fn first_block(checks: &[v1::DeliveryCheck]) -> i32 {
+    checks.iter().find(|check| check.result() == CheckResult::Blocks).map_or(0, |check| check.condition)
+}
+
+/// The campaign's tracks that have recent plays, with the lowest quality first.
+fn track_qualities(campaign: &CampaignState, skip_margin: f64, now_ms: u64) -> Vec<v1::TrackQuality> {
+    let quality_of = |track_id: &String| {
+        let at = campaign.tracks.binary_search_by_key(&(track_key(track_id) & TRACK_MASK), |plays| plays.track).ok()?;
+        let recent = Recent::of(&campaign.tracks[at], now_ms);
+        let quality = Quality::of(&recent);
+        (recent.plays > 0.0).then(|| v1::TrackQuality {
+            track_id: track_id.clone(),
+            plays: recent.plays,
+            skip_share: recent.skips / recent.plays,
+            usual_skip_share: recent.usual_skip_share,
+            quality: quality.factor.into(),
+            held_back: quality.is_held_back(skip_margin),
+        })
+    };
+    let mut tracks: Vec<_> = campaign.spec.tracks.iter().filter_map(quality_of).collect();
+    tracks.sort_by(|one, other| one.quality.total_cmp(&other.quality));
+    tracks
+}

@@ -1,0 +1,420 @@
+//! The conditions for a campaign's delivery, each with its finding and its advice. Nothing here reads a node's state.
+
+use andante_actor::cell::OffTarget;
+use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
+use andante_base::words;
+use andante_campaign::{
+    book::CampaignState,
+    day::Today,
+    explain::{Diagnosis, LostReason},
+    proto::{Bar, Counters, Kind, State},
+};
+use andante_files::value::{money_text, percent};
+
+use crate::{PacingView, daily_cap::LowCap};
+
+/// The barred tracks that a finding names.
+const BARS_NAMED: usize = 3;
+
+/// What a node knows about a campaign.
+pub(super) struct Facts<'a> {
+    pub(super) campaign: &'a CampaignState,
+    pub(super) pacing: &'a PacingView,
+    pub(super) is_leader: bool,
+    /// The current day, if the campaign has a daily cap or a time zone.
+    pub(super) today: Option<Today>,
+    /// Whether blocks or a suspension stop the campaign.
+    pub(super) tracks_allowed: DeliveryCheck,
+    /// Why the cluster cannot run the campaign.
+    pub(super) trouble: Option<&'static str>,
+    /// The actor's diagnosis, if the campaign is running and has had traffic lately.
+    pub(super) diagnosis: Option<Diagnosis>,
+    pub(super) off_target: Option<OffTarget>,
+    pub(super) promoted_share: f64,
+    pub(super) tracks_held_back: usize,
+}
+
+/// One check for each condition, in their order.
+pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
+    let mut checks = of_settings(facts);
+    if facts.is_leader && checks.iter().all(|check| check.result() == CheckResult::Passes) {
+        checks.extend(of_requests(facts));
+    }
+    let has_traffic = checks.iter().all(|check| check.result() == CheckResult::Passes);
+    if let Some(diagnosis) = facts.diagnosis.filter(|diagnosis| has_traffic && !diagnosis.blocks(LostReason::NoTraffic))
+    {
+        checks.extend(of_candidates(facts, &diagnosis));
+        checks.extend(of_placements(facts, &diagnosis));
+    }
+    let mut conditions: Vec<_> = (1..).map_while(|number| Condition::try_from(number).ok()).collect();
+    conditions.sort_by_key(|condition| match condition {
+        Condition::ListenerCost | Condition::WithinReach => Condition::TrackQuality,
+        other => *other,
+    });
+    // A low cap does not stop today's traffic, so it must not hide the later checks. It replaces the plain check of the cap.
+    checks.splice(..0, of_low_cap(facts));
+    let check_of = |condition: Condition| {
+        let unknown =
+            || DeliveryCheck { condition: condition.into(), result: CheckResult::Unknown.into(), ..Default::default() };
+        checks.iter().find(|check| check.condition() == condition).cloned().unwrap_or_else(unknown)
+    };
+    conditions.into_iter().map(check_of).collect()
+}
+
+pub(super) fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
+    let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
+    DeliveryCheck { condition: condition.into(), result: result.into(), finding: finding.into(), advice: advice.into() }
+}
+
+fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
+    let (CampaignState { spec, ledger, state, .. }, now_ms) = (facts.campaign, facts.pacing.now_ms);
+    let (state_name, remedy) = match state {
+        State::Active | State::Unspecified => ("active", ""),
+        State::Paused if facts.campaign.pause_locked => {
+            ("paused", "Resume the campaign. An owner under terms must ask the service, which has paused it.")
+        }
+        State::Paused => ("paused", "Resume the campaign."),
+        State::Ended => ("ended", "Create a new campaign."),
+        State::Deleting => ("being deleted", "Create a new campaign when this one is gone."),
+    };
+    let (flight, advice) = if now_ms < spec.start_ms {
+        (format!("The flight starts in {}.", length(spec.start_ms - now_ms)), "Wait, or set an earlier start.")
+    } else if now_ms < spec.end_ms {
+        (format!("The flight ends in {}.", length(spec.end_ms - now_ms)), "")
+    } else {
+        (format!("The flight ended {} ago.", length(now_ms - spec.end_ms)), "Set a later end to spend the rest.")
+    };
+    let (left, kept) = plays_left(facts, ledger.budget_micros() - ledger.settled_micros(), None);
+    vec![
+        check(Condition::Active, *state != State::Active, format!("The campaign is {state_name}."), remedy),
+        check(Condition::InFlight, !facts.campaign.is_in_flight(now_ms), flight, advice),
+        check(
+            Condition::BudgetLeft,
+            left == 0,
+            format!("The rest of the budget pays for {}{kept}.", counted(left, "play")),
+            "Raise the budget to deliver more.",
+        ),
+        of_daily_cap(facts),
+        facts.tracks_allowed.clone(),
+        check(
+            Condition::ClusterWorks,
+            facts.trouble.is_some(),
+            facts.trouble.map_or("No failure is known.".into(), |trouble| format!("It cannot run now ({trouble}).")),
+            "Tell the cluster's operator if this lasts for more than a few seconds.",
+        ),
+    ]
+}
+
+/// The plays that the rest of the budget or of a day's cap pays for, and the words about what a cut keeps of it.
+fn plays_left(facts: &Facts, unbilled_micros: u64, day: Option<u32>) -> (u64, String) {
+    let kept_micros = facts.campaign.cut_reserve_micros(day).min(unbilled_micros);
+    let kept = (kept_micros > 0)
+        .then(|| format!(", because {} is kept for late plays from before a cut", money_text(kept_micros)));
+    ((unbilled_micros - kept_micros) / facts.campaign.spec.price_micros, kept.unwrap_or_default())
+}
+
+fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
+    let spec = &facts.campaign.spec;
+    let Some(today) = facts.today.filter(|_| spec.daily_cap_micros > 0) else {
+        return check(Condition::DailyCap, false, "It has no daily cap.", "");
+    };
+    let unbilled_micros = spec.daily_cap_micros.saturating_sub(today.settled_micros);
+    let (left, kept) = plays_left(facts, unbilled_micros, Some(today.day.number));
+    let next_day = length(today.day.ends_ms.saturating_sub(facts.pacing.now_ms));
+    let finding = format!(
+        "The rest of the daily cap pays for {}{kept}. The next day begins in {next_day}.",
+        counted(left, "play")
+    );
+    check(Condition::DailyCap, left == 0, finding, "Wait for the next day, or raise the daily cap.")
+}
+
+/// The check of a daily cap that makes the budget unreachable.
+fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
+    let CampaignState { spec, ledger, state, .. } = facts.campaign;
+    let today = facts.today.filter(|_| matches!(state, State::Active | State::Paused))?;
+    let LowCap { left, allowed, needed } = LowCap::of(spec, ledger.settled_micros(), today, facts.pacing.now_ms)?;
+    let (cap, limit) = if spec.counts_plays {
+        (counted(needed, "play"), "goal")
+    } else {
+        (words::amount(needed * spec.price_micros), "budget")
+    };
+    let finding = format!(
+        "{} By the end of the flight, the cap allows only {allowed} of the {} that the {limit} has left.",
+        of_daily_cap(facts).finding,
+        counted(left, "play")
+    );
+    let advice = format!("Raise the daily cap to at least {cap}, extend the flight, or lower the {limit}.");
+    Some(check(Condition::DailyCap, true, finding, &advice))
+}
+
+pub(super) fn of_blocked_tracks(
+    blocks: &[andante_api::v1::BlockedTrack],
+    bars: &[Bar],
+    tracks: usize,
+    is_suspended: bool,
+    is_operator: bool,
+) -> DeliveryCheck {
+    if is_suspended {
+        let finding = "Its owner is suspended.".to_owned();
+        return check(Condition::TracksAllowed, true, finding, "Ask the operator to reinstate the owner.");
+    }
+    let blocked = blocks.len();
+    let finding = blocks.first().map_or(words::NO_TRACK_IS_BLOCKED.to_owned(), |first| {
+        let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
+        let verb = if blocked == 1 { "is" } else { "are" };
+        if first.owner.is_empty() && !is_operator {
+            return format!("{of_all} {verb} blocked. The operator has blocked {:?}.", first.track_id);
+        }
+        format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
+    });
+    if !bars.is_empty() {
+        let named: Vec<String> =
+            bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
+        let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
+        let (count, named) = (bars.len(), named.join(", "));
+        let of_bars = format!("Its owner's terms bar {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
+        let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
+        let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
+        let advice = "Promote other tracks, or ask the operator to correct the track register.";
+        return check(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice);
+    }
+    check(
+        Condition::TracksAllowed,
+        blocked == tracks,
+        finding,
+        "Promote other tracks, or ask for the block to be removed.",
+    )
+}
+
+/// Checks the requests up to the first condition that none of them meets.
+fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
+    let spec = &facts.campaign.spec;
+    let is_on_target = facts.diagnosis.is_some_and(|diagnosis| !diagnosis.blocks(LostReason::NoTraffic));
+    if !is_on_target && facts.off_target.is_none() {
+        let finding = "No request has contained one of its tracks in the last minute.";
+        let advice = "Compare its track ids with those that the ranker sends, or add tracks.";
+        return vec![check(Condition::TracksRequested, true, finding, advice)];
+    }
+    let targets = |list: &[String], noun: &str| match list.len() {
+        0 => format!("It targets all {noun}s."),
+        1..=5 => format!("It targets {}.", list.join(", ")),
+        count => format!("It targets {count} {noun}s."),
+    };
+    let (mut markets, mut surfaces) = (targets(&spec.markets, "market"), targets(&spec.surfaces, "surface"));
+    let also = if is_on_target { "also " } else { "" };
+    match facts.off_target {
+        Some(OffTarget::Market(market)) => {
+            markets += &format!(" Its tracks are {also}requested in {}.", String::from_utf8_lossy(&market));
+        }
+        Some(OffTarget::Surface) => surfaces += &format!(" Its tracks are {also}requested on other surfaces."),
+        Some(OffTarget::NoSlate | OffTarget::NoLimit) | None => {}
+    }
+    let misses_markets = !is_on_target && matches!(facts.off_target, Some(OffTarget::Market(_)));
+    let misses_surfaces = !is_on_target && facts.off_target == Some(OffTarget::Surface);
+    let mut checks = vec![
+        check(Condition::TracksRequested, false, "Requests contain its tracks.", ""),
+        check(Condition::Markets, misses_markets, markets, "Add the markets in which its tracks are requested."),
+    ];
+    if !misses_markets {
+        let advice = "Compare its surfaces with the ranker's names, or target all surfaces.";
+        checks.push(check(Condition::Surfaces, misses_surfaces, surfaces, advice));
+    }
+    if is_on_target {
+        let only_previews = facts.diagnosis.is_some_and(|diagnosis| diagnosis.blocks(LostReason::OnlyPreviews));
+        let finding = if only_previews {
+            "All requests are previews, which cannot bill."
+        } else {
+            "They ask for offers or slots."
+        };
+        checks.push(check(
+            Condition::BillableRequests,
+            only_previews,
+            finding,
+            "Have the ranker request and claim offers.",
+        ));
+    }
+    checks
+}
+
+fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
+    use LostReason::*;
+    let (spec, held) = (&facts.campaign.spec, facts.tracks_held_back);
+    let lost = |reason| percent::<0>(diagnosis.funnel.lost_share(reason));
+    let stage =
+        |condition, reason, finding: String, advice| check(condition, diagnosis.blocks(reason), finding, advice);
+    let floors = match (spec.relevance_floor > 0.0, spec.relative_floor > 0.0) {
+        (false, false) => "have an invalid relevance. It has no floor".to_owned(),
+        (true, false) => format!("are below the floor of {}", spec.relevance_floor),
+        (false, true) => format!("are below {} times the typical relevance", spec.relative_floor),
+        (true, true) => {
+            format!("are below {} or below {} times the typical relevance", spec.relevance_floor, spec.relative_floor)
+        }
+    };
+    let cap = match spec.frequency_cap {
+        0 => "It has no frequency cap.".to_owned(),
+        cap => {
+            format!("{} of its bids meet the cap of {cap} in {}.", lost(FrequencyCap), length(spec.frequency_window_ms))
+        }
+    };
+    // The claim of an offer may be counted a step later than the offer, which distorts the share of a few.
+    let unclaimed = if diagnosis.blocks(NotClaimed) || diagnosis.funnel.candidates_per_ms().is_some() {
+        format!("{} of its offers are not claimed.", lost(NotClaimed))
+    } else {
+        "Its offers have only just begun.".to_owned()
+    };
+    let over_share =
+        percent::<0>(diagnosis.funnel.lost_share(PromotedShare).max(diagnosis.funnel.lost_share(SlateFull)));
+    vec![
+        stage(
+            Condition::RelevanceFloor,
+            RelevanceFloor,
+            format!("{} of its candidates {floors}.", lost(RelevanceFloor)),
+            "Lower the floor. A relative floor fits every ranker's scale.",
+        ),
+        stage(
+            Condition::TrackQuality,
+            HeldBack,
+            format!(
+                "Skips hold back {held} of {}, which costs {} of its candidates.",
+                counted(spec.tracks.len() as u64, "track"),
+                lost(HeldBack)
+            ),
+            "Promote other tracks, or raise the relevance floor so that the tracks reach listeners who like them.",
+        ),
+        stage(
+            Condition::ListenerCost,
+            ListenerCost,
+            format!("{} of its bids fail because the limit on listener cost lowers its boost.", lost(ListenerCost)),
+            "Raise the price, promote tracks that fit more listeners, or extend the flight. The operator sets the limit.",
+        ),
+        check(
+            Condition::WithinReach,
+            diagnosis.blocks(Organic) || diagnosis.blocks(BoostCap),
+            format!(
+                "{} of its candidates are heard anyway, and {} of the others need more than its boost cap of {}.",
+                lost(Organic),
+                lost(BoostCap),
+                spec.boost_cap
+            ),
+            if diagnosis.blocks(Organic) {
+                "Promote tracks that listeners hear less often, or lower the budget."
+            } else {
+                "Raise the boost cap, or promote tracks that fit more listeners."
+            },
+        ),
+        stage(Condition::FrequencyCap, FrequencyCap, cap, "Raise the cap, shorten its window, or add markets."),
+        stage(
+            Condition::ListenerLimit,
+            ListenerLimit,
+            format!("{} of its bids are for listeners whom the cap has no room to count.", lost(ListenerLimit)),
+            "Shorten the cap's window, or split the campaign by markets.",
+        ),
+        stage(
+            Condition::Price,
+            SharedTrack,
+            format!("{} of its bids lose their track to an equal or higher price.", lost(SharedTrack)),
+            "Raise the price, or promote other tracks.",
+        ),
+        stage(
+            Condition::Slots,
+            NoSlot,
+            format!("{} of its bids lose to higher scores.", lost(NoSlot)),
+            "Raise the boost cap, or ask the ranker's team for more slots.",
+        ),
+        check(
+            Condition::PromotedShare,
+            diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),
+            format!("{over_share} of its bids exceed the promoted share of {}.", percent::<0>(facts.promoted_share)),
+            "Raise the boost cap, or ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
+        ),
+        stage(
+            Condition::OffersClaimed,
+            NotClaimed,
+            unclaimed,
+            "Raise the boost cap, or promote tracks that fit more listeners. Check that the ranker calls Claim.",
+        ),
+    ]
+}
+
+fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
+    use LostReason::*;
+    let CampaignState { spec, ledger, counters, .. } = facts.campaign;
+    let Counters { billed, released, expired, refused_closed, skips, short_streams, .. } = *counters;
+    let stage =
+        |condition, reason, finding: String, advice| check(condition, diagnosis.blocks(reason), finding, advice);
+    let plays = |micros: u64| micros / spec.price_micros;
+    let [candidates, needed] = [diagnosis.funnel.candidates_per_ms(), diagnosis.funnel.needed_per_ms()];
+    let traffic = match candidates.zip(needed) {
+        Some((candidates, needed)) => {
+            let [candidates, needed] = [candidates, needed].map(|per_ms| per_ms * 3_600_000.0);
+            format!(
+                "It gets {candidates:.0} candidates an hour, and the rest of its plan needs {needed:.0} billed plays an hour."
+            )
+        }
+        None => "Its traffic has only just begun.".to_owned(),
+    };
+    vec![
+        stage(
+            Condition::OutcomesReported,
+            NotReported,
+            format!("Of its tokens, {billed} were billed, {released} were released and {expired} expired."),
+            "Have the ranker send a last report for every placement, or release it.",
+        ),
+        stage(
+            Condition::OutcomesInTime,
+            ReportedLate,
+            format!("{} came after the hold time of {}.", counted(refused_closed, "outcome"), length(spec.hold_ms)),
+            "Have the ranker report sooner, or lengthen the hold time.",
+        ),
+        stage(
+            Condition::PlacementsBill,
+            NotBilled,
+            format!(
+                "About {} of its placements are expected to bill. There were {} and {}.",
+                percent::<0>(facts.pacing.billable_share),
+                counted(skips, "skip"),
+                counted(short_streams, "short stream")
+            ),
+            if spec.billable() == Kind::Impression {
+                "Have the ranker report impressions or send last reports, and claim only what it will show."
+            } else {
+                "Check the minimum stream length and that `stream_ms` is in milliseconds. Have the ranker claim only what it \
+                 will play."
+            },
+        ),
+        stage(
+            Condition::MoneyFree,
+            NothingFree,
+            format!(
+                "The money for {} is free. The money for {} is reserved, and {} of those are not expected to bill.",
+                counted(plays(ledger.free_micros()), "play"),
+                plays(ledger.open_micros()),
+                plays(facts.pacing.stranded_micros.min(ledger.open_micros()))
+            ),
+            "Have the ranker send last reports and release unused placements, or shorten the hold time.",
+        ),
+        stage(
+            Condition::Allowance,
+            NoAllowance,
+            format!("{} of its bids find no token.", percent::<0>(diagnosis.funnel.lost_share(NoAllowance))),
+            "Wait a few seconds. If this lasts, have the ranker send last reports, so that allowances close.",
+        ),
+        stage(
+            Condition::EnoughTraffic,
+            LittleTraffic,
+            traffic,
+            "Add tracks, markets or surfaces, extend the flight, or lower the budget.",
+        ),
+    ]
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A length of time, rounded to the largest unit of which it has at least two.
+fn length(ms: u64) -> String {
+    let units = [("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000)];
+    let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms >= 2 * unit_ms).unwrap_or(("second", 1_000));
+    counted((ms + unit_ms / 2) / unit_ms, unit)
+}

@@ -1,0 +1,84 @@
+//! The checklist of a campaign that carries an opt-in. It has no budget, plan or price, and its owner sets no guardrails.
+
+use andante_actor::cell::OffTarget;
+use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
+use andante_campaign::explain::LostReason;
+use andante_files::value::percent;
+
+use super::checks::{Facts, check};
+
+/// Turns the checks of an ordinary campaign into those of an opt-in. `has_limit` says whether any of its surfaces has a
+/// limit on listener cost.
+pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool) -> Vec<DeliveryCheck> {
+    let is_on_target = facts.diagnosis.is_some_and(|diagnosis| !diagnosis.blocks(LostReason::NoTraffic));
+    let adapt = |ordinary: DeliveryCheck| {
+        let (condition, result) = (ordinary.condition(), ordinary.result());
+        let (blocks, is_known) = (result == CheckResult::Blocks, result != CheckResult::Unknown);
+        let advised = |advice: &str| check(condition, true, ordinary.finding.clone(), advice);
+        Some(match condition {
+            Condition::BudgetLeft | Condition::DailyCap | Condition::MoneyFree | Condition::EnoughTraffic => {
+                return None;
+            }
+            // These do not depend on anything that an opt-in has or can change.
+            Condition::FrequencyCap | Condition::ListenerLimit | Condition::Slots if !blocks => return None,
+            Condition::InFlight if !blocks => check(condition, false, "It renews each month until it is changed.", ""),
+            Condition::InFlight => advised("Wait until the next month's selection takes effect."),
+            Condition::BillableRequests if facts.off_target == Some(OffTarget::NoSlate) => {
+                let finding = format!("{} give no slate length.", if is_on_target { "Some requests" } else { "They" });
+                let advice = "Have the ranker send `slate_length` or `cutoff`.";
+                if blocks { ordinary } else { check(condition, !is_on_target, finding, advice) }
+            }
+            Condition::ListenerCost => of_limit(facts, has_limit, is_on_target).unwrap_or(ordinary),
+            Condition::Price if is_known => {
+                let lost =
+                    facts.diagnosis.map_or(0.0, |diagnosis| diagnosis.funnel.lost_share(LostReason::SharedTrack));
+                let finding = format!("{} of its bids lose their track to another campaign.", percent::<0>(lost));
+                check(
+                    condition,
+                    blocks,
+                    finding,
+                    "Nothing needs to change, because those campaigns promote the tracks.",
+                )
+            }
+            Condition::TrackQuality | Condition::WithinReach if blocks => {
+                advised("Opt in other tracks, which listeners like and do not hear anyway.")
+            }
+            Condition::PromotedShare if blocks => {
+                advised("Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.")
+            }
+            Condition::OffersClaimed if blocks => advised("Check that the ranker calls Claim."),
+            _ => ordinary,
+        })
+    };
+    checks.into_iter().filter_map(adapt).collect()
+}
+
+/// Checks that a limit is set and that paid campaigns leave a part of it. The result is `None` if no traffic shows that.
+fn of_limit(facts: &Facts, has_limit: bool, is_on_target: bool) -> Option<DeliveryCheck> {
+    let condition = Condition::ListenerCost;
+    let advice =
+        "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
+    let is_also_unlimited = facts.off_target == Some(OffTarget::NoLimit);
+    if !has_limit {
+        return Some(check(condition, true, "None of its surfaces has a limit on listener cost.", advice));
+    }
+    if !is_on_target {
+        let finding = "Its tracks are requested only on surfaces without a limit on listener cost.";
+        return is_also_unlimited.then(|| check(condition, true, finding, advice));
+    }
+    let is_crowded_out = facts.diagnosis?.blocks(LostReason::PaidFirst);
+    let mut finding = if is_crowded_out {
+        "Paid campaigns use nearly the whole limit on listener cost, and they go first.".to_owned()
+    } else {
+        "It shares the listener cost that paid campaigns leave with the other opt-ins.".to_owned()
+    };
+    if is_also_unlimited {
+        finding += " Its tracks are also requested on surfaces without a limit, where it does not bid.";
+    }
+    Some(check(
+        condition,
+        is_crowded_out,
+        finding,
+        "Wait until they need less, or ask the operator for a higher limit.",
+    ))
+}

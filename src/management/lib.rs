@@ -1,0 +1,235 @@
+//! Reads and writes of campaigns. Any node accepts them and passes them to the leader of the campaign's shard.
+//!
+//! - `writes` creates and changes campaigns through the log.
+//! - `reads` answers linearizable reads. It adds an `explanation` to each campaign.
+//! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
+//! - `checklist` checks every condition for one campaign's delivery.
+//! - `projection` says where a delivery will end, `attention` flags campaigns, and `cause` words why they lag.
+//! - `forecast` collects the counts of all nodes and the competing campaigns for the model.
+//! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
+//! - `feed` reads the feed of a shard, and applies the commands of its readers.
+//! - `counts` reads what an owner has booked.
+//! - `carriers` reads and writes the campaigns that carry opt-ins.
+//! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
+//! - `backup` reads and restores whole shards.
+
+mod attention;
+mod backup;
+mod bars;
+mod carriers;
+mod cause;
+mod checklist;
+mod counts;
+mod daily_cap;
+mod explanation;
+mod feed;
+mod forecast;
+mod histories;
+mod list;
+mod projection;
+mod reads;
+mod register;
+mod report;
+mod scan;
+pub mod selection;
+mod writes;
+
+use std::sync::Arc;
+
+use andante_api::v1::{Attention, CampaignPhase};
+use andante_base::{
+    settings::{Settings, SettingsInForce},
+    work::Workload,
+};
+use andante_campaign::proto;
+use andante_router::topology::Topology;
+
+pub use self::{
+    backup::ShardParts,
+    list::{ListPage, ListQuery, Position},
+    register::TrackPage,
+};
+pub use self::{
+    feed::{FeedShard, reader_id},
+    forecast::{Basis, Forecast, Inquiry},
+    histories::ReportError,
+    reads::{Named, Read},
+    register::OPTIONAL_WAIT,
+};
+
+/// One node's access to the campaigns of the whole cluster.
+pub struct Campaigns {
+    topology: Arc<Topology>,
+    settings: Arc<Settings>,
+    cluster_settings: SettingsInForce,
+    workload: Arc<Workload>,
+    models: forecast::Models,
+    flags: attention::Flags,
+}
+
+impl Campaigns {
+    /// The tracks that no campaign may promote.
+    pub fn blocked(&self) -> &andante_base::blocked::Blocked {
+        &self.topology.blocked
+    }
+
+    /// Joins the parts of a node that the management of campaigns needs.
+    pub fn new(
+        topology: Arc<Topology>,
+        settings: Arc<Settings>,
+        cluster_settings: SettingsInForce,
+        workload: Arc<Workload>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            topology,
+            settings,
+            cluster_settings,
+            workload,
+            models: forecast::Models::default(),
+            flags: attention::Flags::default(),
+        })
+    }
+}
+
+/// A campaign, as of one consistent read.
+#[derive(Debug, Clone)]
+pub struct CampaignView {
+    /// Settings, state, ledger.
+    pub campaign: Arc<proto::Campaign>,
+    /// Open allowances.
+    pub open_allowances: u32,
+    /// Why it does not deliver as planned; empty if it does.
+    pub explanation: String,
+    /// What should have been billed by now. Nodes before feature level 4 do not send it.
+    pub planned_micros: Option<u64>,
+    /// Why somebody should look at it.
+    pub attention: Option<Attention>,
+}
+
+impl CampaignView {
+    /// Whether the caller may see this campaign.
+    pub fn is_visible_to(&self, caller: &proto::Caller) -> bool {
+        self.campaign.spec.as_ref().is_some_and(|spec| caller.covers(&spec.owner))
+    }
+}
+
+/// Pacing of a campaign, now.
+#[derive(Debug, Clone)]
+pub struct PacingView {
+    /// The campaign.
+    pub view: CampaignView,
+    /// UTC milliseconds.
+    pub now_ms: u64,
+    /// What should be billed by now, micros.
+    pub planned_micros: u64,
+    /// The multiplier.
+    pub mu: f64,
+    /// Learned probability that a placement becomes billable.
+    pub billable_share: f64,
+    /// Learned probability that an offer is claimed.
+    pub claimed_share: f64,
+    /// Money in open allowances that is not expected to be billed, micros.
+    pub stranded_micros: u64,
+}
+
+/// Which campaigns to list.
+#[derive(Debug, Clone, Default)]
+pub struct ListFilter {
+    /// Only this owner's.
+    pub owner: Option<String>,
+    /// Only those with this label (and value).
+    pub label: Option<(String, Option<String>)>,
+    /// Only those in this state.
+    pub state: Option<proto::State>,
+    /// If this is not empty, only those of these owners.
+    pub owners: Vec<String>,
+    /// Whether `owners` is compared with the normal form of each campaign's owner. It needs feature level 5.
+    pub any_spelling: bool,
+    /// Only those with this track.
+    pub track: Option<String>,
+    /// Only those whose name, display name or owner contains this lowercase text.
+    pub search: Option<String>,
+    /// Only those in this phase. Nodes before feature level 4 ignore it.
+    pub phase: Option<CampaignPhase>,
+    /// Whether the campaigns that carry opt-ins are listed too.
+    pub with_opt_ins: bool,
+    /// Only those that need attention. A scan does not check this. It needs feature level 5.
+    pub needs_attention: bool,
+}
+
+/// Why a read failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ReadError {
+    /// No replica could confirm that its state is current. Retry after a while.
+    #[error("{reason}")]
+    Unavailable {
+        /// The reason.
+        reason: String,
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// Too much in flight. Retry after a while.
+    #[error("too many reads in flight")]
+    Overloaded {
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+}
+
+/// Why a write did not succeed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum WriteError {
+    /// The book refused it; nothing changed. The caller must change the request.
+    #[error("{detail}")]
+    Refused {
+        /// The kind of refusal.
+        refusal: proto::Refusal,
+        /// The reason.
+        detail: String,
+        /// With BUDGET_TOO_LOW: the lowest budget possible now.
+        lowest_budget_micros: u64,
+        /// The campaign as it is, if it exists.
+        campaign: Option<Box<proto::Campaign>>,
+    },
+    /// A forced change would give up more late plays than the caller has accepted; nothing changed.
+    #[error(
+        "this gives up late plays that may be worth up to {}. They would never be billed",
+        andante_files::value::money_text(*loss_micros)
+    )]
+    LossNotAccepted {
+        /// The most that they may be worth.
+        loss_micros: u64,
+    },
+    /// This request was applied before, and its campaign was deleted since.
+    #[error("this request was already applied, and its campaign has since been deleted")]
+    Gone,
+    /// Surely not applied, for a temporary reason. Retry after a while.
+    #[error("not applied: {reason}")]
+    Unavailable {
+        /// The reason.
+        reason: String,
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// Surely not applied: a limit is reached. A retry alone does not help.
+    #[error("not applied: {reason}")]
+    Full {
+        /// The limit, and what helps.
+        reason: String,
+    },
+    /// Surely not applied: the owner is suspended, or has reached its credit limit or its quota.
+    #[error("{reason}")]
+    Limited {
+        /// The limit, and what helps.
+        reason: String,
+    },
+    /// Too much in flight; surely not applied. Retry after a while.
+    #[error("too many writes in flight")]
+    Overloaded {
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// May or may not have been applied. Retry with the same id to find out.
+    #[error("the write may or may not have been applied; retry with the same request id to find out")]
+    Unknown,
+}

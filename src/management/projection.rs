@@ -1,0 +1,194 @@
+//! Collects what a campaign has delivered on its leader, and combines it with the forecast on any node.
+
+use std::sync::Arc;
+
+use andante_actor::{cell::HolderState, shard::Shard};
+use andante_api::v1;
+use andante_base::{calendar, register::is_visible, work::checkpoint};
+use andante_campaign::{
+    book::CampaignState,
+    explain::{
+        NO_TRAFFIC_MS,
+        projection::{Basis, Delivery, Observed},
+    },
+    forecast::Interval,
+    history::Dimension,
+    pacing::Settings,
+    proto::{self, Change},
+};
+use andante_router::peer::v1::RecentDelivery;
+use tokio::time::Instant;
+
+use super::{Campaigns, daily_cap::LowCap, explanation::why_blocked, reads::part_of};
+
+/// A change of these settings alone leaves the earlier delivery a good guide.
+const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];
+
+/// A campaign's progress in plays, at its present price.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Progress {
+    pub(super) billed: f64,
+    /// The placements that are expected to bill, and the usual late plays. Only the leader knows the former.
+    pub(super) awaited: f64,
+    pub(super) planned: f64,
+    /// The plays that were billed when the plan began.
+    pub(super) before: f64,
+}
+
+impl Progress {
+    pub(super) fn of(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Self {
+        let (spec, ledger) = (&campaign.spec, campaign.ledger);
+        let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), now_ms);
+        let [billed, open, planned, before, budget, late] = [
+            ledger.settled_micros(),
+            ledger.open_micros(),
+            planned_micros,
+            campaign.plan_from_micros,
+            spec.budget_micros,
+            campaign.late_reserve.flight_micros,
+        ]
+        .map(|micros| plays(campaign, micros));
+        let status = shard.cell(campaign.key).map(|cell| cell.status());
+        // A status from before a change of the price counts in another unit.
+        let status = status.filter(|status| status.at_ms >= campaign.updated_ms);
+        let pending = status.map_or(0.0, |status| (status.diagnosis.delivered_plays - billed).clamp(0.0, open));
+        Self { billed, awaited: pending + late * billed / (budget - late).max(billed).max(1.0), planned, before }
+    }
+}
+
+/// The plays that an amount pays for.
+pub(super) fn plays(campaign: &CampaignState, micros: u64) -> f64 {
+    micros as f64 / campaign.spec.price_micros.max(1) as f64
+}
+
+/// The most plays that a campaign's budget and daily cap allow in all.
+pub(super) fn most_plays(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> f64 {
+    let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
+    let today = (spec.daily_cap_micros > 0).then(|| calendar::today(&shard.book(), campaign, now_ms)).flatten();
+    let low_cap = today.and_then(|today| LowCap::of(spec, settled_micros, today, now_ms));
+    let left = plays(campaign, spec.budget_micros.saturating_sub(settled_micros)).floor();
+    plays(campaign, settled_micros) + low_cap.map_or(left, |cap| cap.allowed as f64)
+}
+
+impl Campaigns {
+    /// What a scheduled or running campaign has delivered, from the local replica.
+    pub(super) fn delivery(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Delivery {
+        let (spec, week) = (&campaign.spec, shard.week(&campaign.spec.markets));
+        let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
+        let from_ms = Settings::from(campaign).plan_starts_ms().max(campaign.created_ms);
+        let history = (from_ms < now_ms).then(|| shard.book().history_of(&spec.name, campaign.incarnation)).flatten();
+        let (recent, recent_ms) = history.map_or((0.0, 0.0), |history| {
+            let (history, _) = history.read();
+            let in_plays = |micros: i64| plays(campaign, micros.max(0).cast_unsigned());
+            let hours = history.periods(Dimension::Hour).map(|hour| (hour.number, in_plays(hour.tally.micros)));
+            let hours: Vec<(u32, f64)> = hours.collect();
+            let matters = |change: &&Change| change.fields.iter().any(|one| !HARMLESS_FIELDS.contains(&&*one.field));
+            let edited_ms = history.changes.iter().rfind(matters).map_or(0, |change| change.at_ms);
+            let (time, billed, planned) = (from_ms..now_ms, billed - before, planned - before);
+            Observed { time, billed, awaited, planned, hours: &hours, edited_ms }.weighted(&week)
+        });
+        let cell = shard.cell(campaign.key);
+        let status = cell.as_ref().filter(|cell| cell.state() == HolderState::Running).map(|cell| cell.status());
+        let is_free = status.is_some_and(|status| {
+            now_ms < status.at_ms + NO_TRAFFIC_MS
+                && status.diagnosis.first().is_none()
+                && status.diagnosis.funnel.candidates_per_ms().is_some()
+        });
+        Delivery {
+            most: most_plays(campaign, shard, now_ms),
+            billed,
+            awaited,
+            planned,
+            recent,
+            recent_ms,
+            elapsed_ms: week.mass(from_ms, now_ms),
+            left_ms: week.mass(now_ms.max(spec.start_ms), spec.end_ms),
+            is_limited: !is_free,
+            is_stopped: why_blocked(spec, &campaign.bars, &self.topology.blocked).is_some(),
+        }
+    }
+
+    /// The further plays that the traffic offers each of these campaigns, where the forecast knows them.
+    ///
+    /// Owners read the result. If there is a register, a campaign with a track that is not its owner's therefore gets no
+    /// forecast, which would reveal the traffic of that track.
+    pub(super) async fn offered_plays(
+        &self,
+        campaigns: &[Arc<proto::Campaign>],
+        deadline: Instant,
+    ) -> Vec<Option<Interval>> {
+        if campaigns.is_empty() {
+            return Vec::new();
+        }
+        let specs: Vec<&proto::Spec> = campaigns.iter().flat_map(|campaign| &campaign.spec).collect();
+        let ids: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();
+        let Ok(lookup) = Box::pin(self.look_up_ids(&ids, part_of(deadline))).await else {
+            return vec![None; campaigns.len()];
+        };
+        let mut offered = Box::pin(self.outlooks(campaigns, deadline)).await;
+        if !lookup.has_register {
+            return offered;
+        }
+        for (spec, offered) in specs.into_iter().zip(&mut offered) {
+            checkpoint().await;
+            let owner = std::slice::from_ref(&spec.owner);
+            let is_own = |id: &String| lookup.track(id).is_some_and(|track| is_visible(owner, track.borrowed()));
+            offered.take_if(|_| !spec.tracks.iter().all(is_own));
+        }
+        offered
+    }
+}
+
+/// Sets the projection of a checklist.
+pub(super) fn add_projection(
+    checklist: &mut v1::ExplainCampaignResponse,
+    campaign: &proto::Campaign,
+    delivery: Delivery,
+    offered: Option<Interval>,
+) {
+    let price_micros = campaign.spec.as_ref().map_or(1, |spec| spec.price_micros.max(1));
+    let (settled_micros, budget_micros) = (checklist.settled_micros, checklist.budget_micros);
+    let in_micros = |plays: f64| {
+        let more = (plays - delivery.billed).round().max(0.0) as u64;
+        settled_micros.saturating_add(more.saturating_mul(price_micros)).min(budget_micros)
+    };
+    let projected = delivery.project(offered);
+    let basis = match projected.map(|(_, basis)| basis) {
+        None if delivery.elapsed_ms > 0.0 => "It has run too briefly, and there is no forecast for its tracks.",
+        None => "It has not started, and there is no forecast for its tracks.",
+        Some(Basis::Stopped) => "It cannot deliver anything more as things stand.",
+        Some(Basis::Pace) => "It delivers as fast as it needs to.",
+        Some(Basis::Forecast) => "This rests mainly on the forecast for its tracks.",
+        Some(Basis::Delivery) => "This rests mainly on what it has delivered so far.",
+    };
+    let mut projection = v1::Projection { basis: basis.to_owned(), ..Default::default() };
+    if let Some((Interval { low, expected, high }, _)) = projected {
+        checklist.projected_micros = in_micros(expected);
+        (projection.known, projection.low_micros, projection.high_micros) = (true, in_micros(low), in_micros(high));
+    }
+    checklist.projection = Some(projection);
+}
+
+/// Converts between the two forms of a delivery, which have the same fields.
+macro_rules! convert {
+    ($name:ident, $from:ident, $to:ident) => {
+        pub(super) fn $name(delivery: $from) -> $to {
+            let $from {
+                most,
+                billed,
+                awaited,
+                planned,
+                recent,
+                recent_ms,
+                elapsed_ms,
+                left_ms,
+                is_limited,
+                is_stopped,
+            } = delivery;
+            $to { most, billed, awaited, planned, recent, recent_ms, elapsed_ms, left_ms, is_limited, is_stopped }
+        }
+    };
+}
+
+convert!(to_wire, Delivery, RecentDelivery);
+convert!(from_wire, RecentDelivery, Delivery);

@@ -1,0 +1,477 @@
+//! Linearizable reads of campaigns: at the leader, which also knows their pacing. If it does not answer, at the local
+//! replica, after a ReadIndex.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use andante_actor::{cell::HolderState, shard::Shard};
+use andante_base::{
+    rpc::Pool,
+    work::{Refused, checkpoint},
+};
+use andante_campaign::{pacing::Settings, proto, token::campaign_key};
+use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
+use andante_machine::mutant;
+use andante_router::peer::{CallError, v1};
+use futures::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream,
+};
+use prost::Message as _;
+use tokio::time::{Duration, Instant};
+
+use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List, projection};
+
+/// Between two tries: an election takes about a second.
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+/// One try may take the time left divided by this: if a leader hangs, there is time for another one.
+const TRY_PART: u32 = 2;
+/// Clients may retry after this time if there was no leader.
+const RETRY_AFTER_MS: u64 = 200;
+/// Campaigns read one by one at the same time.
+const READS_AT_ONCE: usize = 64;
+
+/// The campaigns that have or had one name.
+#[derive(Debug, Default)]
+pub struct Named {
+    /// The campaign.
+    pub campaign: Option<CampaignView>,
+    /// The one that was deleted last, with its final ledger, if that is still kept.
+    pub deleted: Option<CampaignView>,
+}
+
+impl Named {
+    /// Leaves out the campaigns that the caller may not see.
+    pub fn seen_by(self, caller: &proto::Caller) -> Self {
+        let is_visible = |view: &CampaignView| view.is_visible_to(caller);
+        Self { campaign: self.campaign.filter(is_visible), deleted: self.deleted.filter(is_visible) }
+    }
+}
+
+/// A read, as nodes send it to each other.
+#[derive(Debug, Clone)]
+pub enum Read {
+    /// The campaign with this name.
+    Campaign(String),
+    /// Its pacing.
+    Pacing(String),
+    /// The conditions for its delivery.
+    Checklist(String),
+    /// The lowest budget to which it can be cut.
+    LowestBudget(String),
+    /// A page of campaigns from several shards.
+    List(List),
+    /// A campaign's change log.
+    Changes(v1::ReadChanges),
+    /// The carriers of opt-ins in one shard.
+    Carriers(v1::ReadCarriers),
+    /// One shard's part of a report.
+    Report(v1::ReadReport),
+    /// The next rows of one shard's feed.
+    Feed(v1::ReadFeed),
+    /// One shard's part of the track register.
+    Register(v1::ReadRegister),
+    /// The decisions that a node has recorded for a reader.
+    Decisions(v1::TakeDecisions),
+    /// A node's counts for forecasts.
+    Counts(v1::ReadCounts),
+}
+
+impl Read {
+    /// The read that another node asks for, unless its kind is unknown.
+    pub fn from_wire(request: v1::ReadCampaignsRequest) -> Option<Self> {
+        use v1::read_campaigns_request::Read as Wire;
+        Some(match request.read? {
+            Wire::Campaign(name) => Read::Campaign(name),
+            Wire::Pacing(name) => Read::Pacing(name),
+            Wire::Checklist(name) => Read::Checklist(name),
+            Wire::LowestBudget(name) => Read::LowestBudget(name),
+            Wire::Changes(changes) => Read::Changes(changes),
+            Wire::Carriers(carriers) => Read::Carriers(carriers),
+            Wire::Report(report) => Read::Report(report),
+            Wire::Feed(feed) => Read::Feed(feed),
+            Wire::Register(tracks) => Read::Register(tracks),
+            Wire::Decisions(take) => Read::Decisions(take),
+            Wire::Counts(counts) => Read::Counts(counts),
+            Wire::List(list) => Read::List(List::from_wire(list)),
+        })
+    }
+
+    /// The pool in which the read takes its place when another node asks for it.
+    pub fn pool(&self) -> Pool {
+        if matches!(
+            self,
+            Read::List(_)
+                | Read::Report(_)
+                | Read::Carriers(_)
+                | Read::Counts(_)
+                | Read::Register(v1::ReadRegister { list: Some(_), .. })
+        ) {
+            Pool::PeerScans
+        } else {
+            Pool::PeerReads
+        }
+    }
+
+    pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
+        use v1::read_campaigns_request::Read as Wire;
+        let read = match self {
+            Read::Campaign(name) => Wire::Campaign(name.clone()),
+            Read::Pacing(name) => Wire::Pacing(name.clone()),
+            Read::Checklist(name) => Wire::Checklist(name.clone()),
+            Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
+            Read::Changes(changes) => Wire::Changes(changes.clone()),
+            Read::Carriers(carriers) => Wire::Carriers(carriers.clone()),
+            Read::Report(report) => Wire::Report(report.clone()),
+            Read::Feed(feed) => Wire::Feed(feed.clone()),
+            Read::Register(tracks) => Wire::Register(tracks.clone()),
+            Read::Decisions(take) => Wire::Decisions(take.clone()),
+            Read::Counts(counts) => Wire::Counts(counts.clone()),
+            Read::List(list) => Wire::List(list.to_wire()),
+        };
+        v1::ReadCampaignsRequest { read: Some(read) }
+    }
+}
+
+impl Campaigns {
+    /// One campaign; `None` only if surely no campaign has this name.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn campaign(&self, name: &str, deadline: Instant) -> Result<Option<CampaignView>, ReadError> {
+        Ok(self.find(name, deadline).await?.campaign)
+    }
+
+    /// The campaigns of these names, in their order. See [`Campaigns::find`].
+    pub async fn find_all(&self, names: &[&str], deadline: Instant) -> Vec<Result<Named, ReadError>> {
+        let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shard_of(name)).collect();
+        let here = shards.into_iter().filter(|shard| self.topology.host.has_replica(*shard));
+        // One confirmation serves all of a shard.
+        let confirmed =
+            here.map(|shard| async move { (shard, self.confirmed(shard, part_of(deadline)).await.is_ok()) });
+        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
+        let read = |name: &&str| {
+            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
+            async move {
+                checkpoint().await;
+                if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await }
+            }
+        };
+        stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await
+    }
+
+    /// The campaign of this name, and the one that was deleted last.
+    pub async fn find(&self, name: &str, deadline: Instant) -> Result<Named, ReadError> {
+        let local = || Some(self.named_here(name));
+        let remote = |response: v1::ReadCampaignsResponse| {
+            let mut named = Named::default();
+            for view in response.campaigns.into_iter().filter_map(view_from_wire) {
+                let place = if view.campaign.deleted_ms > 0 { &mut named.deleted } else { &mut named.campaign };
+                *place = Some(view);
+            }
+            Some(named)
+        };
+        let read = Read::Campaign(name.to_owned());
+        let named = self.read_one(self.shard_of(name), &read, deadline, local, remote).await?;
+        Ok(named.unwrap_or_default())
+    }
+
+    /// A campaign's pacing; `None` only if surely no campaign has this name.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn pacing(&self, name: &str, deadline: Instant) -> Result<Option<PacingView>, ReadError> {
+        let local = || self.pacing_here(name);
+        let remote = |mut response: v1::ReadCampaignsResponse| {
+            let view = response.campaigns.pop().and_then(view_from_wire)?;
+            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros, claimed_share } =
+                response.pacing?;
+            let claimed_share = claimed_share.unwrap_or(1.0);
+            Some(PacingView { view, now_ms, planned_micros, mu, billable_share, claimed_share, stranded_micros })
+        };
+        self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
+    }
+
+    /// The budget below which a cut of this campaign would surely be refused now, if it exists. It needs feature level 5.
+    pub async fn lowest_budget_micros(&self, name: &str, deadline: Instant) -> Result<Option<u64>, ReadError> {
+        let (read, local) = (Read::LowestBudget(name.to_owned()), || self.lowest_budget_here(name));
+        self.read_one(self.shard_of(name), &read, deadline, local, |response| response.lowest_budget_micros).await
+    }
+
+    fn lowest_budget_here(&self, name: &str) -> Option<u64> {
+        let book = self.topology.shards.get(self.shard_of(name))?.book();
+        Some(book.lowest_budget_micros(&book.stored(campaign_key(name))?.state(), self.topology.clock.now_ms()))
+    }
+
+    /// Reads at the leader, or else from the local replica; retries until the deadline.
+    pub(super) async fn read_one<T>(
+        &self,
+        shard: ShardId,
+        read: &Read,
+        deadline: Instant,
+        local: impl Fn() -> Option<T>,
+        remote: impl Fn(v1::ReadCampaignsResponse) -> Option<T>,
+    ) -> Result<Option<T>, ReadError> {
+        if mutant!(ReadWithoutReadIndex) && self.topology.host.has_replica(shard) {
+            return Ok(local());
+        }
+        let mut backoff = RETRY;
+        let mut why = String::from("no leader is known");
+        let mut named_leader = None;
+        loop {
+            let leader = named_leader.take().or_else(|| self.topology.shards.leader(shard));
+            let until = part_of(deadline);
+            match leader {
+                Some(leader) if leader == self.topology.me => match self.confirmed(shard, until).await {
+                    Ok(()) => return Ok(local()),
+                    Err(error) => why = error.to_string(),
+                },
+                Some(leader) => match self.topology.links.read(leader, read.to_wire(), until).await {
+                    Ok(response) => match response.silent.first() {
+                        None => return Ok(remote(response)),
+                        Some(unanswered) => {
+                            named_leader = Some(unanswered.leader).filter(|next| *next != 0 && *next != leader);
+                            why = match &*unanswered.reason {
+                                "" => format!("node {leader} is not the shard's leader"),
+                                reason => format!("node {leader}: {reason}"),
+                            };
+                        }
+                    },
+                    Err(CallError::Overloaded) => {
+                        let after_ms = Refused::Full(read.pool()).retry_after().as_millis() as u64;
+                        return Err(ReadError::Overloaded { retry_after_ms: after_ms.max(RETRY_AFTER_MS) });
+                    }
+                    Err(error) => why = format!("node {leader}: {error}"),
+                },
+                None => {}
+            }
+            let confirmable =
+                named_leader.is_none() && leader != Some(self.topology.me) && self.topology.host.has_replica(shard);
+            if confirmable && self.confirmed(shard, part_of(deadline)).await.is_ok() {
+                return Ok(local());
+            }
+            if !pause(&mut backoff, deadline).await {
+                return Err(unavailable(format!("shard {}: {why}", shard.0)));
+            }
+        }
+    }
+
+    /// Another node's read, from the shards that this node leads.
+    pub async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
+        let mut response = v1::ReadCampaignsResponse::default();
+        let shards = match read {
+            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) | Read::LowestBudget(name) => {
+                &[self.shard_of(name)][..]
+            }
+            Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
+            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
+            Read::Report(report) => &[ShardId(report.shard)][..],
+            Read::Feed(feed) => &[ShardId(feed.shard)][..],
+            Read::Register(tracks) => &[ShardId(tracks.shard)][..],
+            Read::Decisions(take) => {
+                response.decisions = self.topology.decisions.take(take).map(|taken| taken.encode_to_vec());
+                return response;
+            }
+            Read::Counts(asked) => {
+                let counts = Box::pin(self.topology.counters.read(&asked.tracks, asked.candidates as usize)).await;
+                response.counts = counts.map(|counts| counts.encode_to_vec());
+                return response;
+            }
+            Read::List(list) => &list.shards,
+        };
+        let mut confirmed = Vec::new();
+        for (shard, result) in shards.iter().zip(join_all(shards.iter().map(|s| self.confirm(*s, deadline))).await) {
+            match result {
+                Ok(()) => confirmed.push(*shard),
+                Err(unanswered) => response.silent.push(unanswered),
+            }
+        }
+        let views = match read {
+            _ if confirmed.is_empty() => Vec::new(),
+            Read::Campaign(name) => self.deleted_here(name).into_iter().chain(self.campaign_here(name)).collect(),
+            Read::Pacing(name) => {
+                let pacing = self.pacing_here(name);
+                response.pacing = pacing.as_ref().map(|pacing| v1::Pacing {
+                    now_ms: pacing.now_ms,
+                    planned_micros: pacing.planned_micros,
+                    mu: pacing.mu,
+                    billable_share: pacing.billable_share,
+                    claimed_share: Some(pacing.claimed_share),
+                    stranded_micros: pacing.stranded_micros,
+                });
+                pacing.into_iter().map(|pacing| pacing.view).collect()
+            }
+            Read::Checklist(name) => {
+                self.refresh_status(name, deadline).await;
+                if let Some((checklist, delivery)) = self.checklist_here(name) {
+                    response.checklist = Some(checklist.encode_to_vec());
+                    response.recent_delivery = delivery.map(projection::to_wire);
+                }
+                Vec::new()
+            }
+            Read::LowestBudget(name) => {
+                response.lowest_budget_micros = self.lowest_budget_here(name);
+                Vec::new()
+            }
+            Read::Carriers(carriers) => {
+                response.carriers = self.carriers_here(carriers).await;
+                Vec::new()
+            }
+            Read::Changes(changes) => {
+                response.changes = self.changes_here(changes);
+                Vec::new()
+            }
+            Read::Report(report) => {
+                response.report = self.report_here(report).await;
+                Vec::new()
+            }
+            Read::Feed(feed) => {
+                response.feed = self.feed_here(feed).map(super::FeedShard::into_wire);
+                Vec::new()
+            }
+            Read::Register(tracks) => {
+                response.register = self.register_here(tracks).await;
+                Vec::new()
+            }
+            Read::Decisions(_) | Read::Counts(_) => Vec::new(),
+            Read::List(list) => {
+                let part = self.list_here(confirmed.clone(), &list.query).await;
+                let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
+                response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
+                (response.total, response.totals) = (part.total, part.totals.encode_to_vec());
+                response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
+                part.entries.into_iter().map(|entry| entry.view).collect()
+            }
+        };
+        response.campaigns = views.into_iter().map(view_to_wire).collect();
+        response
+    }
+
+    /// Resolves when the local replica has applied everything that was acknowledged before. Boxed, because the futures
+    /// of reads nest deep.
+    pub(super) fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(self.topology.host.read_index(shard, deadline))
+    }
+
+    /// Checks that this node leads a shard, and that a quorum confirms it.
+    async fn confirm(&self, shard: ShardId, deadline: Instant) -> Result<(), v1::SilentShard> {
+        if self.topology.shards.leader(shard) != Some(self.topology.me) {
+            return Err(self.topology.unanswered(shard, String::new()));
+        }
+        self.confirmed(shard, deadline).await.map_err(|error| self.topology.unanswered(shard, error.to_string()))
+    }
+
+    /// A campaign from the local replica, which may be behind. Replies to clients need [`Campaigns::campaign`].
+    pub fn campaign_here(&self, name: &str) -> Option<CampaignView> {
+        let key = campaign_key(name);
+        let shard = self.topology.shards.get(self.topology.host.shard_of(key))?;
+        let campaign = shard.book().stored(key)?.state();
+        (campaign.spec.name == name).then(|| self.view(campaign.to_proto()))
+    }
+
+    /// The campaign of this name that was deleted last, from the local replica.
+    fn named_here(&self, name: &str) -> Named {
+        Named { campaign: self.campaign_here(name), deleted: self.deleted_here(name) }
+    }
+
+    fn deleted_here(&self, name: &str) -> Option<CampaignView> {
+        let shard = self.topology.shards.get(self.shard_of(name))?;
+        let campaign = shard.book().deleted_campaign(name).cloned()?;
+        Some(CampaignView {
+            campaign,
+            open_allowances: 0,
+            explanation: "deleted".into(),
+            planned_micros: None,
+            attention: None,
+        })
+    }
+
+    pub(super) fn pacing_here(&self, name: &str) -> Option<PacingView> {
+        let view = self.campaign_here(name)?;
+        let shard = self.topology.shards.get(self.topology.host.shard_of(view.campaign.key))?;
+        let now_ms = self.topology.clock.now_ms();
+        let cell = shard.cell(view.campaign.key)?;
+        let stored = shard.pacer(&shard.book().stored(view.campaign.key)?.state());
+        let live = (cell.state() == HolderState::Running).then(|| cell.status());
+        // A step now makes the next read of the status fresh.
+        if cell.schedule().has_new_traffic() {
+            cell.schedule().request_step();
+        }
+        let (mu, billable_share, claimed_share) = match &live {
+            Some(status) => (status.mu, status.billable_share, status.claimed_share),
+            None => (stored.mu(), stored.billable_share(), stored.claimed_share()),
+        };
+        Some(PacingView {
+            now_ms,
+            planned_micros: view.planned_micros?,
+            mu,
+            billable_share,
+            claimed_share,
+            stranded_micros: live.map_or(0, |status| status.stranded_micros),
+            view: CampaignView { explanation: view.explanation_at(now_ms).to_owned(), ..view },
+        })
+    }
+
+    pub(super) fn shard_of(&self, name: &str) -> ShardId {
+        self.topology.host.shard_of(campaign_key(name))
+    }
+
+    /// Adds the number of open allowances, the plan and the explanation to a campaign's record.
+    pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
+        let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
+        let open_allowances = shard.map_or(0, open);
+        let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
+        let shard = shard.map(|shard| &**shard);
+        let blocked = campaign.spec.as_ref();
+        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.topology.blocked));
+        let carrier = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some());
+        let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
+        let attention = shard.filter(|_| campaign.state() == proto::State::Active).and_then(|shard| {
+            let stored = shard.book().stored(campaign.key)?;
+            let state = stored.state();
+            let is_same = (state.incarnation, state.revision) == (campaign.incarnation, campaign.revision);
+            is_same.then(|| self.attention(&state, shard, now_ms))?
+        });
+        let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
+        let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
+            Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
+        });
+        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention }
+    }
+}
+
+/// Waits before the next try; `false` if the deadline comes first.
+pub(super) async fn pause(backoff: &mut Backoff, deadline: Instant) -> bool {
+    let in_time = backoff.ends_before(deadline);
+    if in_time {
+        backoff.sleep().await;
+    }
+    in_time
+}
+
+/// The deadline of one try.
+pub(super) fn part_of(deadline: Instant) -> Instant {
+    let now = Instant::now();
+    now + deadline.saturating_duration_since(now) / TRY_PART
+}
+
+pub(super) fn unavailable(reason: String) -> ReadError {
+    ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }
+}
+
+fn view_to_wire(view: CampaignView) -> v1::CampaignView {
+    let CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
+    let attention = attention.map(|attention| attention.encode_to_vec());
+    let campaign = Arc::unwrap_or_clone(campaign);
+    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros, attention }
+}
+
+pub(super) fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
+    let v1::CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
+    let attention = attention.and_then(|bytes| andante_api::v1::Attention::decode(bytes.as_slice()).ok());
+    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros, attention })
+}

@@ -1,0 +1,288 @@
+//! An owner's *selection*: the tracks that it has opted in, as the campaigns that carry them have them.
+//!
+//! Nothing here reads a node's state. `plan` decides which carrier gets which track, and `difference` compares two
+//! selections. The book's module `carriers` explains how changes and renewals are applied.
+
+mod difference;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1;
+use andante_base::{calendar, work::checkpoint};
+use andante_campaign::{
+    limits::SKEW_MARGIN_MAX_MS,
+    proto::{Bar, NextMonth, OptIn, OptInTargets, Spec, State},
+    version::Version,
+};
+use andante_router::peer::v1::CarrierView;
+use jiff::tz::TimeZone;
+use prost::Message as _;
+use xxhash_rust::xxh3::Xxh3Default;
+
+pub use self::{
+    difference::difference,
+    plan::{Change, Plan, Room, plan},
+};
+
+/// The positions of the two months of a selection.
+pub const THIS_MONTH: usize = 0;
+/// The position of the next month in a carrier's months.
+pub const NEXT_MONTH: usize = 1;
+
+/// The carriers of one owner at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// The owner's name in its normal form.
+    pub owner: String,
+    /// The moment. It is not before the latest change of a carrier, even if this node's clock is behind. A track that
+    /// moves to another shard would otherwise begin there before it has ended in the old one.
+    pub at_ms: u64,
+    /// When the next month begins.
+    pub next_month_ms: u64,
+    /// The carriers in the order of their names. A plan appends its new ones.
+    pub carriers: Vec<Carrier>,
+    /// The names of the carriers that are being deleted.
+    leaving: BTreeSet<String>,
+    /// Roughly the memory that the records of the present and the former carriers take.
+    pub recorded_bytes: u64,
+}
+
+/// A campaign that carries tracks of one artist, or tracks that share it for lack of an artist.
+#[derive(Debug, Clone, Default)]
+pub struct Carrier {
+    /// The name of its campaign.
+    pub name: String,
+    /// The artist whose tracks it carries.
+    pub artist: String,
+    /// This month and the next one.
+    pub months: [Month; 2],
+    /// Whether its campaign is paused.
+    pub is_paused: bool,
+    /// The tracks that the register has barred, sorted by track.
+    pub bars: Vec<Bar>,
+    /// Its version in the book, or [`Version::ANY`] if it does not exist yet.
+    version: Version,
+    /// The settings that come from the owner's terms.
+    terms: Spec,
+    /// The hash of the request that last changed it, and its own hash before that.
+    changed_by: (u64, u64),
+    updated_ms: u64,
+    log_bytes: u64,
+    known_tracks: u64,
+}
+
+/// What a carrier has in one month.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Month {
+    /// The ids of the opted-in tracks.
+    pub tracks: BTreeSet<String>,
+    /// The markets and surfaces in which they are promoted.
+    pub targets: OptInTargets,
+}
+
+/// When the month after this time begins in UTC.
+pub(crate) fn next_month_ms(now_ms: u64) -> u64 {
+    let today = calendar::day_at(&TimeZone::UTC, now_ms);
+    let date = calendar::date(today);
+    calendar::start_ms(&TimeZone::UTC, today + u32::from((date.days_in_month() - date.day()).unsigned_abs()) + 1)
+}
+
+impl Selection {
+    /// Builds a selection from what the shards have. A carrier whose next month has begun counts as renewed.
+    pub(crate) async fn new(owner: &str, views: Vec<CarrierView>, recorded_bytes: u64, now_ms: u64) -> Self {
+        let changed_ms = views.iter().filter_map(|view| Some(view.campaign.as_ref()?.updated_ms)).max().unwrap_or(0);
+        // A change that is further ahead comes from a wrong clock.
+        let at_ms = changed_ms.clamp(now_ms, now_ms + SKEW_MARGIN_MAX_MS);
+        let next_month_ms = next_month_ms(at_ms);
+        let mut selection = Self { owner: owner.to_owned(), at_ms, next_month_ms, recorded_bytes, ..Self::default() };
+        for CarrierView { campaign, log_bytes, known_tracks, .. } in views {
+            checkpoint().await;
+            let Some(mut campaign) = campaign else { continue };
+            let Some(mut spec) = campaign.spec.take() else { continue };
+            if !matches!(campaign.state(), State::Active | State::Paused) {
+                selection.leaving.insert(spec.name);
+                continue;
+            }
+            if spec.next_month().is_some_and(|next| next.from_ms <= at_ms) {
+                spec.renew();
+            }
+            let this = Month { tracks: spec.tracks.drain(..).collect(), targets: spec.opt_in_targets() };
+            let OptIn { artist, next, request_hash, before_hash } = spec.opt_in.take().unwrap_or_default();
+            let month = |next: NextMonth| Month {
+                tracks: next.tracks.into_iter().collect(),
+                targets: next.targets.unwrap_or_default(),
+            };
+            let next = next.map_or_else(|| this.clone(), month);
+            selection.carriers.push(Carrier {
+                name: spec.name.clone(),
+                artist,
+                months: [this, next],
+                is_paused: campaign.state() == State::Paused,
+                version: Version::of(&campaign),
+                terms: terms_of(&spec),
+                changed_by: (request_hash, before_hash),
+                updated_ms: campaign.updated_ms,
+                bars: campaign.bars,
+                log_bytes,
+                known_tracks,
+            });
+        }
+        selection.carriers.sort_by(|one, other| one.name.cmp(&other.name));
+        selection
+    }
+
+    /// The etag that the selection would have without the writes of the request with this hash. That request can then be
+    /// repeated after it has failed halfway. With 0, it is the present etag.
+    pub async fn etag(&self, request_hash: u64) -> String {
+        let mut sum = self.next_month_ms;
+        for carrier in &self.carriers {
+            checkpoint().await;
+            sum = sum.wrapping_add(carrier.hash_without(request_hash));
+        }
+        format!("{sum:016x}")
+    }
+
+    /// The markets and surfaces of a month. An empty month has those of the other one. An empty selection keeps them
+    /// while it has carriers, so that a replacement that has failed halfway does not widen them.
+    pub(crate) fn targets(&self, month: usize) -> OptInTargets {
+        let latest = |month: usize, counts: fn(&Month) -> bool| {
+            let carriers = self.carriers.iter().filter(|carrier| counts(&carrier.months[month]));
+            carriers.max_by_key(|carrier| carrier.updated_ms).map(|carrier| carrier.months[month].targets.clone())
+        };
+        let is_used = |month: &Month| !month.tracks.is_empty();
+        latest(month, is_used)
+            .or_else(|| latest(1 - month, is_used))
+            .or_else(|| latest(month, |_| true))
+            .unwrap_or_default()
+    }
+
+    /// Whether some carriers have other targets than the rest, because a change of them was interrupted.
+    pub fn has_mixed_targets(&self) -> bool {
+        [THIS_MONTH, NEXT_MONTH].into_iter().any(|month| {
+            let (targets, mut months) = (self.targets(month), self.carriers.iter().map(|one| &one.months[month]));
+            months.any(|own| !own.tracks.is_empty() && own.targets != targets)
+        })
+    }
+
+    /// The number of tracks in a month.
+    pub fn len(&self, month: usize) -> u64 {
+        self.carriers.iter().map(|carrier| carrier.months[month].tracks.len() as u64).sum()
+    }
+
+    /// The known artists that have tracks in a month.
+    fn artists(&self, month: usize) -> BTreeSet<&str> {
+        let used = self.carriers.iter().filter(|carrier| !carrier.months[month].tracks.is_empty());
+        used.map(|carrier| carrier.artist.as_str()).filter(|artist| !artist.is_empty()).collect()
+    }
+
+    /// The carrier of each track in each month.
+    pub async fn homes(&self) -> BTreeMap<&str, [Option<&Carrier>; 2]> {
+        let mut homes: BTreeMap<&str, [Option<&Carrier>; 2]> = BTreeMap::new();
+        for carrier in &self.carriers {
+            for month in [THIS_MONTH, NEXT_MONTH] {
+                checkpoint().await;
+                for track in &carrier.months[month].tracks {
+                    homes.entry(track).or_default()[month].get_or_insert(carrier);
+                }
+            }
+        }
+        homes
+    }
+
+    /// The selection as the API shows it, without what depends on the caller or on the cluster.
+    pub async fn summary(&self) -> v1::Selection {
+        let month = |month| {
+            let OptInTargets { markets, surfaces } = self.targets(month);
+            let (tracks, artists) = (self.len(month), self.artists(month).len() as u64);
+            Some(v1::MonthSelection { tracks, artists, targets: Some(v1::OptInTargets { markets, surfaces }) })
+        };
+        v1::Selection {
+            owner: self.owner.clone(),
+            etag: self.etag(0).await,
+            this_month: month(THIS_MONTH),
+            next_month: month(NEXT_MONTH),
+            next_month_ms: self.next_month_ms,
+            ..v1::Selection::default()
+        }
+    }
+}
+
+impl Carrier {
+    /// A hash of what it carries. An empty carrier has 0, because it may be removed at any time.
+    fn hash(&self) -> u64 {
+        if self.months.iter().all(|month| month.tracks.is_empty()) {
+            return 0;
+        }
+        let mut hash = Xxh3Default::new();
+        hash.update(self.name.as_bytes());
+        for month in &self.months {
+            for track in &month.tracks {
+                hash.update(track.as_bytes());
+                hash.update(b"\n");
+            }
+            let targets = Some(&month.targets).filter(|_| !month.tracks.is_empty());
+            hash.update(&targets.cloned().unwrap_or_default().encode_length_delimited_to_vec());
+        }
+        hash.digest()
+    }
+
+    fn hash_without(&self, request_hash: u64) -> u64 {
+        match self.changed_by {
+            (by, before_hash) if by == request_hash && by != 0 => before_hash,
+            _ => self.hash(),
+        }
+    }
+
+    /// Its settings for the book, which sets the flight.
+    fn spec(&self, owner: &str, next_month_ms: u64) -> Spec {
+        let [this, next] = &self.months;
+        let next = (!next.is_like(this)).then(|| NextMonth {
+            from_ms: next_month_ms,
+            tracks: next.tracks.iter().cloned().collect(),
+            targets: Some(next.targets.clone()),
+            ..NextMonth::default()
+        });
+        let (request_hash, before_hash) = self.changed_by;
+        Spec {
+            name: self.name.clone(),
+            owner: owner.to_owned(),
+            display_name: display_name(&self.artist),
+            tracks: this.tracks.iter().cloned().collect(),
+            markets: this.targets.markets.clone(),
+            surfaces: this.targets.surfaces.clone(),
+            opt_in: Some(OptIn { artist: self.artist.clone(), next, request_hash, before_hash }),
+            ..self.terms.clone()
+        }
+    }
+}
+
+impl Month {
+    /// Whether both promote the same. Targets mean nothing without tracks.
+    fn is_like(&self, other: &Self) -> bool {
+        self.tracks == other.tracks && (self.tracks.is_empty() || self.targets == other.targets)
+    }
+}
+
+/// The settings of a carrier that its owner's terms decide.
+pub fn terms_of(spec: &Spec) -> Spec {
+    Spec {
+        name: String::new(),
+        owner: String::new(),
+        display_name: String::new(),
+        tracks: Vec::new(),
+        markets: Vec::new(),
+        surfaces: Vec::new(),
+        start_ms: 0,
+        end_ms: 0,
+        opt_in: None,
+        ..spec.clone()
+    }
+}
+
+/// What reports call a carrier. Seventy letters of any script fit into a display name.
+fn display_name(artist: &str) -> String {
+    if artist.is_empty() { "Opt-in".to_owned() } else { "Opt-in: ".chars().chain(artist.chars().take(70)).collect() }
+}

@@ -1,0 +1,280 @@
+//! Decides which carrier gets which track, and which writes lead there.
+//!
+//! A track stays in its carrier, which has its quality and its history, unless a change names it with another artist.
+//! It must then leave one carrier before it enters the other, so such a change takes two rounds of writes.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
+
+use andante_api::v1::SelectionAction;
+use andante_base::work::checkpoint;
+use andante_campaign::{
+    carrier_names::carrier_name,
+    limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
+    proto::{Spec, Update},
+    version::Version,
+};
+use andante_files::value::fold;
+
+use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
+
+/// A change of a selection, with the ids of its tracks.
+#[derive(Debug, Clone, Default)]
+pub struct Change {
+    /// Whether the tracks replace, join or leave the selection.
+    pub action: SelectionAction,
+    /// Whether the current month stays as it is.
+    pub from_next_month: bool,
+    /// The new markets and surfaces, if they change.
+    pub markets: Option<Vec<String>>,
+    /// The new surfaces, unless they stay as they are.
+    pub surfaces: Option<Vec<String>>,
+    /// The named tracks, each with its artist or an empty text.
+    pub tracks: BTreeMap<String, String>,
+    /// The tracks that a replacement leaves as they are, because their entries were refused.
+    pub kept: BTreeSet<String>,
+    /// The artists whose tracks a removal names too, as [`fold`] writes them.
+    pub artists: BTreeSet<String>,
+    /// Whether a removal names all tracks.
+    pub removes_all: bool,
+    /// Identifies a request that has an etag. It is 0 for any other.
+    pub request_hash: u64,
+}
+
+/// What limits the carriers of an owner.
+#[derive(Debug, Clone, Default)]
+pub struct Room {
+    /// The artists that can have carriers of their own in one month. The tracks of further artists share carriers.
+    pub artists_max: usize,
+    /// The settings that the owner's terms give each carrier.
+    pub terms: Spec,
+    /// Names that have turned out to belong to other campaigns.
+    pub taken: BTreeSet<String>,
+    /// The number for a carrier whose usual name is taken. Nobody can have foreseen it.
+    pub spare_part: u64,
+}
+
+impl Room {
+    /// The carriers beyond which no artist gets a new one. An artist needs one for last month's late plays, for this
+    /// month or for the next. The rest is for artists with many tracks.
+    fn carriers_max(&self) -> usize {
+        3 * self.artists_max + 400
+    }
+}
+
+/// How to make a change.
+#[derive(Debug)]
+pub struct Plan {
+    /// The selection with the whole change.
+    pub after: Selection,
+    /// The writes of this round, in any order.
+    pub writes: Vec<Update>,
+    /// Whether these writes only release the tracks that move, so that another round must follow.
+    pub is_first_half: bool,
+    /// The named artists that get no carrier of their own.
+    pub sharing_artists: usize,
+}
+
+/// Plans a change.
+pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
+    let mut after =
+        Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
+    let mut by_artist: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (at, carrier) in before.carriers.iter().enumerate() {
+        checkpoint().await;
+        by_artist.entry(carrier.artist.clone()).or_default().push(at);
+        // The kind of outcome that counts is fixed when a campaign is created.
+        let terms = Spec { billable: carrier.terms.billable, ..room.terms.clone() };
+        after.carriers.push(Carrier { terms, ..carrier.clone() });
+    }
+    let mut draft = Draft { after, by_artist, change, room, moved: Vec::new(), sharing_artists: 0 };
+    for month in usize::from(change.from_next_month)..=NEXT_MONTH {
+        let homes = draft.remove(month).await;
+        if change.action != SelectionAction::Remove {
+            draft.add(month, homes).await;
+        }
+        let targets = before.targets(month);
+        for (at, carrier) in draft.after.carriers.iter_mut().enumerate() {
+            let was_empty = before.carriers.get(at).is_none_or(|old| old.months[month].tracks.is_empty());
+            let own = &mut carrier.months[month].targets;
+            if was_empty {
+                own.clone_from(&targets);
+            }
+            change.markets.iter().for_each(|markets| own.markets.clone_from(markets));
+            change.surfaces.iter().for_each(|surfaces| own.surfaces.clone_from(surfaces));
+        }
+    }
+    let Draft { after, moved, sharing_artists, .. } = draft;
+    let mut released: BTreeMap<usize, Carrier> = BTreeMap::new();
+    for (at, month, track) in &moved {
+        checkpoint().await;
+        released.entry(*at).or_insert_with(|| before.carriers[*at].clone()).months[*month].tracks.remove(*track);
+    }
+    let (mut writes, is_first_half) = (Vec::new(), !released.is_empty());
+    for (at, carrier) in after.carriers.iter().enumerate() {
+        checkpoint().await;
+        let new = if is_first_half { released.get(&at) } else { Some(carrier) };
+        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash)));
+    }
+    Plan { after, writes, is_first_half, sharing_artists }
+}
+
+/// The write that turns one carrier into the other, unless they are alike.
+fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64) -> Option<Update> {
+    let is_alike = |old: &&Carrier| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
+    let changed_by = match old.filter(is_alike) {
+        Some(old) if old.terms == new.terms || old.hash() == 0 => return None,
+        Some(old) => old.changed_by,
+        None => (request_hash, old.map_or(0, |old| old.hash_without(request_hash))),
+    };
+    let spec = Carrier { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
+    let Version { incarnation, revision } = new.version;
+    Some(Update {
+        spec: Some(spec),
+        expected_incarnation: incarnation,
+        expected_revision: revision,
+        ..Update::default()
+    })
+}
+
+/// The position of each track's carrier in one month.
+type Homes = BTreeMap<String, usize>;
+
+/// A selection while it is being changed.
+struct Draft<'a> {
+    after: Selection,
+    /// The positions of each artist's carriers.
+    by_artist: BTreeMap<String, Vec<usize>>,
+    change: &'a Change,
+    room: &'a Room,
+    /// The carrier, the month and the id of each track that leaves a carrier for another one.
+    moved: Vec<(usize, usize, &'a str)>,
+    sharing_artists: usize,
+}
+
+impl<'a> Draft<'a> {
+    /// Removes the tracks that a month loses, and returns where the others are.
+    async fn remove(&mut self, month: usize) -> Homes {
+        let (change, mut homes) = (self.change, Homes::new());
+        for (at, carrier) in self.after.carriers.iter_mut().enumerate() {
+            checkpoint().await;
+            let is_named = change.removes_all || change.artists.contains(&fold(&carrier.artist));
+            carrier.months[month].tracks.retain(|track| {
+                let stays = match change.action {
+                    SelectionAction::Remove => !is_named && !change.tracks.contains_key(track),
+                    SelectionAction::Replace => change.tracks.contains_key(track) || change.kept.contains(track),
+                    SelectionAction::Add | SelectionAction::Unspecified => true,
+                };
+                // A backup reads its shards at different moments, so it can have a moving track twice.
+                stays && *homes.entry(track.clone()).or_insert(at) == at
+            });
+        }
+        homes
+    }
+
+    /// Puts each named track into a carrier of its artist.
+    async fn add(&mut self, month: usize, homes: Homes) {
+        let mut other_month: BTreeMap<&'a str, usize> = BTreeMap::new();
+        for (at, carrier) in self.after.carriers.iter().enumerate() {
+            checkpoint().await;
+            let named = carrier.months[1 - month].tracks.iter().filter_map(|id| self.change.tracks.get_key_value(id));
+            other_month.extend(named.map(|(track, _)| (track.as_str(), at)));
+        }
+        let mut by_artist: BTreeMap<String, Vec<&'a str>> = BTreeMap::new();
+        for (track, artist) in &self.change.tracks {
+            checkpoint().await;
+            let known = homes.get(track).or(other_month.get(track.as_str())).filter(|_| artist.is_empty());
+            let artist = known.map_or(artist, |at| &self.after.carriers[*at].artist);
+            by_artist.entry(artist.clone()).or_default().push(track);
+        }
+        let mut admitted: BTreeSet<String> = self.after.artists(month).into_iter().map(str::to_owned).collect();
+        // The artists with the most tracks get carriers first.
+        let mut groups = Vec::from_iter(by_artist);
+        groups.sort_by_key(|(_, tracks)| Reverse(tracks.len()));
+        let mut sharing = 0;
+        for (mut artist, tracks) in groups {
+            let has_carrier = self.by_artist.contains_key(&artist) || !self.is_crowded();
+            if !artist.is_empty() && admitted.len() < self.room.artists_max && has_carrier {
+                admitted.insert(artist.clone());
+            } else if !admitted.contains(&artist) {
+                sharing += usize::from(!mem::take(&mut artist).is_empty());
+            }
+            for track in tracks {
+                checkpoint().await;
+                let home = homes.get(track).copied();
+                if home.is_some_and(|at| self.after.carriers[at].artist == artist) {
+                    continue;
+                }
+                let to = self.carrier_for(&artist, month, other_month.get(track).copied(), home);
+                if let Some(from) = home.filter(|from| *from != to) {
+                    self.after.carriers[from].months[month].tracks.remove(track);
+                    self.moved.push((from, month, track));
+                }
+                self.after.carriers[to].months[month].tracks.insert(track.to_owned());
+            }
+        }
+        self.sharing_artists = self.sharing_artists.max(sharing);
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.after.carriers.len() + self.after.leaving.len() >= self.room.carriers_max()
+    }
+
+    /// Finds or adds a carrier for a track. `preferred` has the track in the other month, and `home` in this one.
+    fn carrier_for(&mut self, artist: &str, month: usize, preferred: Option<usize>, home: Option<usize>) -> usize {
+        let (carriers, is_crowded) = (&self.after.carriers, self.is_crowded());
+        let has_room = |at: &usize| carriers[*at].months[month].tracks.len() < CARRIER_TRACKS_MAX;
+        if let Some(at) = preferred.filter(|at| carriers[*at].artist == artist).filter(has_room) {
+            return at;
+        }
+        // A history has rows for only so many tracks, and a long log makes each change slow.
+        let is_fresh = |at: &usize| {
+            let Carrier { known_tracks, log_bytes, .. } = carriers[*at];
+            is_crowded || known_tracks < TRACKS_REMEMBERED as u64 && log_bytes < OPT_IN_LOG_BYTES_MAX as u64 / 2
+        };
+        let found = self.by_artist.get(artist).into_iter().flatten().copied().filter(has_room).find(is_fresh);
+        let at = match found {
+            Some(at) => at,
+            None if is_crowded && !artist.is_empty() => {
+                let shared = home.filter(|at| carriers[*at].artist.is_empty());
+                return shared.unwrap_or_else(|| self.carrier_for("", month, preferred, home));
+            }
+            None => self.add_carrier(artist),
+        };
+        self.after.carriers[at].known_tracks += 1;
+        at
+    }
+
+    fn add_carrier(&mut self, artist: &str) -> usize {
+        let Selection { owner, carriers, leaving, .. } = &mut self.after;
+        let own = self.by_artist.entry(artist.to_owned()).or_default();
+        let free_from = |first: u64| {
+            let mut names = (first..).map(|part| carrier_name(owner, artist, part));
+            let is_free = |name: &String| !leaving.contains(name) && own.iter().all(|at| carriers[*at].name != *name);
+            names.find(is_free).expect("there are more numbers than carriers")
+        };
+        let name = Some(free_from(0)).filter(|name| !self.room.taken.contains(name));
+        let name = name.unwrap_or_else(|| free_from(self.room.spare_part));
+        own.push(carriers.len());
+        let terms = self.room.terms.clone();
+        carriers.push(Carrier { name, artist: artist.to_owned(), terms, updated_ms: u64::MAX, ..Carrier::default() });
+        carriers.len() - 1
+    }
+}
+
+impl Plan {
+    /// The months in which the change promotes something that was not promoted before, or under another artist.
+    pub fn widened_months(&self, before: &Selection) -> Vec<usize> {
+        let widens = |month: &usize| {
+            self.after.carriers.iter().enumerate().any(|(at, new)| {
+                let (new, old) = (&new.months[*month], before.carriers.get(at).map(|old| &old.months[*month]));
+                !new.tracks.is_empty()
+                    && old.is_none_or(|old| old.targets != new.targets || !new.tracks.is_subset(&old.tracks))
+            })
+        };
+        [THIS_MONTH, NEXT_MONTH].into_iter().filter(widens).collect()
+    }
+}

@@ -1,0 +1,167 @@
+//! Plans against a real book and an independent model.
+
+use andante_api::v1::SelectionAction::{self, Add, Remove, Replace};
+use andante_base::wire_spec;
+use andante_campaign::{
+    book::{Book, carriers::owner_key},
+    limits::{CARRIER_TRACKS_MAX, MICROS_MAX},
+    proto::{CloseExpired, Command, OptInFence, SetCarriers, Update, command::Kind},
+};
+use futures::executor::block_on;
+use proptest::prelude::*;
+
+use super::*;
+
+const OWNER: &str = "north";
+/// 15 January 2027.
+const NOW_MS: u64 = 1_800_000_000_000;
+
+struct Desk {
+    book: Book,
+    now_ms: u64,
+    room: Room,
+}
+
+impl Desk {
+    fn new(artists_max: usize) -> Self {
+        let terms =
+            terms_of(&wire_spec::to_book(&v1::CampaignSpec { goal_plays: MICROS_MAX, ..Default::default() }, 0));
+        Self { book: Book::new(), now_ms: NOW_MS, room: Room { artists_max, terms, ..Room::default() } }
+    }
+
+    fn read(&self) -> Selection {
+        let view = |state: &andante_campaign::book::CampaignState| CarrierView {
+            campaign: Some(state.to_proto()),
+            known_tracks: state.spec.tracks.len() as u64,
+            ..CarrierView::default()
+        };
+        block_on(Selection::new(OWNER, self.book.campaigns().map(view).collect(), 0, self.now_ms))
+    }
+
+    fn write(&mut self, carrier: Update) {
+        let fence = Some(OptInFence { owner: owner_key(OWNER), stamp: 0 });
+        let set = SetCarriers { fence, carriers: vec![carrier], author: None, now_ms: self.now_ms };
+        assert_eq!(self.book.apply(&Command { kind: Some(Kind::SetCarriers(set)) }).not_created, []);
+        let selection = self.read();
+        for month in [THIS_MONTH, NEXT_MONTH] {
+            assert_eq!(
+                artists_by_track(&selection, month).len() as u64,
+                selection.len(month),
+                "a track is carried twice"
+            );
+        }
+    }
+
+    /// Makes at most so many writes of a change, and returns its last plan.
+    fn make(&mut self, change: &Change, mut writes_max: usize) -> Plan {
+        loop {
+            let plan = block_on(plan(&self.read(), change, &self.room));
+            plan.writes.iter().take(writes_max).for_each(|write| self.write(write.clone()));
+            writes_max = writes_max.saturating_sub(plan.writes.len());
+            if !plan.is_first_half || writes_max == 0 {
+                return plan;
+            }
+        }
+    }
+}
+
+fn artists_by_track(selection: &Selection, month: usize) -> BTreeMap<String, String> {
+    let carried =
+        selection.carriers.iter().flat_map(|one| one.months[month].tracks.iter().map(move |track| (track, one)));
+    carried.map(|(track, carrier)| (track.clone(), carrier.artist.clone())).collect()
+}
+
+fn change(action: SelectionAction, tracks: impl IntoIterator<Item = (u32, u32)>) -> Change {
+    let tracks = tracks.into_iter().map(|(track, artist)| (format!("t-{track}"), format!("a-{artist}"))).collect();
+    Change { action, tracks, ..Change::default() }
+}
+
+proptest! {
+    #[test]
+    fn a_change_that_fails_halfway_can_be_repeated_with_its_etag_and_then_equals_the_model(
+        steps in prop::collection::vec(
+            (0..3_usize, any::<bool>(), prop::collection::btree_map(0..10_u32, 0..4_u32, 1..8), 0..4_usize, 0..8_u32),
+            1..10,
+        ),
+    ) {
+        let (mut desk, mut model) = (Desk::new(100), [BTreeMap::new(), BTreeMap::new()]);
+        for ((action, from_next_month, tracks, writes, twist), request_hash) in steps.into_iter().zip(1..) {
+            let action = [Replace, Add, Remove][action];
+            let markets = (twist == 0 && action != Remove).then(|| vec![["DE", "SE"][request_hash as usize % 2].to_owned()]);
+            let change = Change { from_next_month, request_hash, markets, ..change(action, tracks) };
+            let etag = block_on(desk.read().etag(0));
+            desk.make(&change, writes);
+            prop_assert_eq!(block_on(desk.read().etag(request_hash)), etag);
+            let plan = desk.make(&change, usize::MAX);
+            prop_assert_eq!(block_on(desk.read().etag(0)), block_on(plan.after.etag(0)));
+            prop_assert!(desk.make(&change, 0).writes.is_empty() && !desk.read().has_mixed_targets());
+            for month in &mut model[usize::from(from_next_month)..] {
+                month.retain(|track, _| action == Add || action == Remove && !change.tracks.contains_key(track));
+                month.extend(change.tracks.clone().into_iter().filter(|_| action != Remove));
+            }
+            if twist >= 6 {
+                (desk.now_ms, model[THIS_MONTH]) = (next_month_ms(desk.now_ms), model[NEXT_MONTH].clone());
+                let close = CloseExpired { now_ms: desk.now_ms, purge_after_ms: u64::MAX, ..CloseExpired::default() };
+                // Otherwise the next change meets carriers that are not renewed yet.
+                if twist == 7 {
+                    desk.book.apply(&Command { kind: Some(Kind::CloseExpired(close)) });
+                }
+            }
+            prop_assert_eq!(&[THIS_MONTH, NEXT_MONTH].map(|month| artists_by_track(&desk.read(), month)), &model);
+            desk.book.check().unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_large_artist_gets_several_carriers_and_artists_beyond_the_limit_share_one() {
+    let mut desk = Desk::new(3);
+    let tracks = (0..1_210).map(|track| (track, if track < 1_200 { 0 } else { track }));
+    let all = change(Replace, tracks);
+    assert_eq!(desk.make(&all, usize::MAX).sharing_artists, 8);
+    let mut sizes: Vec<_> =
+        desk.read().carriers.into_iter().map(|one| (one.artist, one.months[0].tracks.len())).collect();
+    sizes.sort();
+    let full = CARRIER_TRACKS_MAX;
+    let expected = [("", 8), ("a-0", 200), ("a-0", full), ("a-0", full), ("a-1200", 1), ("a-1201", 1)];
+    assert_eq!(sizes, expected.map(|(artist, size)| (artist.to_owned(), size)));
+    assert!(desk.make(&all, 0).writes.is_empty(), "the same file changes nothing");
+}
+
+#[test]
+fn new_artists_in_every_upload_do_not_fill_the_cluster() {
+    let mut selection = Selection::default();
+    for round in 0..300 {
+        let change = change(Replace, (0..2).map(|track| (2 * round + track, 2 * round + track)));
+        selection = block_on(plan(&selection, &change, &Desk::new(2).room)).after;
+    }
+    assert_eq!((selection.carriers.len(), selection.len(THIS_MONTH)), (407, 2));
+}
+
+#[test]
+fn a_taken_name_gives_way_to_one_that_nobody_could_foresee() {
+    let mut desk = Desk::new(3);
+    let usual = andante_campaign::carrier_names::carrier_name(OWNER, "a-1", 0);
+    (desk.room.taken, desk.room.spare_part) = ([usual.clone()].into(), 77);
+    desk.make(&change(Add, [(1, 1)]), usize::MAX);
+    assert_eq!(desk.read().carriers[0].name, format!("{}77", usual.trim_end_matches('0')));
+}
+
+#[test]
+fn months_begin_at_midnight_utc() {
+    let february_ms = 1_801_440_000_000;
+    assert_eq!([NOW_MS, february_ms - 1].map(next_month_ms), [february_ms; 2]);
+    assert_eq!(next_month_ms(february_ms), february_ms + 28 * 86_400_000);
+}
+
+#[tokio::test]
+async fn a_selection_is_not_older_than_its_latest_change_unless_that_is_far_ahead() {
+    let month_ms = next_month_ms(1_800_000_000_000);
+    for (updated_ms, at_ms) in [(0, month_ms - 170), (month_ms + 72, month_ms + 72), (2 * month_ms, month_ms + 59_830)]
+    {
+        let campaign = Some(andante_campaign::proto::Campaign { updated_ms, ..Default::default() });
+        let views = vec![CarrierView { campaign, ..CarrierView::default() }];
+        let selection = Selection::new("northlight", views, 0, month_ms - 170).await;
+        assert_eq!((selection.at_ms, selection.next_month_ms), (at_ms, next_month_ms(at_ms)));
+    }
+}

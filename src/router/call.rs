@@ -1,0 +1,260 @@
+//! A score request in the form that the router reads.
+//!
+//! The generated decoder allocates a string for each track, which takes a third of the time of a large request. This
+//! file leaves the track ids in the message's buffer instead. It knows only their usual encoding, and leaves any other
+//! encoding and all errors to the generated decoder.
+
+use std::ops::Range;
+
+use andante_actor::cell::track_key;
+use andante_api::v1;
+use bytes::Bytes;
+use prost::{DecodeError, Message as _, decode_length_delimiter};
+
+/// The first byte of a field on the wire, which holds its number and its wire type.
+const fn key(number: u8, wire_type: u8) -> u8 {
+    (number << 3) | wire_type
+}
+
+const VARINT: u8 = 0;
+const DOUBLE: u8 = 1;
+const DELIMITED: u8 = 2;
+
+/// The fields of `ScoreRequest` that hold candidates.
+const CANDIDATES: u8 = key(5, DELIMITED);
+const TRACK_IDS: u8 = key(10, DELIMITED);
+const RELEVANCES: u8 = key(11, DELIMITED);
+/// The fields of `Candidate`.
+const TRACK_ID: u8 = key(1, DELIMITED);
+const RELEVANCE: u8 = key(2, DOUBLE);
+
+/// Few candidates take fewer bytes than this on the wire.
+const CANDIDATE_BYTES: usize = 20;
+
+/// A score request whose candidates are in flat lists. It is not validated yet.
+#[derive(Debug, Default)]
+pub struct ScoreCall {
+    /// All fields except `candidates`, `track_ids` and `relevances`, which are empty here.
+    pub fields: v1::ScoreRequest,
+    /// A buffer with the track ids of both forms.
+    buffer: Bytes,
+    /// Where each candidate's id lies in that buffer.
+    pub ids: Vec<Range<usize>>,
+    /// The hash of each track id.
+    pub(super) tracks: Vec<u64>,
+    /// The relevances of both forms.
+    pub relevances: Vec<f64>,
+    /// The number of entries in `candidates`.
+    pub messages: usize,
+}
+
+impl ScoreCall {
+    /// Decodes a `ScoreRequest`.
+    pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
+        match Self::decode_usual(&message) {
+            Some(call) => Ok(Self { buffer: message, ..call }),
+            None => Ok(Self::from(&v1::ScoreRequest::decode(&*message)?)),
+        }
+    }
+
+    /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
+    fn decode_usual(message: &[u8]) -> Option<Self> {
+        let expected = message.len() / CANDIDATE_BYTES;
+        let mut call = Self {
+            ids: Vec::with_capacity(expected),
+            tracks: Vec::with_capacity(expected),
+            relevances: Vec::with_capacity(expected),
+            ..Self::default()
+        };
+        let mut rest = message;
+        while let [key, ..] = *rest {
+            let field = rest;
+            // The keys of the fields from 16 on have two bytes.
+            rest = rest.get(if key < 0x80 { 1 } else { 2 }..).filter(|_| key < 0x80 || field[1] < 0x80)?;
+            let value = match key & 7 {
+                DELIMITED => delimited(&mut rest)?,
+                VARINT => rest.split_off(..rest.iter().position(|byte| *byte < 0x80)? + 1)?,
+                DOUBLE => rest.split_off(..8)?,
+                _ => return None,
+            };
+            let id = match key {
+                TRACK_IDS => value,
+                CANDIDATES => {
+                    let (id, relevance) = candidate(value)?;
+                    call.relevances.push(relevance);
+                    call.messages += 1;
+                    id
+                }
+                RELEVANCES => {
+                    let (doubles, []) = value.as_chunks() else { return None };
+                    call.relevances.extend(doubles.iter().copied().map(f64::from_le_bytes));
+                    continue;
+                }
+                _ => {
+                    call.fields.merge(&field[..field.len() - rest.len()]).ok()?;
+                    continue;
+                }
+            };
+            if !id.is_ascii() {
+                str::from_utf8(id).ok()?;
+            }
+            call.add_track(id.as_ptr().addr() - message.as_ptr().addr(), id);
+        }
+        // A candidate in an unusual encoding has gone to the generated decoder.
+        let v1::ScoreRequest { candidates, track_ids, relevances, .. } = &call.fields;
+        (candidates.is_empty() && track_ids.is_empty() && relevances.is_empty()).then_some(call)
+    }
+
+    /// Adds a track whose id begins at this position of the buffer.
+    #[inline]
+    fn add_track(&mut self, start: usize, id: &[u8]) {
+        self.ids.push(start..start + id.len());
+        self.tracks.push(track_key(id));
+    }
+
+    /// Whether the request has `track_ids` or `relevances`.
+    pub fn is_packed(&self) -> bool {
+        self.ids.len() > self.messages || self.relevances.len() > self.messages
+    }
+
+    pub(super) fn track_id(&self, position: usize) -> &str {
+        str::from_utf8(&self.buffer[self.ids[position].clone()]).expect("decoding has checked it")
+    }
+}
+
+/// Splits off a value that begins with its length.
+#[inline]
+fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = match **rest {
+        [length @ ..0x80, ..] => {
+            *rest = &rest[1..];
+            length.into()
+        }
+        _ => decode_length_delimiter(&mut *rest).ok()?,
+    };
+    rest.split_off(..length)
+}
+
+/// The track id and the relevance of an encoded `Candidate`. Encoders leave out a relevance of 0.
+#[inline]
+fn candidate(message: &[u8]) -> Option<(&[u8], f64)> {
+    let mut rest = message.strip_prefix(&[TRACK_ID])?;
+    let id = delimited(&mut rest)?;
+    let double = if rest.is_empty() { [0; 8] } else { rest.strip_prefix(&[RELEVANCE])?.try_into().ok()? };
+    Some((id, f64::from_le_bytes(double)))
+}
+
+impl From<&v1::ScoreRequest> for ScoreCall {
+    fn from(request: &v1::ScoreRequest) -> Self {
+        let v1::ScoreRequest {
+            candidates, track_ids, relevances, request_id, listener_id, surface, market, model, ..
+        } = request;
+        let [request_id, listener_id, surface, market, model] =
+            [request_id, listener_id, surface, market, model].map(String::clone);
+        let mut call = Self {
+            fields: v1::ScoreRequest {
+                request_id,
+                listener_id,
+                surface,
+                market,
+                model,
+                candidates: Vec::new(),
+                track_ids: Vec::new(),
+                relevances: Vec::new(),
+                skipped_track_ids: request.skipped_track_ids.clone(),
+                ..*request
+            },
+            relevances: candidates.iter().map(|each| each.relevance).chain(relevances.iter().copied()).collect(),
+            messages: candidates.len(),
+            ..Self::default()
+        };
+        let mut buffer = Vec::new();
+        for id in candidates.iter().map(|each| &each.track_id).chain(track_ids) {
+            call.add_track(buffer.len(), id.as_bytes());
+            buffer.extend_from_slice(id.as_bytes());
+        }
+        Self { buffer: buffer.into(), ..call }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Everything that the router reads. Validation refuses a mix of both forms, so its order does not matter.
+    fn content(call: &ScoreCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize) {
+        let mut ids: Vec<&str> = (0..call.ids.len()).map(|position| call.track_id(position)).collect();
+        assert!(ids.iter().map(track_key).eq(call.tracks.iter().copied()));
+        let mut relevances: Vec<u64> = call.relevances.iter().map(|relevance| (relevance + 0.0).to_bits()).collect();
+        if call.is_packed() && call.messages > 0 {
+            ids.sort_unstable();
+            relevances.sort_unstable();
+        }
+        (call.fields.encode_to_vec(), ids, relevances, call.messages)
+    }
+
+    fn request() -> impl Strategy<Value = v1::ScoreRequest> {
+        let text = || prop::collection::vec(any::<char>(), 1..70).prop_map(String::from_iter);
+        let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
+        (text(), candidates, any::<(bool, u64, bool)>()).prop_map(
+            |(model, candidates, (is_packed, hold_ms, offers))| {
+                let (slate_length, cutoff) = (hold_ms as u32, (hold_ms % 3) as f64);
+                let skipped_track_ids = vec![model.clone(); usize::from(offers)];
+                let request = v1::ScoreRequest {
+                    model,
+                    hold_ms,
+                    offers,
+                    slate_length,
+                    cutoff,
+                    skipped_track_ids,
+                    ..Default::default()
+                };
+                if is_packed {
+                    let (track_ids, relevances) = candidates.into_iter().unzip();
+                    return v1::ScoreRequest { track_ids, relevances, ..request };
+                }
+                let message = |(track_id, relevance)| v1::Candidate { track_id, relevance };
+                v1::ScoreRequest { candidates: candidates.into_iter().map(message).collect(), ..request }
+            },
+        )
+    }
+
+    #[test]
+    fn a_character_that_is_split_between_two_ids_is_refused() {
+        let [first, second] = *"ä".as_bytes() else { unreachable!("it has two bytes") };
+        assert!(ScoreCall::decode(vec![TRACK_IDS, 1, first, TRACK_IDS, 1, second].into()).is_err());
+    }
+
+    #[test]
+    fn relevances_that_are_not_packed_are_read_too() {
+        let bytes = [&[TRACK_IDS, 1, b'a', key(11, DOUBLE)][..], &0.5f64.to_le_bytes()].concat();
+        let call = ScoreCall::decode(bytes.into()).unwrap();
+        assert_eq!((call.track_id(0), &call.relevances[..]), ("a", &[0.5][..]));
+    }
+
+    proptest! {
+        #[test]
+        fn the_usual_encoding_needs_no_generated_decoder(request in request()) {
+            let buffer = Bytes::from(request.encode_to_vec());
+            let decoded = ScoreCall::decode_usual(&buffer).unwrap();
+            let (decoded, expected) = (ScoreCall { buffer, ..decoded }, ScoreCall::from(&request));
+            prop_assert_eq!(content(&decoded), content(&expected));
+        }
+
+        #[test]
+        fn changed_bytes_give_the_same_result_as_the_generated_decoder(
+            requests in prop::collection::vec(request(), 1..3),
+            changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..3),
+            cut in 0..3usize,
+        ) {
+            let mut bytes: Vec<u8> = requests.iter().flat_map(|request| request.encode_to_vec()).collect();
+            changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
+            bytes.truncate(bytes.len() - cut);
+            let expected = v1::ScoreRequest::decode(&*bytes).map(|request| ScoreCall::from(&request));
+            let decoded = ScoreCall::decode(bytes.into());
+            prop_assert_eq!(decoded.as_ref().map(content), expected.as_ref().map(content));
+        }
+    }
+}

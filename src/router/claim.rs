@@ -1,0 +1,343 @@
+//! Exchanges quotes for placements.
+//!
+//! A claim takes an ordinary token, so allowances and frequency caps work as they do for slots. The node first tries its
+//! own cell and then asks the shard's leader. While the leader expects an allowance, the node repeats both steps until
+//! the deadline. It never repeats a call whose answer was lost, because that call may have taken a token.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use andante_actor::cell::{Cell, ClaimRefused, WaitingClaim, track_key};
+use andante_api::v1::{self, ClaimStatus};
+use andante_base::feature;
+use andante_campaign::{
+    guardrails::{listener_room, slate_placements},
+    lift::Method,
+    proto::{Kind, Outcome},
+    quote::{Quote, QuoteError, cluster_tag},
+    score::Intent,
+    token::{Origin, TRACK_MASK},
+};
+use andante_cluster::{NodeId, env::Backoff};
+use futures::future::join_all;
+use tokio::time::{Duration, Instant};
+
+use super::{Router, mint::Token, sampling::measures_lift};
+use crate::{counters::Fate, exchange::Carried, peer::v1 as peer};
+
+/// The pause between two attempts. An allowance takes about one tick to arrive.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
+/// No further attempt starts this close to the deadline, because its token could be lost.
+const LAST_ATTEMPT: Duration = Duration::from_millis(50);
+/// How long the node tries to count a placement for lift, and to free the money of a hold-out. Otherwise the token's
+/// first outcome does both.
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What applies to all quotes of a claim.
+#[derive(Clone, Copy)]
+struct Terms {
+    hold_out: bool,
+    /// Whether the placements count for lift.
+    measured: bool,
+    hold_out_share: f64,
+    hold_ms: u64,
+    /// Whether another node has passed the claim on.
+    for_peer: bool,
+}
+
+/// A token with the name of its campaign.
+type Claimed = (Token, String);
+
+/// A quote that is not decided yet, with its position in the request.
+type Open<'a> = (usize, Quote<'a>);
+
+impl Router {
+    /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
+    pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
+        let terms = Terms {
+            hold_out: request.hold_out,
+            measured: measures_lift(request),
+            hold_out_share: request.hold_out_share,
+            hold_ms: request.hold_ms,
+            for_peer: false,
+        };
+        let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
+        let mut open = Vec::with_capacity(request.quotes.len());
+        let (mut first_positions, mut repeats) = (BTreeMap::new(), Vec::new());
+        for (position, quote) in request.quotes.iter().enumerate() {
+            // A quote that is listed twice gets one token, because two tokens could bill one play twice.
+            let first = *first_positions.entry(quote).or_insert(position);
+            if first != position {
+                repeats.push((position, first));
+                continue;
+            }
+            match self.open_quote(quote) {
+                Ok(quote) => open.push((position, quote)),
+                Err(status) => results[position] = refused(status),
+            }
+        }
+        let surfaces: Vec<(usize, u16)> = open.iter().map(|(position, quote)| (*position, quote.surface)).collect();
+        let (room, when_full) = self.room_for(request);
+        if open.len() > room {
+            // Paid campaigns go before opt-ins.
+            open.sort_by_cached_key(|(_, quote)| {
+                self.cell_of(quote).is_some_and(|cell| cell.view().settings.is_opt_in)
+            });
+        }
+        // The quotes beyond that room get their turn if earlier ones are refused.
+        let mut surplus = open.split_off(open.len().min(room));
+        let (mut backoff, mut in_line) = (RETRY, Vec::new());
+        loop {
+            let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
+            open.retain(|&(position, quote)| {
+                let Some(result) = decided(&quote, terms, self.claim_here(&quote, terms)) else {
+                    let leader = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
+                    leader.inspect(|leader| at_leaders.entry(*leader).or_default().push((position, quote)));
+                    return leader.is_none();
+                };
+                results[position] = result;
+                false
+            });
+            if !at_leaders.is_empty() {
+                let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, request, quotes, deadline));
+                // Boxed, so that claims without a remote part have small futures.
+                for ((position, quote), attempt) in Box::pin(join_all(calls)).await.into_iter().flatten() {
+                    match decided(&quote, terms, attempt) {
+                        Some(result) => results[position] = result,
+                        None => open.push((position, quote)),
+                    }
+                }
+            }
+            if !surplus.is_empty() {
+                let placed = results.iter().filter(|result| result.placement.is_some()).count();
+                let free = (room - placed - open.len()).min(surplus.len());
+                open.extend(surplus.drain(..free));
+                if free > 0 && Instant::now() < deadline {
+                    continue;
+                }
+            }
+            if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
+                break;
+            }
+            in_line.clear();
+            in_line.extend(open.iter().filter_map(|(_, quote)| self.cell_of(quote)).map(WaitingClaim::new));
+            backoff.sleep().await;
+        }
+        for (position, quote) in open {
+            self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
+            results[position] = refused(ClaimStatus::Unavailable);
+        }
+        for (position, quote) in surplus {
+            self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
+            results[position] = refused(when_full);
+        }
+        for (position, surface) in surfaces {
+            let is_placed = results[position].placement.is_some() && !request.hold_out;
+            self.topology.counters.note(surface, Fate::Claimed, usize::from(is_placed));
+        }
+        for (quote, position) in first_positions {
+            self.topology.metrics.claim(results[position].status());
+            if self.topology.decisions.is_read() {
+                self.log_claim(quote, request, &results[position]);
+            }
+        }
+        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
+        results
+    }
+
+    /// The most placements that a claim may make, and the status of the quotes beyond them.
+    fn room_for(&self, request: &v1::ClaimRequest) -> (usize, ClaimStatus) {
+        let settings = &self.settings.load().settings;
+        let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
+        match slate_placements(request.slate_size, settings.promoted_share) {
+            Some(of_slate) if of_slate <= of_listener => (of_slate, ClaimStatus::PromotedShare),
+            _ => (of_listener, ClaimStatus::ListenerCap),
+        }
+    }
+
+    /// Makes one attempt for each quote that another node could not claim by itself.
+    pub(super) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
+        let terms = Terms {
+            hold_out: request.hold_out,
+            measured: request.hold_out || request.measures_lift,
+            hold_out_share: request.hold_out_share,
+            hold_ms: request.hold_ms,
+            for_peer: true,
+        };
+        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
+        let answers = request.quotes.iter().map(|quote| match attempt(quote) {
+            Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
+            Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
+            Err(ClaimRefused::NotYet) => peer::Taken::default(),
+        });
+        answers.collect()
+    }
+
+    pub(super) fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {
+        let keys = self.keys.load();
+        let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
+        Quote::open(quote, &keys, cluster, self.topology.clock.now_ms()).map_err(|error| match error {
+            QuoteError::Invalid => ClaimStatus::InvalidQuote,
+            QuoteError::OtherCluster => ClaimStatus::OtherCluster,
+            QuoteError::KeyAhead => ClaimStatus::Unavailable,
+            QuoteError::Expired => ClaimStatus::Expired,
+        })
+    }
+
+    /// This node's cell of the campaign with the quote's name. It may belong to another incarnation.
+    pub(super) fn cell_of(&self, quote: &Quote) -> Option<Arc<Cell>> {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign))?;
+        shard.cell(quote.campaign).or_else(|| self.topology.catalog.cell(shard.id, quote.campaign))
+    }
+
+    /// Makes one attempt with this node's cell.
+    fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
+        let shard =
+            self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
+        let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
+        if self.topology.blocked.hashes().contains(&track) {
+            return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
+        }
+        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
+        let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
+        let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
+            // Only the leader knows that the campaign is gone. Any other node may just be behind.
+            let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
+            return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
+        };
+        if self
+            .topology
+            .blocked
+            .of_owners()
+            .as_ref()
+            .is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
+        {
+            return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
+        }
+        let awaits_allowance = || {
+            shard
+                .book()
+                .stored(cell.key)
+                .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
+        };
+        let taken = if terms.for_peer {
+            cell.claim_for_peer(&query, quote.revision, awaits_allowance)?
+        } else {
+            cell.claim(&query, quote.revision, awaits_allowance)?
+        };
+        let method = if terms.measured {
+            feature::lift_method(self.feature_level(), terms.hold_out_share, taken.number, taken.sequence)
+        } else {
+            Method::default()
+        };
+        if terms.measured
+            && let Some(proposer) = self.proposer(shard.id)
+        {
+            let claimed = Outcome {
+                campaign: cell.key,
+                incarnation: cell.incarnation,
+                number: taken.number,
+                sequence: taken.sequence,
+                kind: if terms.hold_out { Kind::NotUsed } else { Kind::Claimed }.into(),
+                listener: quote.listener,
+                hold_out: terms.hold_out,
+                measured: true,
+                measures_late: method.measures_late(),
+                hold_out_ppm: method.hold_out_ppm(),
+                track: track & TRACK_MASK,
+                surface: surface.into(),
+                market: u16::from_be_bytes(quote.market).into(),
+                arm: arm.into(),
+                issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
+                ..Outcome::default()
+            };
+            proposer.post(vec![claimed], Instant::now() + POST_TIMEOUT);
+        }
+        let origin = Origin {
+            surface,
+            arm,
+            track,
+            hold_out: terms.hold_out,
+            measured: terms.measured,
+            method,
+            ..Origin::default()
+        };
+        Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
+    }
+
+    /// Has another node make one attempt for each of these quotes.
+    async fn claim_at<'a>(
+        &self,
+        node: NodeId,
+        request: &v1::ClaimRequest,
+        quotes: Vec<Open<'a>>,
+        deadline: Instant,
+    ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
+        let mut call = peer::TakeRequest {
+            quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
+            hold_out: request.hold_out,
+            measures_lift: request.measures_lift || request.hold_out_share > 0.0,
+            hold_out_share: request.hold_out_share,
+            hold_ms: request.hold_ms,
+            ..peer::TakeRequest::default()
+        };
+        let carried =
+            Carried::add(&self.topology, quotes.iter().filter_map(|(_, quote)| self.cell_of(quote)), &mut call);
+        let mut response = self.topology.links.take(node, call, deadline).await.ok();
+        carried.apply(response.as_mut());
+        let mut answers = response.unwrap_or_default().taken.into_iter();
+        let attempt = |answer: Option<peer::Taken>| {
+            let mut answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
+            let refused = match ClaimStatus::try_from(answer.claim_status) {
+                Ok(ClaimStatus::Unspecified) => ClaimRefused::NotYet,
+                Ok(ClaimStatus::Placed) | Err(_) => ClaimRefused::Final(ClaimStatus::Unavailable),
+                Ok(status) => ClaimRefused::Final(status),
+            };
+            let campaign = std::mem::take(&mut answer.campaign);
+            Ok((Token::from_peer(answer).ok_or(refused)?, campaign))
+        };
+        quotes.into_iter().map(|quote| (quote, attempt(answers.next()))).collect()
+    }
+}
+
+/// The result of an attempt, or `None` if another attempt may succeed.
+fn decided(quote: &Quote, terms: Terms, attempt: Result<Claimed, ClaimRefused>) -> Option<v1::ClaimResult> {
+    let (token, campaign) = match attempt {
+        Ok(claimed) => claimed,
+        Err(ClaimRefused::Final(status)) => return Some(refused(status)),
+        Err(ClaimRefused::NotYet) => return None,
+    };
+    let placement = v1::Placement {
+        track_id: quote.track_id.into(),
+        campaign,
+        score: quote.score.into(),
+        placement_id: token.placement_id(),
+        token: token.bytes,
+        expires_ms: token.expires_ms,
+        price_micros: token.price_micros,
+        hold_out: terms.hold_out,
+    };
+    Some(v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() })
+}
+
+fn refused(status: ClaimStatus) -> v1::ClaimResult {
+    let detail = match status {
+        ClaimStatus::Unspecified | ClaimStatus::Placed => unreachable!("a refusal has a reason"),
+        ClaimStatus::Expired => "the quote is older than 30 seconds; score again",
+        ClaimStatus::InvalidQuote => "this is not the quote of an offer, or it is damaged",
+        ClaimStatus::OtherCluster => {
+            "another cluster issued the quote, or this cluster was restored from a backup since"
+        }
+        ClaimStatus::CampaignChanged => "the campaign was edited after the offer; score again",
+        ClaimStatus::NotRunning => {
+            "the campaign is paused, ended or deleted, its flight is over, or the track is blocked"
+        }
+        ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
+        ClaimStatus::NoBudget => {
+            "other placements have taken what the campaign's budget, daily cap or plan allowed at the offer"
+        }
+        ClaimStatus::Unavailable => "no token could be issued before the deadline",
+        ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",
+        ClaimStatus::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
+    };
+    v1::ClaimResult { status: status.into(), placement: None, detail: detail.into() }
+}

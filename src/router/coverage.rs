@@ -1,0 +1,67 @@
+//! Which shards a score request needs, where they are scored, and which of them are missing from the reply.
+
+use andante_api::v1::{self, MissingReason};
+use andante_base::metrics::Metrics;
+use andante_cluster::ShardId;
+use andante_machine::mutant;
+
+use crate::topology::{Route, ShardSet};
+
+/// The shards with campaigns for a request, each routed once.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ShardCoverage {
+    /// All of them.
+    asked: ShardSet,
+    /// Scored on other nodes.
+    remote: ShardSet,
+    /// Not scored.
+    missing: ShardSet,
+    reasons: Vec<(ShardId, MissingReason)>,
+}
+
+impl ShardCoverage {
+    /// Whether a shard is scored on this node. Calls `route` only for the shard's first campaign.
+    #[inline]
+    pub(super) fn is_local(&mut self, shard: ShardId, route: impl FnOnce() -> Result<Route, MissingReason>) -> bool {
+        if !self.asked.has(shard) {
+            self.asked.put(shard);
+            match route() {
+                Ok(Route::Local) => {}
+                Ok(Route::Remote(_)) => self.remote.put(shard),
+                Ok(Route::NoLeader) => self.set_missing(shard, MissingReason::NoLeader),
+                Err(reason) => self.set_missing(shard, reason),
+            }
+        }
+        !self.missing.has(shard) && !self.remote.has(shard)
+    }
+
+    /// A shard is not scored, although its campaigns could compete.
+    pub(super) fn set_missing(&mut self, shard: ShardId, reason: MissingReason) {
+        self.asked.put(shard);
+        if !self.missing.has(shard) {
+            self.missing.put(shard);
+            self.reasons.push((shard, reason));
+        }
+    }
+
+    /// The shards that other nodes score.
+    pub(super) fn remote(&self) -> &ShardSet {
+        &self.remote
+    }
+
+    /// The coverage of the reply. Counts the missing shards.
+    pub(super) fn report(&self, metrics: &Metrics) -> v1::Coverage {
+        let mut missing: Vec<_> = self
+            .reasons
+            .iter()
+            .inspect(|(_, reason)| metrics.missing_shard(*reason))
+            .map(|(shard, reason)| v1::MissingShard { shard: shard.0, reason: (*reason).into() })
+            .collect();
+        missing.sort_unstable_by_key(|missing| missing.shard);
+        if !missing.is_empty() && mutant!(CoverageSaysAll) {
+            missing.clear();
+        }
+        let asked = self.asked.len();
+        v1::Coverage { shards_asked: asked, shards_answered: asked - missing.len() as u32, missing }
+    }
+}

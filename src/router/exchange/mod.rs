@@ -1,0 +1,283 @@
+//! The exchange between cells and the leaders of their shards.
+//!
+//! A cell on a follower reports its traffic to the leader. The leader queues the report for the campaign's actor, and
+//! answers with the current weights and with any allowance that was granted to that cell.
+//!
+//! At each tick a node makes at most one call to each other node, with the reports of all cells that are due. A node
+//! that has traffic but nothing to report calls at every second tick, so that it learns of failed actors. An idle node
+//! calls once a second, because its cells may issue tokens only while the leader answers.
+//!
+//! Some reports are [`Carried`] by the router's calls for tokens instead.
+
+mod answer;
+mod carried;
+mod listeners;
+mod wire;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use andante_actor::{
+    cell::{Cell, HolderState, LocalShard},
+    shard::Role,
+};
+use andante_base::feature;
+use andante_campaign::{
+    controller::sharing::Report,
+    proto::{Holder, Shrink},
+};
+use andante_cluster::{NodeId, ShardId};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
+
+pub(crate) use self::carried::Carried;
+use self::listeners::Listeners;
+use crate::{peer::v1, topology::Topology};
+
+/// The most reports in one call. Further cells wait for the next call.
+const CELLS_MAX: usize = 4_096;
+/// The timeout of a call. It is well below the time for which cells issue tokens without an answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A stopping node begins no further call after this time. Closings return the money that it could not.
+const GIVE_BACK_FOR: Duration = Duration::from_secs(3);
+/// The time between two calls of an idle node.
+const IDLE_EVERY_MS: u64 = 1_000;
+/// The ticks between two calls of a node that has traffic but nothing to report.
+const TICKS_BETWEEN_CALLS: u64 = 2;
+
+/// One node's part in the exchange, both as a follower and as a leader.
+pub struct Exchange {
+    topology: Arc<Topology>,
+    tick_ms: u64,
+    /// The expiry, the shard and the campaign of each allowance that this node holds as a follower.
+    expiries: Mutex<BTreeSet<(u64, ShardId, u64)>>,
+    /// The node is stopping, and accepts no new allowance.
+    stopping: AtomicBool,
+    listeners: Listeners,
+}
+
+/// A report that waits for the leader's answer.
+struct Sent {
+    cell: Arc<Cell>,
+    report: Report,
+    shrinks: Vec<Shrink>,
+}
+
+impl Exchange {
+    /// Creates an exchange that calls each leader at most once in a tick.
+    pub fn new(topology: Arc<Topology>, tick_ms: u64) -> Arc<Self> {
+        let listeners = Listeners::new(topology.host.identity().boot_id);
+        Arc::new(Self { topology, tick_ms, expiries: Mutex::default(), stopping: AtomicBool::new(false), listeners })
+    }
+
+    /// Calls the leaders at each tick, until the task is aborted.
+    pub async fn run(self: Arc<Self>) {
+        let mut ticks = interval(Duration::from_millis(self.tick_ms));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut calls = FuturesUnordered::new();
+        let mut called_ms: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut busy: BTreeSet<NodeId> = BTreeSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(node) = calls.next() => { busy.remove(&node); }
+                _ = ticks.tick() => {
+                    if !self.begin_tick() {
+                        continue;
+                    }
+                    let now_ms = self.topology.clock.monotonic_ms();
+                    for (node, shards) in self.leaders() {
+                        if busy.contains(&node) {
+                            continue;
+                        }
+                        let reports = self.reports(&shards);
+                        let is_due = called_ms.get(&node).is_none_or(|at_ms| now_ms >= at_ms + self.pause_ms(&shards));
+                        if is_due || !reports.is_empty() || self.any(&shards, LocalShard::has_issued) {
+                            called_ms.insert(node, now_ms);
+                            busy.insert(node);
+                            calls.push(self.call(node, shards, reports));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns all tokens that this node holds as a follower, because the node is stopping.
+    pub async fn give_back(&self) {
+        self.stopping.store(true, Ordering::Release);
+        self.wake_expired(u64::MAX);
+        let deadline = Instant::now() + GIVE_BACK_FOR;
+        let calls = self.leaders().into_iter().map(|(node, shards)| async move {
+            loop {
+                let reports = self.reports(&shards);
+                let is_last = reports.len() < CELLS_MAX;
+                self.call(node, shards.clone(), reports).await;
+                if is_last || Instant::now() >= deadline {
+                    return;
+                }
+            }
+        });
+        join_all(calls).await;
+    }
+
+    /// Answers another node's call, for the shards that this node leads.
+    pub fn answer(&self, request: v1::ExchangeRequest) -> v1::ExchangeResponse {
+        let node = Holder { node_id: request.node_id, boot_id: request.boot_id, cell_epoch: 0 };
+        let (mut leads, mut quarantined) = (Vec::new(), Vec::new());
+        for shard in self.topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
+            let Some((applied_index, _)) = self.topology.position(shard.id) else { continue };
+            leads.push(v1::LedShard { shard: shard.id.0, applied_index });
+            quarantined.extend(shard.local.quarantined());
+        }
+        let cells = request.cells.into_iter().map(|report| answer::answer(&self.topology, node, report)).collect();
+        let (handed_out, position) =
+            self.share_listeners(request.node_id, request.handed_out, request.position, &request.uncounted_shards);
+        v1::ExchangeResponse { leads, cells, quarantined, handed_out, position }
+    }
+
+    /// Does the local work of a tick. Returns whether the node should call the leaders.
+    fn begin_tick(&self) -> bool {
+        let directory = self.topology.host.directory().borrow().clone();
+        let has_holders = feature::level(&directory) >= feature::HOLDERS;
+        self.keep_issued(directory.nodes.len() < 2);
+        self.topology.shards.set_has_holders(has_holders);
+        if !has_holders || self.stopping.load(Ordering::Acquire) {
+            return false;
+        }
+        self.wake_expired(self.topology.clock.now_ms());
+        self.topology
+            .shards
+            .iter()
+            .filter(|shard| shard.local.awaits_log())
+            .for_each(|shard| self.follow_log(shard.id));
+        true
+    }
+
+    /// Wakes the cells whose allowances expired before this time, so that they return their unissued tokens.
+    fn wake_expired(&self, now_ms: u64) {
+        let mut expiries = self.expiries.lock();
+        let later = expiries.split_off(&(now_ms, ShardId(0), 0));
+        let expired = std::mem::replace(&mut *expiries, later);
+        drop(expiries);
+        for (_, shard, campaign) in expired {
+            self.topology.catalog.cell(shard, campaign).iter().for_each(|cell| cell.schedule().wake_now());
+        }
+    }
+
+    /// Tells a shard's cells how far this node has followed the log, through its replica or through its catalog.
+    fn follow_log(&self, shard: ShardId) {
+        let position = self.topology.position(shard);
+        let applied_index = position.map_or_else(|| self.topology.catalog.index(shard), |(applied, _)| applied);
+        self.topology.local(shard).follow_log(applied_index);
+    }
+
+    fn any(&self, shards: &[ShardId], test: impl Fn(&LocalShard) -> bool) -> bool {
+        shards.iter().any(|shard| test(self.topology.local(*shard)))
+    }
+
+    /// The time between two calls to the leader of these shards if there is nothing to report.
+    fn pause_ms(&self, shards: &[ShardId]) -> u64 {
+        if self.any(shards, LocalShard::has_traffic) { TICKS_BETWEEN_CALLS * self.tick_ms } else { IDLE_EVERY_MS }
+    }
+
+    /// The other nodes that lead shards, each with its shards.
+    fn leaders(&self) -> BTreeMap<NodeId, Vec<ShardId>> {
+        let mut leaders: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+        for shard in self.topology.shards.iter().filter(|shard| !shard.local.hosts_actors()) {
+            if let Some(leader) = self.topology.remote_leader(shard.id) {
+                leaders.entry(leader).or_default().push(shard.id);
+            }
+        }
+        leaders
+    }
+
+    /// The reports of the cells of these shards that are due now.
+    fn reports(&self, shards: &[ShardId]) -> Vec<Sent> {
+        let (node, at) = (this_node(&self.topology), self.topology.clock.moment());
+        let mut reports = Vec::new();
+        for shard in shards.iter().filter_map(|shard| self.topology.shards.get(*shard)) {
+            for (campaign, reason) in shard.local.take_woken(at.monotonic_ms) {
+                let Some(cell) = self.topology.catalog.cell(shard.id, campaign) else { continue };
+                let stopping = self.stopping.load(Ordering::Acquire);
+                if !cell.schedule().poll(reason, at) && !stopping {
+                    continue;
+                }
+                if reports.len() >= CELLS_MAX {
+                    cell.schedule().wake_now();
+                    continue;
+                }
+                let (report, shrinks) = if stopping {
+                    cell.follower().final_report(node, at)
+                } else {
+                    cell.follower().report(node, at, || shard.next_epoch())
+                };
+                // A former leader holds an allowance that no answer has brought.
+                self.wake_at_expiry(&cell);
+                reports.push(Sent { cell, report, shrinks });
+            }
+        }
+        reports
+    }
+
+    /// Calls the `leader` of these shards and applies its answer. Returns `leader`.
+    async fn call(&self, leader: NodeId, shards: Vec<ShardId>, sent: Vec<Sent>) -> NodeId {
+        let Holder { node_id, boot_id, .. } = this_node(&self.topology);
+        let (issued, position) = (self.take_issued(&shards), self.listeners.known(leader));
+        let now_ms = self.topology.clock.now_ms();
+        let cells =
+            sent.iter().map(|sent| wire::cell_to_wire(&sent.cell, &sent.report, &sent.shrinks, now_ms)).collect();
+        let uncounted = self.uncounted(&shards);
+        let (handed_out, uncounted_shards) = (issued.clone(), uncounted.clone());
+        let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards };
+        self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
+        let called_ms = self.topology.clock.monotonic_ms();
+        let Ok(answer) = self.topology.links.exchange(leader, request, Instant::now() + TIMEOUT).await else {
+            // Shrinks are idempotent and are sent again. The traffic counts are dropped, since only pacing uses them.
+            sent.into_iter().for_each(|Sent { cell, shrinks, .. }| cell.tokens().add_shrinks(shrinks));
+            self.put_back_issued(issued);
+            return leader;
+        };
+        // The cells must count other nodes' tokens before the answer lets them issue for longer.
+        // If a replica has arrived during the call, the next call reads the same positions again, with its tokens.
+        let read_until = if self.uncounted(&shards) == uncounted { answer.position } else { position };
+        self.learn_listeners(leader, answer.handed_out, position..read_until);
+        for v1::LedShard { shard, applied_index } in answer.leads {
+            if let Some(shard) = shards.iter().copied().find(|asked| asked.0 == shard) {
+                self.topology.local(shard).leader_answered(called_ms, applied_index);
+                self.follow_log(shard);
+            }
+        }
+        sent.into_iter().zip(answer.cells).for_each(|(sent, answer)| self.apply(sent, answer));
+        for campaign in answer.quarantined {
+            let cell = self.topology.catalog.cell(self.topology.host.shard_of(campaign), campaign);
+            cell.iter().for_each(|cell| cell.follower().actor_failed(HolderState::Quarantined));
+        }
+        leader
+    }
+
+    fn apply(&self, Sent { cell, report, shrinks }: Sent, answer: v1::CellAnswer) {
+        let Some(answer) = wire::answer_from_wire(answer) else { return cell.tokens().add_shrinks(shrinks) };
+        cell.follower().apply(&report, answer);
+        self.wake_at_expiry(&cell);
+    }
+
+    /// Has a cell return its unissued tokens when its current allowance expires, even if it gets no more traffic.
+    fn wake_at_expiry(&self, cell: &Cell) {
+        if let Some(block) = cell.tokens().block() {
+            self.expiries.lock().insert((block.issue_until_ms, cell.shard.id, cell.key));
+        }
+    }
+}
+
+/// This node as a holder, without a cell's epoch.
+fn this_node(topology: &Topology) -> Holder {
+    let identity = topology.host.identity();
+    Holder { node_id: identity.node_id, boot_id: identity.boot_id, cell_epoch: 0 }
+}

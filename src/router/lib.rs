@@ -1,0 +1,190 @@
+//! Scores, claims and outcomes. Any node answers any client, and calls other nodes only for what it cannot do itself.
+//!
+//! The handlers have validated the requests. Replies name what is missing or unknown.
+//!
+//! - `call` decodes a score request.
+//! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
+//!   the response, with its `coverage` and its `decisions`.
+//! - `runs` orders the cells that a request reads, and `slate` holds the auction of a request that says where its slate ends.
+//! - `claim` exchanges quotes for tokens, and `mint` signs each token.
+//! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
+//! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
+//! - `reverse` credits billed plays, and `sampling` makes the records of the decision log.
+//! - `counting` feeds the counters for forecasts.
+//! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
+//!   surfaces.
+
+mod call;
+mod candidates;
+mod claim;
+pub mod counters;
+mod counting;
+mod coverage;
+pub mod decision_log;
+mod decisions;
+mod demand;
+pub mod exchange;
+mod fanout;
+mod for_peers;
+mod learner;
+pub mod listener_cost;
+mod mint;
+mod odds;
+mod outcome;
+pub mod peer;
+mod place;
+mod reply;
+mod reverse;
+mod runs;
+mod sampling;
+mod score;
+mod settle;
+mod slate;
+mod sources;
+mod surfaces;
+pub mod topology;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
+
+use andante_actor::shard::{Proposer, Spacing};
+use andante_api::v1;
+use andante_base::{feature, settings::SettingsInForce, work::Workload};
+use andante_campaign::{
+    merge::chance,
+    score::Intent,
+    token::{TokenKeys, surface_hash},
+};
+use andante_cluster::ShardId;
+use arc_swap::ArcSwap;
+use tokio::{task::JoinHandle, time::Instant};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub use self::call::ScoreCall;
+use self::{
+    demand::Demand,
+    score::{LocalScore, Surface, intent},
+    sources::Sources,
+    surfaces::Surfaces,
+};
+use crate::topology::Topology;
+
+/// Answers the score requests, claims and outcome reports of one node.
+pub struct Router {
+    topology: Arc<Topology>,
+    cluster_id: [u8; 16],
+    keys: ArcSwap<TokenKeys>,
+    /// The highest feature level of the cluster that the router has seen.
+    level: AtomicU32,
+    surfaces: Surfaces,
+    settings: SettingsInForce,
+    demand: Demand,
+    sources: Sources,
+    /// Gives each start of each node its own random choices.
+    seed_salt: u64,
+    /// The proposer of each shard's outcomes, with its task.
+    proposers: Vec<(Proposer, JoinHandle<()>)>,
+}
+
+impl Router {
+    /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
+    pub fn start(
+        topology: Arc<Topology>,
+        keys: TokenKeys,
+        settings: SettingsInForce,
+        workload: &Arc<Workload>,
+    ) -> Arc<Self> {
+        let Topology { host, shards, clock, metrics, .. } = &*topology;
+        let now = Instant::now();
+        let start = |shard| {
+            Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
+        };
+        let proposers = shards.iter().cloned().map(start).collect();
+        let identity = host.identity();
+        let seed_salt = xxh3_64_with_seed(&identity.cluster_id, chance(identity.node_id, identity.boot_id));
+        let router = Arc::new(Self {
+            cluster_id: identity.cluster_id,
+            keys: ArcSwap::from_pointee(keys),
+            level: AtomicU32::new(0),
+            seed_salt,
+            surfaces: Surfaces::start(host.clone(), clock.clone()),
+            topology,
+            settings,
+            demand: Demand::default(),
+            sources: Sources::default(),
+            proposers,
+        });
+        router.topology.host.set_answerer(settle::PeerAnswerer(Arc::downgrade(&router)));
+        router
+    }
+
+    fn proposer(&self, shard: ShardId) -> Option<&Proposer> {
+        self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
+    }
+
+    /// The cluster's feature level. It never falls, so the directory is read only until it has reached this program's.
+    pub fn feature_level(&self) -> u32 {
+        if self.level.load(Ordering::Relaxed) < feature::FEATURE_LEVEL {
+            self.level.fetch_max(feature::level(&self.topology.host.directory().borrow()), Ordering::Relaxed);
+        }
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// The requests for offers or slots that clients sent to this node.
+    pub fn demand(&self) -> &Demand {
+        &self.demand
+    }
+
+    /// The cluster's incarnation in the delivery tokens that this node mints.
+    pub fn incarnation(&self) -> u32 {
+        self.keys.load().cluster_incarnation()
+    }
+
+    /// Mints and opens delivery tokens with these keys from now on.
+    pub fn set_token_keys(&self, keys: TokenKeys) {
+        self.keys.store(Arc::new(keys));
+    }
+
+    /// Scores the candidates of a valid request before `deadline`, and makes offers or takes tokens for the winners.
+    /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
+    pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
+        self.score_call(&request.into(), deadline).await
+    }
+
+    /// Like [`Router::score`], for a request as the handler decodes it.
+    pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
+        let request = &call.fields;
+        let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
+        if intent(request) != Intent::Preview {
+            self.demand.count(&request.market);
+            match self.surfaces.known(surface.hash, deadline) {
+                Some(number) => surface.number = number,
+                None if self.feature_level() < feature::OFFERS => {}
+                None => {
+                    let promotes = || self.may_promote(call);
+                    surface.number = Box::pin(self.surfaces.assign(&request.surface, promotes, deadline)).await;
+                }
+            }
+        }
+        match self.score_locally(call, surface, deadline) {
+            LocalScore::Complete(response) => response,
+            // Boxed, so that requests without a remote part have small futures.
+            LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
+        }
+    }
+
+    /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.
+    fn may_promote(&self, call: &ScoreCall) -> bool {
+        let catalog = self.topology.catalog.pin();
+        candidates::Candidates::of(call).tracks.iter().any(|track| catalog.entries(*track).is_some())
+            || self.topology.catalog.stale_shards().iter().next().is_some()
+    }
+
+    /// Stops settling. The results of outcomes in flight may stay unknown.
+    pub fn stop(&self) {
+        self.proposers.iter().for_each(|(_, task)| task.abort());
+        self.surfaces.stop();
+    }
+}

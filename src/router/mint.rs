@@ -1,0 +1,68 @@
+//! Turns a take into a signed token.
+
+use andante_actor::cell::{Cell, ScoreQuery, Taken};
+use andante_api::placement_id;
+use andante_base::feature;
+use andante_campaign::token::{Origin, TokenDetails, TokenFields};
+
+use super::Router;
+use crate::peer::v1 as peer;
+
+/// A token with its terms.
+pub(super) struct Token {
+    pub(super) bytes: Vec<u8>,
+    /// The time until which it is billable for certain.
+    pub(super) expires_ms: u64,
+    pub(super) price_micros: u64,
+}
+
+impl Token {
+    /// The id of its placement.
+    pub(super) fn placement_id(&self) -> String {
+        placement_id::of_token(&self.bytes).unwrap_or_default()
+    }
+
+    /// The token in another node's answer, if it has one.
+    pub(super) fn from_peer(taken: peer::Taken) -> Option<Self> {
+        let peer::Taken { token, expires_ms, price_micros, .. } = taken;
+        (!token.is_empty()).then_some(Self { bytes: token, expires_ms, price_micros })
+    }
+
+    pub(super) fn for_peer(self) -> peer::Taken {
+        let Self { bytes, expires_ms, price_micros } = self;
+        peer::Taken { token: bytes, expires_ms, price_micros, ..peer::Taken::default() }
+    }
+}
+
+impl Router {
+    /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
+    /// request's own hold time, or 0.
+    pub(super) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
+        let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
+        // Version 1 has no hold-out flag, so a hold-out gets at least version 2. That is safe, because a hold-out comes
+        // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
+        let level = self.feature_level();
+        let details = if origin.hold_out || level >= feature::OFFERS {
+            let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
+            let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin };
+            if level >= feature::PRIVACY { TokenDetails::V3(origin) } else { TokenDetails::V2(origin) }
+        } else {
+            TokenDetails::V1 { surface: query.surface as u16, expiry_ms: expires_ms }
+        };
+        let bytes = self.keys.load().mint(&TokenFields {
+            campaign: cell.key,
+            incarnation: cell.incarnation,
+            number: taken.number,
+            sequence: taken.sequence,
+            listener: query.listener,
+            details,
+        });
+        let price_micros = match taken.price_micros {
+            _ if origin.hold_out => 0,
+            // Only this price can belong to a campaign that counts plays.
+            1 => cell.view().settings.money(1),
+            price_micros => price_micros,
+        };
+        Token { bytes, expires_ms, price_micros }
+    }
+}

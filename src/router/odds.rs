@@ -1,0 +1,91 @@
+//! What each bid of a logged request had to beat, and how likely it was to win.
+
+use std::collections::BTreeSet;
+
+use andante_actor::cell::Standing;
+use andante_api::v1::DecisionReason;
+use andante_campaign::{
+    merge::{Offer, Selection},
+    propensity::{Choice, Field},
+    score::{Intent, need},
+};
+
+use super::{decisions::Decided, place::Placing, score::Scoring};
+use crate::topology::Entry;
+
+/// The figures of one decision that depend on the other bids.
+#[derive(Clone, Copy)]
+pub(super) struct Odds {
+    pub(super) cutoff: Option<f64>,
+    pub(super) boost_needed: Option<f64>,
+    pub(super) probability: Option<f64>,
+}
+
+/// The odds of each decision, in order.
+pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> Vec<Odds> {
+    let Scoring { query, candidates, .. } = scoring;
+    let contest = placing.awarded.as_ref().map(|awarded| &awarded.contest);
+    let bids = bids(scoring, placing, decided);
+    // This request's wins may have used up a campaign's tokens or its throttle, so a bidder is not checked again.
+    let bidders: BTreeSet<u64> = bids.iter().flatten().map(|bid| bid.campaign).collect();
+    let [paid_bids, opt_in_bids] = bids;
+    let [paid, opt_ins] = match contest {
+        Some(contest) => {
+            let choice = Choice::ByValue(&candidates.relevances);
+            let hurdles = contest.opt_in_hurdles(&candidates.relevances, placing.room);
+            [Field::new(choice, contest.hurdles(placing.room), paid_bids), Field::new(choice, hurdles, opt_in_bids)]
+        }
+        None => {
+            let choice = Choice::ByScore(if query.intent == Intent::Offers { Selection::WEAK_SHARE } else { 0.0 });
+            [Field::new(choice, vec![0.0; placing.room], paid_bids), Field::new(choice, Vec::new(), opt_in_bids)]
+        }
+    };
+    // A preview promotes nothing, and another node does not send the bids that it has dropped.
+    let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
+    let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
+        let (candidate, is_opt_in) = (position as u32, cell.view().settings.is_opt_in);
+        let (track, relevance) = (candidates.tracks[position], candidates.relevances[position]);
+        let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
+        let cutoff = contest.filter(|_| !scoring.organic.contains(candidate, relevance));
+        let cutoff = cutoff.map(|contest| standing(contest, candidate).cutoff).filter(|cutoff| cutoff.is_finite());
+        let probability = || {
+            let is_taken =
+                is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
+            if is_taken || !depends_on_chance(reason) {
+                return 0.0;
+            }
+            let terms = scoring.auction.as_ref().map(|auction| auction.terms);
+            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, terms, (track, relevance));
+            let won = if is_opt_in { &opt_ins } else { &paid }.probability(candidate, cell.key, price_micros, score_at);
+            if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
+        };
+        // The campaign's weights may have changed since its bid. An estimator must never divide by 0.
+        let probability = is_known.then(probability).filter(|p| *p > 0.0 || reason != DecisionReason::Promoted);
+        let boost_needed = cutoff.map(|cutoff| need(relevance, cutoff)).filter(|need| need.is_finite());
+        Odds { cutoff, boost_needed, probability }
+    };
+    decided.iter().map(of_one).collect()
+}
+
+/// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.
+fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> [Vec<Offer>; 2] {
+    let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
+        // A winner without a token leaves its slot to the next bid.
+        let refused = decided.iter().filter(|one| one.reason == DecisionReason::NoAllowance);
+        let refused: BTreeSet<(u32, u64)> = refused.map(|one| (one.position as u32, one.cell.key)).collect();
+        let bids = placing.bids.iter().filter(|bid| !refused.contains(&(bid.candidate, bid.campaign)));
+        return [bids.copied().collect(), Vec::new()];
+    };
+    let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, place, bid)| {
+        let campaign = scoring.entries(candidate as usize)[place as usize].key();
+        bid.offer(&scoring.query, auction.terms, (candidate, place), campaign)
+    });
+    let is_free = |bid: &&Offer| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
+    [paid.collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]
+}
+
+/// Whether other draws could have turned this decision into a promotion, or a promotion into it.
+fn depends_on_chance(reason: DecisionReason) -> bool {
+    use DecisionReason::{BoostCap, DailyCap, HeldBack, ListenerCost, NoSlot, Outbid, Pacing, Promoted};
+    matches!(reason, Promoted | Outbid | NoSlot | Pacing | DailyCap | ListenerCost | BoostCap | HeldBack)
+}

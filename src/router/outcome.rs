@@ -1,0 +1,180 @@
+//! Outcomes: authenticates each token, groups the events by shard, settles the groups in parallel, and replies in the
+//! order of the request.
+
+use std::collections::BTreeMap;
+
+use andante_actor::shard::{SettleResult, Settled};
+use andante_api::{
+    STREAM_MAX_MS, placement_id,
+    v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
+};
+use andante_base::feature;
+use andante_campaign::{
+    proto::{self, Kind},
+    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields, seal_of},
+};
+use andante_cluster::ShardId;
+use andante_machine::mutant;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::Router;
+
+/// The events of one request for one shard: their positions, and the outcomes to settle.
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) positions: Vec<usize>,
+    pub(super) outcomes: Vec<proto::Outcome>,
+}
+
+impl Router {
+    /// Applies outcome events; one result per event, in order. Never fails as a whole.
+    pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
+        let mut results = vec![OutcomeResult::default(); request.events.len()];
+        let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
+        // The surface of each event that belongs to a real placement.
+        let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
+        let (keys, level) = (self.keys.load(), self.feature_level());
+        for (i, event) in request.events.iter().enumerate() {
+            let Some(kind) = billing_kind(event.kind()) else {
+                results[i] = result(OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome");
+                continue;
+            };
+            let has_length = kind == Kind::Stream || event.last && kind != Kind::NotUsed;
+            if has_length && event.stream_ms > STREAM_MAX_MS {
+                let detail =
+                    format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {}", event.stream_ms);
+                results[i] = result(OutcomeStatus::InvalidEvent, detail);
+                continue;
+            }
+            match keys.open(&event.token) {
+                Ok(token) => {
+                    let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
+                    group.positions.push(i);
+                    let (kind, &v1::OutcomeEvent { stream_ms, last, new_listener, .. }) = (kind.into(), event);
+                    let outcome = proto::Outcome {
+                        kind,
+                        stream_ms,
+                        last,
+                        new_listener,
+                        ..outcome_of(&token, seal_of(&event.token))
+                    };
+                    surfaces[i] = (!outcome.hold_out).then_some(outcome.surface as u16);
+                    group.outcomes.push(feature::outcome(level, outcome));
+                }
+                // Most likely the keys were rotated and this node has not received the new one yet.
+                Err(error @ TokenError::KeyAhead) => results[i] = result(OutcomeStatus::Unavailable, error.to_string()),
+                Err(error) => results[i] = result(OutcomeStatus::InvalidToken, error.to_string()),
+            }
+        }
+        drop(keys);
+        let settled = join_all(groups.into_iter().map(|(shard, group)| async move {
+            (group.positions, self.settle(shard, group.outcomes, deadline).await)
+        }));
+        for (positions, settled) in settled.await {
+            match settled {
+                SettleResult::Applied { settled, retried } => {
+                    for (i, Settled { status, billed_micros }) in positions.into_iter().zip(settled) {
+                        results[i] = OutcomeResult { retried, billed_micros, ..applied(status) };
+                    }
+                }
+                SettleResult::NotApplied(reason) => {
+                    positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, reason.as_str()));
+                }
+                SettleResult::Unknown if mutant!(UnknownSaidFailed) => {
+                    positions
+                        .iter()
+                        .for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, "the event was not applied"));
+                }
+                SettleResult::Unknown => {
+                    let detail = "the event may or may not have been applied; report it again with the same token";
+                    positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unknown, detail));
+                }
+            }
+        }
+        for ((result, event), surface) in results.iter_mut().zip(&request.events).zip(surfaces) {
+            if let Some(surface) = surface {
+                self.count_outcome(surface, event, result);
+            }
+            if result.status() != OutcomeStatus::InvalidToken {
+                result.placement_id = placement_id::of_token(&event.token).unwrap_or_default();
+            }
+            self.topology.metrics.outcome(result);
+        }
+        results
+    }
+}
+
+/// The fields of an outcome that come from its token, or from its placement id.
+#[inline]
+pub(super) fn outcome_of(token: &TokenFields, seal: u64) -> proto::Outcome {
+    let origin = match token.details {
+        // Version 1 does not say whether its request has set a hold time.
+        TokenDetails::V1 { .. } => Origin { own_hold: true, ..Origin::default() },
+        TokenDetails::V2(origin) | TokenDetails::V3(origin) => origin,
+    };
+    proto::Outcome {
+        campaign: token.campaign,
+        incarnation: token.incarnation,
+        number: token.number,
+        sequence: token.sequence,
+        listener: token.listener,
+        hold_out: origin.hold_out,
+        track: origin.track & TRACK_MASK,
+        surface: origin.surface.into(),
+        market: u16::from_be_bytes(origin.market).into(),
+        arm: origin.arm.into(),
+        issued_s: origin.issued_s,
+        on_time_only: origin.own_hold,
+        measured: origin.measured,
+        measures_late: origin.method.measures_late(),
+        hold_out_ppm: origin.method.hold_out_ppm(),
+        seal,
+        ..proto::Outcome::default()
+    }
+}
+
+fn result(status: OutcomeStatus, detail: impl Into<String>) -> OutcomeResult {
+    OutcomeResult { status: status.into(), detail: detail.into(), ..OutcomeResult::default() }
+}
+
+/// `apply` decides whether a stream is a short one: only the book knows the minimum length for its token.
+fn billing_kind(kind: OutcomeKind) -> Option<Kind> {
+    match kind {
+        OutcomeKind::Unspecified => None,
+        OutcomeKind::Impression => Some(Kind::Impression),
+        OutcomeKind::Stream => Some(Kind::Stream),
+        OutcomeKind::Skip => Some(Kind::Skip),
+        OutcomeKind::Save => Some(Kind::Save),
+        OutcomeKind::NotUsed => Some(Kind::NotUsed),
+    }
+}
+
+fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
+    use proto::OutcomeStatus as Book;
+    match status {
+        Book::Billed => result(OutcomeStatus::Billed, ""),
+        Book::BilledLate => OutcomeResult { late: true, ..result(OutcomeStatus::Billed, "") },
+        Book::Unfunded => {
+            let detail = "the event came in the late window, but the budget or the daily cap had no money left";
+            OutcomeResult { late: true, ..result(OutcomeStatus::RefusedClosed, detail) }
+        }
+        Book::Recorded => result(OutcomeStatus::Recorded, ""),
+        Book::Duplicate => result(OutcomeStatus::Duplicate, ""),
+        Book::Released => result(OutcomeStatus::Released, ""),
+        Book::RefusedClosed => {
+            result(OutcomeStatus::RefusedClosed, "the event came too late, because the token's allowance has closed")
+        }
+        Book::ClosedUnknown => result(
+            OutcomeStatus::ClosedUnknown,
+            "the token's allowance closed so long ago that it is no longer remembered",
+        ),
+        Book::InvalidToken => result(
+            OutcomeStatus::InvalidToken,
+            "the token is unknown, because its campaign was deleted or never issued it",
+        ),
+        Book::UnknownCampaign => result(OutcomeStatus::UnknownCampaign, "no such campaign"),
+        Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "the event is malformed"),
+        Book::Unspecified | Book::Reversed => unreachable!("the book answers an outcome with the status of one"),
+    }
+}

@@ -1,0 +1,216 @@
+//! Forwards outcomes to the node that leads their shard.
+//!
+//! That node batches them, so that outcomes of one shard share log entries even if clients sent them to different
+//! nodes. They travel over the link that the Raft groups share, many in one message. If forwarding fails, the local
+//! proposer takes over: settling is idempotent.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+};
+
+use andante_actor::shard::{SettleResult, Settled};
+use andante_base::telemetry::{CallSpan, continue_trace};
+use andante_campaign::proto;
+use andante_cluster::{
+    NodeId, ShardId,
+    host::{Answerer, Leadership},
+    peer::AskError,
+};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use prost::Message;
+use tokio::time::{Duration, Instant};
+use tonic::Code;
+
+use super::Router;
+use crate::peer::v1::{self, question, settle_response};
+
+/// What traces call a request to settle: it travels over the link that the Raft groups share, not as a gRPC call.
+const SETTLE: &str = "andante.peer.v1.Question/Settle";
+/// Longest timeout of the API.
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+impl Router {
+    /// Applies outcomes of authenticated tokens of one shard, in order.
+    pub(super) async fn settle(
+        &self,
+        shard: ShardId,
+        outcomes: Vec<proto::Outcome>,
+        deadline: Instant,
+    ) -> SettleResult {
+        let Some(proposer) = self.proposer(shard) else {
+            return SettleResult::NotApplied("there is no such shard".into());
+        };
+        let mut leadership = self.topology.host.leadership(shard);
+        let now = *leadership.borrow_and_update();
+        let Leadership::Follower { leader: Some(leader) } = now else {
+            return proposer.settle(outcomes, deadline).await;
+        };
+        let in_doubt = tokio::select! {
+            biased;
+            result = self.settle_at(leader, shard, &outcomes, deadline) => match result {
+                SettleResult::Applied { .. } => return result,
+                SettleResult::NotApplied(_) => false,
+                SettleResult::Unknown => true,
+            },
+            // After a change of leadership the new leader may take the outcomes; the old one may never answer.
+            _ = leadership.wait_for(|known| *known != now) => true,
+        };
+        match (proposer.settle(outcomes, deadline).await, in_doubt) {
+            (SettleResult::Applied { settled, .. }, true) => SettleResult::Applied { settled, retried: true },
+            (SettleResult::NotApplied(_), true) => SettleResult::Unknown,
+            (result, _) => result,
+        }
+    }
+
+    async fn settle_at(
+        &self,
+        node: NodeId,
+        shard: ShardId,
+        outcomes: &[proto::Outcome],
+        deadline: Instant,
+    ) -> SettleResult {
+        let timeout_micros = deadline.saturating_duration_since(Instant::now()).as_micros() as u64;
+        let begun = self.topology.clock.monotonic_micros();
+        let span = CallSpan::to_node(SETTLE, node);
+        let ask = async {
+            let mut trace: HashMap<String, String> = HashMap::new();
+            continue_trace(&mut trace);
+            let settle = v1::SettleRequest { shard: shard.0, outcomes: outcomes.to_vec(), timeout_micros, trace };
+            let question = v1::Question { question: Some(question::Question::Settle(settle)) };
+            self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
+        };
+        let answer = span.around(ask).await;
+        self.topology
+            .metrics
+            .settle_elsewhere
+            .observe_micros(self.topology.clock.monotonic_micros().saturating_sub(begun));
+        let result = match answer {
+            Ok(answer) => settle_result(&answer, outcomes.len()),
+            Err(AskError::NotAsked) => SettleResult::NotApplied("the leader can't be reached".into()),
+            Err(AskError::Unknown) => SettleResult::Unknown,
+        };
+        finish(span, &result);
+        result
+    }
+}
+
+fn finish(span: CallSpan, result: &SettleResult) {
+    match result {
+        SettleResult::Applied { .. } => span.finish(Code::Ok, ""),
+        SettleResult::NotApplied(why) => span.finish(Code::Unavailable, why),
+        SettleResult::Unknown => span.finish(Code::Unknown, "the outcomes may or may not have been applied"),
+    }
+}
+
+/// Decodes another node's answer for `count` outcomes.
+fn settle_result(answer: &[u8], count: usize) -> SettleResult {
+    let response = v1::SettleResponse::decode(answer).ok();
+    match response.and_then(|response| response.fate) {
+        Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
+            if statuses.len() == count =>
+        {
+            let settled = Settled::decode(statuses, billed_micros);
+            settled.map_or(SettleResult::Unknown, |settled| SettleResult::Applied { settled, retried })
+        }
+        Some(settle_response::Fate::Unavailable(why)) => SettleResult::NotApplied(why),
+        Some(settle_response::Fate::Settled(_)) | None => SettleResult::Unknown,
+    }
+}
+
+/// Answers other nodes' questions.
+pub(super) struct PeerAnswerer(pub(super) Weak<Router>);
+
+impl Answerer for PeerAnswerer {
+    fn answer(&self, from: NodeId, question: Bytes) -> BoxFuture<'static, Bytes> {
+        let (router, now) = (self.0.upgrade(), Instant::now());
+        Box::pin(async move {
+            let result = match (router, v1::Question::decode(question).map(|asked| asked.question)) {
+                (None, _) => SettleResult::NotApplied("the node is stopping".into()),
+                (Some(router), Ok(Some(question::Question::Settle(settle)))) => {
+                    router.settle_for_peer(settle, now).await
+                }
+                (Some(_), _) => {
+                    tracing::warn!(from, "another node sent a request that this version does not know");
+                    SettleResult::NotApplied("unknown question".into())
+                }
+            };
+            let fate = match result {
+                SettleResult::Applied { settled, retried } => {
+                    let (statuses, billed_micros) = Settled::encode(&settled);
+                    Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
+                }
+                SettleResult::NotApplied(why) => Some(settle_response::Fate::Unavailable(why)),
+                SettleResult::Unknown => None,
+            };
+            v1::SettleResponse { fate }.encode_to_vec().into()
+        })
+    }
+
+    fn reads(&self, shard: ShardId) -> u64 {
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.opportunities())).unwrap_or_default()
+    }
+
+    fn tasks(&self, shard: ShardId) -> u64 {
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.steps())).unwrap_or_default()
+    }
+
+    fn writes(&self, shard: ShardId) -> Option<u64> {
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.writes()))
+    }
+}
+
+impl Router {
+    async fn settle_for_peer(self: Arc<Self>, settle: v1::SettleRequest, now: Instant) -> SettleResult {
+        let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
+        let span = CallSpan::of_node(SETTLE, &settle.trace);
+        let result = match self.proposer(ShardId(settle.shard)) {
+            // If another node leads by now, the proposer forwards them.
+            Some(proposer) => proposer.settle(settle.outcomes, deadline).await,
+            None => SettleResult::NotApplied("there is no such shard".into()),
+        };
+        finish(span, &result);
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use andante_campaign::proto::OutcomeStatus;
+
+    fn answer(fate: settle_response::Fate) -> Vec<u8> {
+        v1::SettleResponse { fate: Some(fate) }.encode_to_vec()
+    }
+
+    #[test]
+    fn an_answer_that_can_not_be_understood_means_unknown() {
+        let settled = |statuses: &[i32]| {
+            answer(settle_response::Fate::Settled(v1::Settled {
+                statuses: statuses.to_vec(),
+                retried: true,
+                billed_micros: vec![7],
+            }))
+        };
+        let billed = i32::from(OutcomeStatus::Billed);
+        let expected = [(OutcomeStatus::Recorded, 0), (OutcomeStatus::Billed, 7)];
+        match settle_result(&settled(&[OutcomeStatus::Recorded.into(), billed]), 2) {
+            SettleResult::Applied { settled, retried: true } => {
+                assert_eq!(settled, expected.map(|(status, billed_micros)| Settled { status, billed_micros }));
+            }
+            result => panic!("{result:?}"),
+        }
+        let refused = answer(settle_response::Fate::Unavailable("why".into()));
+        assert!(matches!(settle_result(&refused, 2), SettleResult::NotApplied(why) if why == "why"));
+        for (name, answer) in [
+            ("too few", settled(&[billed])),
+            ("a status of a later build", settled(&[billed, 9_999])),
+            ("no status", settled(&[billed, 0])),
+            ("nothing", Vec::new()),
+            ("noise", vec![0xff; 9]),
+        ] {
+            assert!(matches!(settle_result(&answer, 2), SettleResult::Unknown), "{name}");
+        }
+    }
+}

@@ -1,0 +1,391 @@
+//! The status of a cluster, derived from the reports of its nodes. Pure.
+//!
+//! - [`judge`]: the tables and the verdict.
+//! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
+//!   node that answers.
+//! - `certificates`: certificates that have expired or will soon.
+//! - [`differences`]: replicas whose books differ.
+//! - `listener_cost`: what promotion costs the listeners of each surface.
+//! - `network`: links between nodes that do not work.
+//! - `zones`: what the loss of each zone would stop.
+//! - [`why_not_stop`]: whether a node can be restarted.
+//! - [`stuck`]: replicas that answer, but don't get what they lack.
+
+pub mod activity;
+mod ailment;
+pub mod certificates;
+mod digests;
+mod listener_cost;
+pub(crate) mod network;
+pub mod operation;
+mod progress;
+mod restart;
+mod troubles;
+mod zones;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1::{self, ClusterHealth, GetClusterStatusResponse, NodeStatus, Remark, ReplicaStatus, ShardStatus};
+use andante_cluster::{
+    GroupId, NodeId, ShardId,
+    directory::{Directory, NodeInfo},
+    report::{GroupReport, LeaderReport, LinkReport, NodeReport},
+};
+
+use self::{ailment::Ailment, certificates::Expiry, troubles::Shown};
+pub use self::{
+    digests::{Difference, differences},
+    progress::stuck,
+    restart::why_not_stop,
+    troubles::{RECOVER, by},
+};
+
+/// A replica that has not answered its leader for this long, several heartbeats, counts as not working.
+const FOLLOWS_WITHIN_MS: u64 = 3_000;
+/// A replica that lacks more log entries than this is none yet: it has to catch up first.
+const LAG_ENTRIES_MAX: u64 = 10_000;
+
+/// The reports of all nodes, or why one has sent none.
+pub type Reports = BTreeMap<NodeId, Result<NodeReport, String>>;
+
+/// Replicas that answer their leader, but don't get the log entries that they lack.
+pub type Stuck = BTreeSet<(GroupId, NodeId)>;
+
+pub use andante_base::records::CatalogLag;
+
+/// What a node knows of its own condition. By default all is well.
+pub type Condition = andante_base::records::ReadConditionResponse;
+
+/// What one node has found out about the cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct Seen<'a> {
+    /// Its copy of the directory.
+    pub directory: &'a Directory,
+    /// Whether that is known to be up to date.
+    pub is_current: bool,
+    /// Number of replicas that each shard should have.
+    pub replication_factor: u32,
+    /// Nodes that are missing here were not queried.
+    pub reports: &'a Reports,
+    /// See [`stuck`].
+    pub stuck: &'a Stuck,
+    /// Of the nodes that answered.
+    pub catalogs: &'a BTreeMap<NodeId, CatalogLag>,
+    /// Of the nodes that answered; older programs don't.
+    pub conditions: &'a BTreeMap<NodeId, Condition>,
+    /// One for each schedule whose next backup is overdue.
+    pub overdue_backups: &'a [Remark],
+    /// UTC milliseconds.
+    pub now_ms: u64,
+}
+
+impl Seen<'_> {
+    /// Whether a restore has begun that is not finished: meanwhile no campaign delivers.
+    fn is_restoring(&self) -> bool {
+        self.conditions.values().any(|condition| condition.restoring)
+    }
+}
+
+/// The cluster's status.
+pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
+    let Seen { directory, replication_factor, .. } = *seen;
+    let shard_status = |shard: ShardId| {
+        let target = directory.replicas.get(&shard).map(|replicas| replicas.target.clone()).unwrap_or_default();
+        let operation_id = directory.operation_on(shard).map_or(0, |(operation, _)| operation.operation_id);
+        let status = group_status(shard.group(), target, replication_factor, seen.reports, seen.stuck);
+        ShardStatus { operation_id, ..status }
+    };
+    let shards: Vec<ShardStatus> = directory.replicas.keys().copied().map(shard_status).collect();
+    let members = directory.nodes.len() as u32;
+    let root = group_status(GroupId::DIRECTORY, Vec::new(), replication_factor.min(members), seen.reports, seen.stuck);
+    let mut nodes: Vec<NodeStatus> =
+        directory.nodes.iter().map(|(id, info)| node_status(seen, &shards, *id, info)).collect();
+    let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
+    let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
+    let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
+    let (mut troubles, mut notes) = (shown.troubles(), shown.notes());
+    troubles.extend(certificates::remarks(seen, Expiry::Past));
+    notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
+    let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
+    notes.extend(listener_cost::advice(&listener_costs));
+    let zones = zones::of(directory, &shards, &root);
+    notes.extend(zones::notes(&zones));
+    // They are added last, because nothing that is wrong with them is a trouble of the cluster.
+    nodes.extend(directory.serve_only.iter().map(|(id, info)| node_status(seen, &shards, *id, info)));
+    GetClusterStatusResponse {
+        health: health.into(),
+        verdict,
+        survives,
+        nodes,
+        shards,
+        directory: Some(root),
+        replication_factor,
+        feature_level: directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level),
+        troubles,
+        notes,
+        backups: Vec::new(),
+        collected_ms: seen.now_ms,
+        listener_costs,
+        zones,
+    }
+}
+
+fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeInfo) -> NodeStatus {
+    let (serve_only, condition) = (seen.directory.serve_only.contains_key(&id), seen.conditions.get(&id));
+    let error = match seen.reports.get(&id) {
+        Some(Ok(_)) => String::new(),
+        Some(Err(error)) => error.clone(),
+        None if serve_only && condition.is_some() => String::new(),
+        None if serve_only => "no answer".to_owned(),
+        None => "not queried".to_owned(),
+    };
+    let catalog = seen.catalogs.get(&id).filter(|_| error.is_empty()).copied().unwrap_or_default();
+    let flaws = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, id));
+    NodeStatus {
+        node_id: id,
+        address: info.address.clone(),
+        error,
+        leads: count(shards, |shard| shard.leader == id),
+        replicas: count(shards, |shard| is_on(shard, id)),
+        feature_level: info.feature_level,
+        catalog_shards_behind: catalog.shards_behind,
+        catalog_lag_entries: catalog.entries,
+        zone: info.zone.clone(),
+        cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
+        load: load_of(id, shards),
+        flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
+        cpu_micros: condition.map_or(0, |condition| condition.cpu_micros),
+        links: seen.reports.get(&id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
+        calls: condition.into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
+        scores_per_second: condition.and_then(|own| own.scores_per_second),
+        serve_only,
+    }
+}
+
+/// Number of shards with fewer working replicas than required, as reported by their leaders. The directory counts as
+/// one.
+pub fn under_replicated(directory: &Directory, replication_factor: u32, reports: &Reports, stuck: &Stuck) -> usize {
+    let shards = directory.replicas.iter().map(|(shard, here)| (shard.group(), here.target.clone()));
+    let groups = shards.chain([(GroupId::DIRECTORY, Vec::new())]);
+    let status = |(group, target)| group_status(group, target, replication_factor, reports, stuck);
+    groups.map(status).filter(|status| status.under_replicated).count()
+}
+
+/// Number of zones whose loss would stop a shard or the directory, as reported by their leaders.
+pub fn critical_zones(directory: &Directory, reports: &Reports, stuck: &Stuck) -> usize {
+    let status = |group| group_status(group, Vec::new(), 0, reports, stuck);
+    let shards: Vec<ShardStatus> = directory.replicas.keys().map(|shard| status(shard.group())).collect();
+    zones::critical(&zones::of(directory, &shards, &status(GroupId::DIRECTORY)))
+}
+
+fn cordon(cordon: andante_cluster::directory::Cordon) -> v1::Cordon {
+    let andante_cluster::directory::Cordon { owner, reason, until_ms, operation_id, maintenance } = cordon;
+    v1::Cordon { owner, reason, until_ms, operation_id, maintenance }
+}
+
+fn recent_calls(calls: &andante_base::records::RecentCalls) -> v1::RecentCalls {
+    let andante_base::records::RecentCalls { method, window_ms, count, failed, p50_micros, p99_micros } = calls.clone();
+    v1::RecentCalls { method, window_ms, count, failed, p50_micros, p99_micros }
+}
+
+fn link(link: &LinkReport) -> v1::Link {
+    v1::Link { node_id: link.node_id, up: link.up, via_node_id: link.via }
+}
+
+/// Load of a node by its shards; `None`: the load of one of them is unknown.
+fn load_of(node: NodeId, shards: &[ShardStatus]) -> Option<v1::Load> {
+    let mut sum = v1::Load::default();
+    for shard in shards.iter().filter(|shard| is_on(shard, node)) {
+        let load = shard.load?;
+        sum.bytes += load.bytes;
+        if shard.leader == node {
+            sum.candidates_per_second += load.candidates_per_second;
+            sum.writes_per_second += load.writes_per_second;
+            sum.leader_work_per_second += load.leader_work_per_second;
+        }
+    }
+    Some(sum)
+}
+
+/// Whether a shard has a replica on a node. Without a leader's report the target nodes count.
+fn is_on(shard: &ShardStatus, node: NodeId) -> bool {
+    match shard.leader {
+        0 => shard.target.contains(&node),
+        _ => shard.replicas.iter().any(|replica| replica.node_id == node),
+    }
+}
+
+fn count(shards: &[ShardStatus], is: impl Fn(&ShardStatus) -> bool) -> u32 {
+    shards.iter().filter(|shard| is(shard)).count() as u32
+}
+
+/// Status of one group, as reported by its leader.
+fn group_status(
+    group: GroupId,
+    target: Vec<NodeId>,
+    replication_factor: u32,
+    reports: &Reports,
+    stuck: &Stuck,
+) -> ShardStatus {
+    let shard = group.shard().map_or(0, |shard| shard.0);
+    let leaders = reports.iter().filter_map(|(id, report)| {
+        let report = report.as_ref().ok()?.groups.iter().find(|report| report.group == group.0)?;
+        Some((*id, report, report.leader.as_ref()?))
+    });
+    // A deposed leader may still report itself: the highest term wins.
+    let Some((leader, report, led)) = leaders.max_by_key(|(_, report, _)| report.term) else {
+        let probe_error = "no leader is known".to_owned();
+        return ShardStatus { shard, target, probe_error, under_replicated: true, ..Default::default() };
+    };
+    let replicas = replicas(leader, report, led, stuck);
+    let required = replication_factor.max(target.len() as u32);
+    // The second of two nodes only copies: with a vote it could stop the first one.
+    let counts = |replica: &&ReplicaStatus| (replica.voter || replication_factor == 2) && is_in_step(replica);
+    let working = replicas.iter().filter(counts).count() as u32;
+    ShardStatus {
+        shard,
+        leader,
+        term: report.term,
+        last_log: report.last_log,
+        replicas,
+        target,
+        probe_micros: led.probe_micros,
+        probe_error: led.probe_error.clone(),
+        under_replicated: working < required,
+        operation_id: 0,
+        load: led.load.map(|load| v1::Load {
+            candidates_per_second: load.reads_per_s,
+            writes_per_second: load.writes_per_s,
+            bytes: load.bytes,
+            leader_work_per_second: load.work_per_s(),
+        }),
+    }
+}
+
+fn replicas(leader: NodeId, report: &GroupReport, led: &LeaderReport, stuck: &Stuck) -> Vec<ReplicaStatus> {
+    let replica = |node_id: NodeId, voter: bool| {
+        if node_id == leader {
+            return ReplicaStatus { node_id, voter, lag_entries: 0, follows: true, stuck: false };
+        }
+        let follower = led.followers.iter().find(|follower| follower.node_id == node_id);
+        let answers = follower.is_some_and(|follower| follower.heard_ms_ago <= FOLLOWS_WITHIN_MS);
+        let is_stuck = answers && stuck.contains(&(GroupId(report.group), node_id));
+        ReplicaStatus {
+            node_id,
+            voter,
+            lag_entries: report.last_log.saturating_sub(follower.map_or(0, |follower| follower.matched)),
+            follows: answers && !is_stuck,
+            stuck: is_stuck,
+        }
+    };
+    let learners = led.learners.iter().filter(|id| !led.voters.contains(id));
+    led.voters.iter().map(|id| replica(*id, true)).chain(learners.map(|id| replica(*id, false))).collect()
+}
+
+/// Whether a replica could take the place of another one at once.
+fn is_in_step(replica: &ReplicaStatus) -> bool {
+    replica.follows && replica.lag_entries <= LAG_ENTRIES_MAX
+}
+
+/// How many voters of a group may fail, in the worst case, while an up-to-date majority remains.
+fn survives(shard: &ShardStatus) -> u32 {
+    let voters: Vec<_> = shard.replicas.iter().filter(|replica| replica.voter).collect();
+    let up_to_date = voters.iter().filter(|replica| is_in_step(replica)).count();
+    up_to_date.saturating_sub(voters.len() / 2 + 1) as u32
+}
+
+/// The health, and a sentence that explains it.
+fn verdict(
+    seen: &Seen<'_>,
+    nodes: &[NodeStatus],
+    shards: &[ShardStatus],
+    root: &ShardStatus,
+    survives: u32,
+) -> (ClusterHealth, String) {
+    let unavailable: Vec<&ShardStatus> = shards.iter().filter(|shard| !shard.probe_error.is_empty()).collect();
+    let tolerance = match survives {
+        0 => "survives no further failure".to_owned(),
+        1 => "survives 1 more failure".to_owned(),
+        more => format!("survives {more} more failures"),
+    };
+    if !unavailable.is_empty() {
+        let first = unavailable[0];
+        let why = &first.probe_error;
+        let text =
+            format!("{} of {} shards do not answer (shard {}: {why})", unavailable.len(), shards.len(), first.shard);
+        return (ClusterHealth::Unavailable, text);
+    }
+    if !root.probe_error.is_empty() {
+        let text = format!("every shard answers, but the directory does not ({})", root.probe_error);
+        return (ClusterHealth::Unavailable, text);
+    }
+    let flaws = flaws(seen, nodes, shards, root);
+    if flaws.is_empty() {
+        let all =
+            if shards.len() == 1 { "the shard answers".into() } else { format!("all {} shards answer", shards.len()) };
+        return (ClusterHealth::Healthy, format!("{all}; {tolerance}"));
+    }
+    (ClusterHealth::Degraded, format!("every shard answers, but {}; {tolerance}", flaws.join(", ")))
+}
+
+/// What is wrong although every shard answers, as parts of a sentence.
+fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &ShardStatus) -> Vec<String> {
+    let mut flaws = Vec::new();
+    let diverged = differences(seen.conditions).len();
+    if diverged > 0 {
+        flaws.push(format!("the replicas of {} have different data", count_of(diverged, "shard", "shards")));
+    }
+    if !seen.is_current {
+        flaws.push("this node's copy of the directory may be out of date".to_owned());
+    }
+    let list = |is: &dyn Fn(&NodeStatus) -> bool| -> Option<String> {
+        let ids: Vec<String> = nodes.iter().filter(|node| is(node)).map(|node| node.node_id.to_string()).collect();
+        (!ids.is_empty()).then(|| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", ")))
+    };
+    if let Some(down) = list(&|node| !node.error.is_empty()) {
+        flaws.push(format!("{down} {} not answer", if down.starts_with("nodes") { "do" } else { "does" }));
+    }
+    match network::broken_links(seen.reports, |_| true).len() {
+        0 => {}
+        broken => flaws.push(count_of(broken, "link between nodes is broken", "links between nodes are broken")),
+    }
+    let behind = match (shards.iter().filter(|shard| shard.under_replicated).count(), root.under_replicated) {
+        (0, false) => None,
+        (0, true) => Some("the directory is".to_owned()),
+        (behind, false) => Some(count_of(behind, "shard is", "shards are")),
+        (behind, true) => Some(format!("{} and the directory are", count_of(behind, "shard", "shards"))),
+    };
+    flaws.extend(behind.map(|behind| format!("{behind} under-replicated")));
+    let moving = seen.directory.replicas.values().filter(|replicas| !replicas.settled()).count();
+    if moving > 0 {
+        flaws.push(count_of(moving, "shard is moving", "shards are moving"));
+    }
+    let lagging = nodes.iter().filter(|node| node.catalog_shards_behind > 0).count();
+    if lagging > 0 {
+        flaws.push(format!("the catalog of {} behind", count_of(lagging, "node is", "nodes is")));
+    }
+    let ailing = |ailment: Ailment| Some(ailment.of_nodes(&list(&|node| ailment.is_of(seen, node.node_id))?));
+    flaws.extend(Ailment::ALL.into_iter().filter_map(ailing));
+    if seen.conditions.values().any(|condition| !condition.refused_copies.is_empty()) {
+        flaws.push("a node that was started from copied data was refused".to_owned());
+    }
+    match certificates::remarks(seen, Expiry::Past).len() {
+        0 => {}
+        expired => flaws.push(count_of(expired, "certificate has expired", "certificates have expired")),
+    }
+    if seen.is_restoring() {
+        flaws.push("the campaigns are being restored".to_owned());
+    }
+    if !seen.overdue_backups.is_empty() {
+        flaws.push("a backup is overdue".to_owned());
+    }
+    flaws
+}
+
+/// A number with the singular or plural form of its noun, such as "1 shard" or "3 shards".
+pub(crate) fn count_of(count: usize, one: &str, more: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { more })
+}
+
+#[cfg(test)]
+mod tests;
