@@ -1,26 +1,24 @@
-//! The command line and the web console. `commands` may import `console`, and both may import `shared`.
+//! The command line. It shares its parsers and its wording with the web console, through `andante-frontend`.
 
 mod commands;
-mod console;
 #[cfg(test)]
 mod examples;
 mod groups;
-mod shared;
 mod units;
+#[cfg(test)]
+mod wording_tests;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
+use andante_frontend::{failure::Failure, output::Output, version, wording::Wording};
 use andante_server::feature::FEATURE_LEVEL;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-pub use self::shared::exit_code;
-use self::{
-    commands::{
-        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast,
-        ingest, lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
-    },
-    shared::{failure::Failure, output::Output, version, wording::Wording},
+use self::commands::{
+    access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast,
+    ingest, lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
 };
+pub use andante_frontend::exit_code;
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
 #[derive(Debug, Parser)]
@@ -160,6 +158,7 @@ enum Command {
 
 /// Parses the process's arguments and runs the command. `commit` is the one from which the program was built, or empty.
 pub fn main(commit: &'static str) -> ExitCode {
+    andante_frontend::look::fit_tables_to_terminal();
     andante_files::sheet::run_if_child().unwrap_or_else(|| run(std::env::args_os(), commit))
 }
 
@@ -173,7 +172,20 @@ pub fn command(commit: &str) -> clap::Command {
     groups::apply(Cli::command()).version(&*version.leak())
 }
 
-#[cfg(test)]
+/// Checks a command line without running it. The console's tests use this for the commands that its pages show.
+///
+/// # Errors
+/// The command line is invalid.
+pub fn check(args: impl IntoIterator<Item = OsString>) -> Result<(), clap::Error> {
+    parse(args).map(drop)
+}
+
+/// The request that a command line would send, if it is a valid `andante score`.
+pub fn score_request(args: impl IntoIterator<Item = OsString>) -> Option<andante_api::v1::ScoreRequest> {
+    let Command::Score(args) = parse(args).ok()?.0.command else { return None };
+    args.request().ok()
+}
+
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
     parse_as(Cli::command(), args)
 }

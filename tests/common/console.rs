@@ -58,7 +58,7 @@ pub(crate) fn routes() -> BTreeSet<(&'static str, String)> {
         }
     }
     let mut routes = BTreeSet::new();
-    collect(&repository("src/cli/console"), &mut routes);
+    collect(&repository("src/console"), &mut routes);
     assert!(routes.len() > 15, "the routes have moved: {routes:?}");
     routes
 }

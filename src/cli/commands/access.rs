@@ -8,21 +8,20 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{
-    Subcommand, ValueEnum as _,
-    builder::{EnumValueParser, PossibleValue, TypedValueParser},
-};
-use serde::Serialize;
-
-use crate::shared::{
+use andante_api::v1::{self, Role};
+use andante_client::Authority;
+use andante_frontend::{
     connect::Common,
     failure::{Failure, REFUSED},
     json, look,
     output::Output,
     time,
 };
-use andante_api::v1::{self, Role};
-use andante_client::Authority;
+use clap::{
+    Subcommand, ValueEnum as _,
+    builder::{EnumValueParser, PossibleValue, TypedValueParser},
+};
+use serde::Serialize;
 
 /// Manage access tokens, join tokens, the certificate authority and signing keys.
 #[derive(Debug, clap::Args)]
@@ -109,7 +108,7 @@ struct Create {
     ttl: Option<u64>,
     /// Limit the token to the campaigns of this owner. Repeat the option for several owners. The roles can then only be
     /// campaign and reader. By default the token covers all owners.
-    #[arg(long = "owner", value_name = "OWNER", value_parser = crate::shared::typed::filter)]
+    #[arg(long = "owner", value_name = "OWNER", value_parser = andante_frontend::typed::filter)]
     owners: Vec<String>,
     #[command(flatten)]
     common: Common,

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use crate::shared::{
+use andante_api::v1::{ClusterPeriod, GetActivityResponse, PeriodCalls};
+use andante_frontend::{
     activity::{NODE_COLUMNS, gaps, node},
     connect::Common,
     look::{align_right, in_line, table},
     output::Output,
     time,
 };
-use andante_api::v1::{ClusterPeriod, GetActivityResponse, PeriodCalls};
 
 /// The time that one row of the table of calls covers.
 const ROW_MS: u64 = 300_000;

@@ -4,8 +4,7 @@ use std::process::ExitCode;
 
 use andante_api::v1::{BookAdjustmentRequest, GetOwnerRequest, GetReportRequest, ListCampaignsRequest};
 use andante_client::{CallError, Client};
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     look::{in_line, money},
     output::Output,

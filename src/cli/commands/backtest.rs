@@ -7,15 +7,14 @@ use std::{
 };
 
 use andante_files::value;
-use anyhow::{Context as _, anyhow};
-use comfy_table::CellAlignment;
-use serde_json::json;
-
-use crate::shared::look;
+use andante_frontend::look;
 use andante_tools::{
     backtest::{self, BacktestError, KnownWeek, Options, PolicyName, Report, Times, costs},
     trace::{self, Format},
 };
+use anyhow::{Context as _, anyhow};
+use comfy_table::CellAlignment;
+use serde_json::json;
 
 const EXAMPLES: &str = "Examples:
   andante backtest --trace trace.csv --budget-fraction 0.125

@@ -6,19 +6,19 @@ use std::{
     process::ExitCode,
 };
 
+use andante_backup::{self as backup, BackupError, LaterSpend, Manifest, ReadShard, Restored};
 use andante_cluster::env::Env;
-use clap::Subcommand;
-use serde::Serialize;
-
-use super::backup_schedule;
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE},
     look::{bar, counted, money},
     output::Output,
     time, typed,
 };
-use andante_backup::{self as backup, BackupError, LaterSpend, Manifest, ReadShard, Restored};
+use clap::Subcommand;
+use serde::Serialize;
+
+use super::backup_schedule;
 
 /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
 #[derive(Debug, clap::Args)]
@@ -134,20 +134,6 @@ impl Args {
             Command::Restore(args) => args.common.json,
             Command::Scheduled(command) => command.json(),
         }
-    }
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        let exit = match error {
-            BackupError::Call(error) => return error.into(),
-            BackupError::Occupied { .. } | BackupError::Newer(_) => REFUSED,
-            BackupError::Offline(error) => return error.into(),
-            BackupError::Missing(_) => NOT_FOUND,
-            BackupError::Broken { .. } => UNAVAILABLE,
-            BackupError::Damaged(_) | BackupError::Several { .. } | BackupError::Io { .. } => FAILED,
-        };
-        Failure::new(exit, error.to_string())
     }
 }
 

@@ -2,20 +2,19 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use clap::{Subcommand, ValueEnum};
-use serde::Serialize;
-
-use crate::shared::{
+use andante_backup::{
+    self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, TargetError, end_schedule,
+};
+use andante_frontend::{
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, STANDING_BY, UNAVAILABLE, USAGE},
     look::{bar, counted, table},
     output::Output,
     time, typed,
 };
-use andante_backup::{
-    self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, TargetError, end_schedule,
-};
 use andante_store::{BucketOptions, StoreError, Target};
+use clap::{Subcommand, ValueEnum};
+use serde::Serialize;
 
 /// The shortest interval between backups. A scheduler reports to the cluster only once a minute.
 const EVERY_MIN_MS: u64 = 60_000;
@@ -195,31 +194,6 @@ impl TargetArgs {
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let variables = variables.collect();
         Ok(Target::new(&target, &BucketOptions { endpoint, region, bucket_in_host, credentials, variables })?)
-    }
-}
-
-impl From<StoreError> for Failure {
-    fn from(error: StoreError) -> Self {
-        let exit = match error {
-            StoreError::Invalid(_) => USAGE,
-            StoreError::Refused { .. } => REFUSED,
-            StoreError::Unavailable { .. } => UNAVAILABLE,
-            StoreError::Io { .. } => FAILED,
-        };
-        Failure::new(exit, error.to_string())
-    }
-}
-
-impl From<TargetError> for Failure {
-    fn from(error: TargetError) -> Self {
-        let exit = match error {
-            TargetError::Backup(error) => return error.into(),
-            TargetError::Store(error) => return error.into(),
-            TargetError::NoSuchBackup(_) | TargetError::NoSchedule { .. } => NOT_FOUND,
-            TargetError::Busy(_) => REFUSED,
-            TargetError::Differs(_) | TargetError::Gone(_) => FAILED,
-        };
-        Failure::new(exit, error.to_string())
     }
 }
 

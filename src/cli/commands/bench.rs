@@ -4,14 +4,13 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::value;
+use andante_frontend::{connect::Reach, failure::Failure, look::bar, output::Output, typed};
 use andante_server::feature;
 use andante_tools::{
     bench::{self, Mix, Options, Progress},
     load::{Flow, Lists},
 };
 use anyhow::Context as _;
-
-use crate::shared::{connect::Reach, failure::Failure, look::bar, output::Output, typed};
 
 const EXAMPLES: &str = "Examples:
   andante bench --slate-length 10 --rate 1000 --seconds 30

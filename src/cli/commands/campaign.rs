@@ -13,12 +13,11 @@ mod watch;
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
-
-use self::state::Verb;
-pub(super) use self::update::Edit;
-use super::spec_args::{Settings, SpecArgs};
-use crate::shared::{
+use andante_api::{
+    settings::{Kind, SETTINGS, Setting},
+    v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState},
+};
+use andante_frontend::{
     campaign::{
         file,
         list::{explanation, pace},
@@ -34,11 +33,12 @@ use crate::shared::{
     typed,
     wording::Wording,
 };
-use andante_api::{
-    settings::{Kind, SETTINGS, Setting},
-    v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState},
-};
 use andante_server::words;
+use clap::Subcommand;
+
+use self::state::Verb;
+pub(super) use self::update::Edit;
+use super::spec_args::{Settings, SpecArgs};
 
 /// Track ids that are shown of a campaign's up to 500.
 const TRACKS_SHOWN: usize = 5;
@@ -248,11 +248,11 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
         }
         (None, _) => {}
     }
-    let request_id = args.request_id.unwrap_or_else(crate::shared::connect::new_request_id);
+    let request_id = args.request_id.unwrap_or_else(andante_frontend::connect::new_request_id);
     output.note(format_args!("request id {request_id}"));
     let client = args.common.client()?;
     if spec.owner.is_empty() {
-        spec.owner = crate::shared::campaign::import::only_owner(&client).await?;
+        spec.owner = andante_frontend::campaign::import::only_owner(&client).await?;
     }
     let request = v1::CreateCampaignRequest { request_id, spec: Some(spec.clone()) };
     say_notes(&client, &settings, output).await?;
@@ -351,7 +351,7 @@ fn describe(campaign: &Campaign) -> String {
     let v1::Ledger { released, expired, refused_closed, late_reserve_micros, billed_late, unfunded, held_out, .. } =
         ledger;
     let (has_money, mut reversed) =
-        (!crate::shared::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
+        (!andante_frontend::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
     if has_money {
         let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
         reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));

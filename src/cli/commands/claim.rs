@@ -6,16 +6,6 @@ use std::{
     process::ExitCode,
 };
 
-use super::score::view;
-use crate::shared::{
-    connect::{Common, new_request_id},
-    failure::{Failure, REFUSED, UNAVAILABLE},
-    input::read_bounded,
-    json,
-    look::in_line,
-    output::Output,
-    typed,
-};
 use andante_api::{
     json::token_from_text,
     v1::{ClaimRequest, ClaimResponse, ClaimResult, ClaimStatus},
@@ -24,6 +14,17 @@ use andante_files::{
     json::{Document, Node},
     value,
 };
+use andante_frontend::{
+    connect::{Common, new_request_id},
+    failure::{Failure, REFUSED, UNAVAILABLE},
+    input::read_bounded,
+    json,
+    look::in_line,
+    output::Output,
+    typed,
+};
+
+use super::score::view;
 
 /// The largest input. It leaves room for the decisions of `andante score --explain`.
 const FILE_BYTES_MAX: u64 = 16 << 20;

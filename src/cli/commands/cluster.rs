@@ -2,16 +2,16 @@
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
-
-use super::{activity, cluster_settings, operation, recover, status, upgrade};
-use crate::shared::{
+use andante_api::v1::{self, OperationKind};
+use andante_frontend::{
     connect::Common,
     failure::Failure,
     operation::{DIRECTORY, shard_or_directory},
     output::Output,
 };
-use andante_api::v1::{self, OperationKind};
+use clap::Subcommand;
+
+use super::{activity, cluster_settings, operation, recover, status, upgrade};
 
 /// Inspect the cluster, move shards and maintain nodes.
 #[derive(Debug, clap::Args)]

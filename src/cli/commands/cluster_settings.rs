@@ -2,11 +2,10 @@
 
 use std::process::ExitCode;
 
-use serde::Serialize;
-
-use crate::shared::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_api::v1;
+use andante_frontend::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_server::settings::{BySurface, ClusterSetting, ClusterSettings, Currency, Kind, Value};
+use serde::Serialize;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -2,10 +2,9 @@
 
 use std::process::ExitCode;
 
+use andante_frontend::output::Output;
 use clap::CommandFactory;
 use clap_complete::Shell;
-
-use crate::shared::output::Output;
 
 /// Print a completion script for a shell.
 #[derive(Debug, clap::Args)]

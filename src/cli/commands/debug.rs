@@ -6,10 +6,9 @@ mod redact;
 use std::{path::PathBuf, process::ExitCode};
 
 use andante_cluster::env::Env;
-use clap::Subcommand;
-
-use crate::shared::output::Output;
+use andante_frontend::output::Output;
 use andante_server::node::{StoredShard, stored_digests};
+use clap::Subcommand;
 
 /// Collect what a bug report needs, or inspect the data of a stopped node.
 #[derive(Debug, clap::Args)]

@@ -11,16 +11,14 @@ use std::{
 };
 
 use andante_cluster::env::Env;
+use andante_console::{self as console, Protection};
+use andante_frontend::{look::bar, output::Output};
+use andante_tools::demo::{self, Options, Progress, Showcase, ShowcaseOptions};
 use anyhow::Context;
 use futures::FutureExt as _;
 use indicatif::ProgressBar;
 
 use super::{node::stop_signal, progress::write_lines};
-use crate::{
-    console::{self, Protection},
-    shared::{look::bar, output::Output},
-};
-use andante_tools::demo::{self, Options, Progress, Showcase, ShowcaseOptions};
 
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);

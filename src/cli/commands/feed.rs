@@ -12,12 +12,12 @@ mod values;
 
 use std::{process::ExitCode, time::Duration};
 
+use andante_frontend::connect::Common;
 use clap::Subcommand;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::node::signal;
-use crate::shared::connect::Common;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -8,11 +8,7 @@ use andante_api::v1::{
     ForecastCampaignsRequest, ForecastCampaignsResponse, OptInList, PlannedOptIn, SuggestTracksRequest,
 };
 use andante_client::Client;
-use clap::Subcommand;
-use indicatif::ProgressBar;
-
-use super::{campaign::Edit, spec_args::SpecArgs};
-use crate::shared::{
+use andante_frontend::{
     campaign::{
         file,
         import::{Checked, Options, only_owner},
@@ -27,6 +23,10 @@ use crate::shared::{
     time, typed,
     wording::Wording,
 };
+use clap::Subcommand;
+use indicatif::ProgressBar;
+
+use super::{campaign::Edit, spec_args::SpecArgs};
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -13,18 +13,18 @@ use std::{
     time::Duration,
 };
 
-use andante_ingest::{IngestError, IngestOptions, ScanOptions, Source, ingest};
-use tokio_util::sync::CancellationToken;
-
-use self::{mapping::MappingArgs, view::View};
-use super::{backup_schedule::TargetArgs, feed::until_forced_to_end};
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     exit_code::PARTLY_DONE,
     failure::{Failure, INTERRUPTED, REFUSED, UNAVAILABLE},
     output::Output,
     time, typed,
 };
+use andante_ingest::{IngestError, IngestOptions, ScanOptions, Source, ingest};
+use tokio_util::sync::CancellationToken;
+
+use self::{mapping::MappingArgs, view::View};
+use super::{backup_schedule::TargetArgs, feed::until_forced_to_end};
 
 /// The time for the rows that are under way after a signal. Kubernetes kills a process after 30 seconds by default.
 const GRACE: Duration = Duration::from_secs(25);
@@ -96,18 +96,6 @@ fn pattern(typed: &str) -> Result<String, &'static str> {
         return Err("a pattern matches the name of a file without its folder, and only * has a special meaning");
     }
     Ok(typed.to_owned())
-}
-
-impl From<IngestError> for Failure {
-    fn from(error: IngestError) -> Self {
-        match error {
-            IngestError::Cluster(error) => error.into(),
-            IngestError::Store(error) => error.into(),
-            IngestError::Unreadable(why) => Failure::usage(why),
-            IngestError::State(why) => Failure::new(REFUSED, why),
-            IngestError::GaveUp(_) => Failure::new(UNAVAILABLE, error.to_string()),
-        }
-    }
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use crate::shared::{
+use andante_api::v1::{GetLiftRequest, GetLiftResponse};
+use andante_frontend::{
     connect::Common,
     lift::Account,
     look::{self, bar, in_line},
     output::Output,
     typed,
 };
-use andante_api::v1::{GetLiftRequest, GetLiftResponse};
 
 /// Options of `andante lift`.
 #[derive(Debug, clap::Args)]
@@ -71,8 +71,8 @@ fn owner_hint(lift: &GetLiftResponse, owner: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared::lift::HOW_TO_START;
     use andante_api::v1::{LiftEstimate, LiftGroup};
+    use andante_frontend::lift::HOW_TO_START;
 
     fn lift(estimate: Option<[f64; 3]>) -> GetLiftResponse {
         let price = |streams: f64| (streams > 0.0).then(|| 40e6 / streams);

@@ -8,16 +8,7 @@ use std::{
 };
 
 use andante_files::{text, value};
-use andante_tools::{
-    backtest::KnownWeek,
-    market::{
-        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
-        Reports, SHEET_CAMPAIGNS_MAX,
-    },
-};
-use comfy_table::CellAlignment;
-
-use crate::shared::{
+use andante_frontend::{
     campaign::{file, sheet::Reading},
     connect::Common,
     failure::Failure,
@@ -26,6 +17,14 @@ use crate::shared::{
     output::Output,
     time, typed,
 };
+use andante_tools::{
+    backtest::KnownWeek,
+    market::{
+        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
+        Reports, SHEET_CAMPAIGNS_MAX,
+    },
+};
+use comfy_table::CellAlignment;
 
 /// The largest sheet of campaigns.
 const SHEET_BYTES_MAX: u64 = 256 << 20;

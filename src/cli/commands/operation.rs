@@ -9,10 +9,10 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Subcommand;
-
-use self::{change::Trial, follow::follow};
-use crate::shared::{
+use andante_api::v1::{self, OperationKind, OperationState};
+use andante_client::CallError;
+use andante_files::value;
+use andante_frontend::{
     connect::{Common, new_request_id},
     failure::{Failure, REFUSED},
     input::read_bounded,
@@ -25,9 +25,9 @@ use crate::shared::{
     output::Output,
     time, typed,
 };
-use andante_api::v1::{self, OperationKind, OperationState};
-use andante_client::CallError;
-use andante_files::value;
+use clap::Subcommand;
+
+use self::{change::Trial, follow::follow};
 
 /// Largest file with a plan.
 const PLAN_BYTES_MAX: u64 = 1 << 20;

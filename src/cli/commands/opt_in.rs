@@ -7,9 +7,8 @@ mod show;
 use std::process::ExitCode;
 
 use andante_api::v1::SelectionAction;
+use andante_frontend::output::Output;
 use clap::Subcommand;
-
-use crate::shared::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -2,9 +2,12 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use serde::Serialize;
-
-use crate::shared::{
+use andante_api::{
+    json::token_from_text,
+    v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
+};
+use andante_files::value;
+use andante_frontend::{
     connect::Common,
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
     input::refused,
@@ -13,12 +16,8 @@ use crate::shared::{
     output::Output,
     typed,
 };
-use andante_api::{
-    json::token_from_text,
-    v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
-};
-use andante_files::value;
 use andante_ingest::{needs_length, read_outcomes};
+use serde::Serialize;
 
 /// Shorter streams are rare: perhaps their length was told in seconds.
 const SHORT_MS: u64 = 1_000;

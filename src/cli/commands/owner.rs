@@ -5,9 +5,7 @@ use std::process::ExitCode;
 use andante_api::v1::{self, Owner};
 use andante_client::Client;
 use andante_files::value::money_text;
-use clap::Subcommand;
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::Failure,
     look::{self, counted, in_line},
@@ -15,6 +13,7 @@ use crate::shared::{
     terms::{self, TERMS, Term},
     typed,
 };
+use clap::Subcommand;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

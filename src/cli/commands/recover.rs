@@ -2,21 +2,20 @@
 
 use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
 
+use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
 use andante_cluster::{
     env::Env,
     host::offline::{self, OfflineError},
 };
-use comfy_table::Table;
-use serde::Serialize;
-use tokio::task::spawn_blocking;
-
-use crate::shared::{
+use andante_frontend::{
     failure::{FAILED, Failure, NOT_FOUND, REFUSED},
     look::{bar, counted, money, table},
     output::Output,
     time,
 };
-use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
+use comfy_table::Table;
+use serde::Serialize;
+use tokio::task::spawn_blocking;
 
 /// How many of the campaigns with the most money held back are listed. `recovered.json` lists all of them.
 const SHOWN_MAX: usize = 10;
@@ -70,33 +69,6 @@ fn lost_at(text: &str) -> Result<u64, String> {
         return Err(format!("{} is in the future. Give the time when the lost nodes stopped", time::show(at_ms)));
     }
     Ok(at_ms)
-}
-
-impl From<OfflineError> for Failure {
-    fn from(error: OfflineError) -> Self {
-        let exit = match error {
-            OfflineError::NoNode(_) => NOT_FOUND,
-            OfflineError::Failed { .. } => FAILED,
-            OfflineError::Running(_)
-            | OfflineError::NotJoined(_)
-            | OfflineError::ServeOnly(_)
-            | OfflineError::OtherCluster(_)
-            | OfflineError::SameNode { .. }
-            | OfflineError::NotGiven(_)
-            | OfflineError::Removed(_) => REFUSED,
-        };
-        Failure::new(exit, error.to_string())
-    }
-}
-
-impl From<RecoverError> for Failure {
-    fn from(error: RecoverError) -> Self {
-        match error {
-            RecoverError::Offline(error) => error.into(),
-            RecoverError::NotNeeded(_) | RecoverError::Forked(_) => Failure::new(REFUSED, error.to_string()),
-            RecoverError::Shard { .. } => Failure::new(FAILED, error.to_string()),
-        }
-    }
 }
 
 /// The result of the command.

@@ -8,18 +8,18 @@ use std::{
 };
 
 use andante_cluster::env::{Rng, SystemRng};
+use andante_frontend::{connect::Reach, failure::Failure, look::bar, output::Output};
+use andante_tools::{
+    replay::{self, Options, Progress, Record},
+    trace::{self, Format},
+    verify::{MeteredClient, Timeouts},
+};
 use anyhow::Context;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::progress::write_lines;
-use crate::shared::{connect::Reach, failure::Failure, look::bar, output::Output};
-use andante_tools::{
-    replay::{self, Options, Progress, Record},
-    trace::{self, Format},
-    verify::{MeteredClient, Timeouts},
-};
 
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);

@@ -5,8 +5,7 @@ mod view;
 use std::{io::Cursor, process::ExitCode};
 
 use andante_api::v1::{GetReportRequest, ReportDimension};
-
-use crate::shared::{
+use andante_frontend::{
     audience,
     campaign::sheet::cell::Dialect,
     connect::Common,

@@ -4,10 +4,10 @@ mod tokens;
 
 use std::{mem::discriminant, path::PathBuf, process::ExitCode};
 
-use serde::Serialize;
-
-use self::tokens::Token;
-use crate::shared::{
+use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1::ReversalStatus};
+use andante_client::{Client, Reversed};
+use andante_files::value;
+use andante_frontend::{
     connect::Common,
     exit_code::{self, PARTLY_DONE},
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
@@ -15,10 +15,10 @@ use crate::shared::{
     look::{self, bar, counted, in_line, money},
     output::Output,
 };
-use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1::ReversalStatus};
-use andante_client::{Client, Reversed};
-use andante_files::value;
 use andante_ingest::Play;
+use serde::Serialize;
+
+use self::tokens::Token;
 
 /// How many line numbers or token numbers a row of the table lists. `--json` has the result of every token.
 const PLACES_SHOWN: usize = 5;

@@ -4,7 +4,9 @@ pub(super) mod view;
 
 use std::{mem::take, path::PathBuf, process::ExitCode};
 
-use crate::shared::{
+use andante_api::v1::ScoreRequest;
+use andante_files::{json::Document, value};
+use andante_frontend::{
     connect::Common,
     failure::Failure,
     input::read_bounded,
@@ -14,8 +16,6 @@ use crate::shared::{
     typed,
     wording::Wording,
 };
-use andante_api::v1::ScoreRequest;
-use andante_files::{json::Document, value};
 
 /// Largest request file.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -2,11 +2,10 @@
 
 use std::process::ExitCode;
 
-use andante_cluster::env::{Clock as _, SystemClock};
-use clap::Subcommand;
-
-use crate::shared::{connect::Common, output::Output, time, version};
 use andante_api::v1;
+use andante_cluster::env::{Clock as _, SystemClock};
+use andante_frontend::{connect::Common, output::Output, time, version};
+use clap::Subcommand;
 
 /// Show a node's version, cluster and limits, or confirm its clock.
 #[derive(Debug, clap::Args)]

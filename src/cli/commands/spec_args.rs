@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
 use andante_files::value;
-
-use crate::shared::{
+use andante_frontend::{
     campaign::{
         file::{self, tidy},
         sheet::{Findings, Reading, read_time},
@@ -14,7 +14,6 @@ use crate::shared::{
     time, typed,
     wording::FileNames,
 };
-use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
 
 /// Largest file of one campaign's settings: 500 tracks need some 40 KB.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
-use comfy_table::Table;
-use futures::{StreamExt as _, stream::FuturesUnordered};
-
-use crate::shared::{
+use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
+use andante_client::{CallError, Client};
+use andante_frontend::{
     connect::Common,
     failure::{DEGRADED, SHARDS_UNAVAILABLE},
     json,
@@ -14,9 +13,9 @@ use crate::shared::{
     status::{Reach, catalog, cordoned, leader, probe, remarks, replicas, with_shards},
     typed,
 };
-use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
-use andante_client::{CallError, Client};
 use andante_server::status::RECOVER;
+use comfy_table::Table;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -133,7 +132,7 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     let (nodes, shards) = (node_table(&status.nodes, false), shard_table(status, false));
     let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
     let mut costs = table(["surface", "listener cost", "limit", "effect"]);
-    costs.add_rows(status.listener_costs.iter().map(crate::shared::status::listener_cost));
+    costs.add_rows(status.listener_costs.iter().map(andante_frontend::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
     let verdict = format!("{nodes}\n{links}{shards}\n{costs}{}: {}", json::name(status.health()), status.verdict);
     status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command }| {

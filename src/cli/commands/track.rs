@@ -8,10 +8,7 @@ use std::process::ExitCode;
 
 use andante_api::v1::{self, BlockedTrack};
 use andante_client::{CallError, Client};
-use andante_server::feature::{FINISH_UPGRADE, OWNER_TERMS};
-use clap::Subcommand;
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::{Failure, NOT_FOUND, REFUSED},
     look::{self, counted, in_line},
@@ -20,6 +17,8 @@ use crate::shared::{
     titles::{self, Titles},
     typed,
 };
+use andante_server::feature::{FINISH_UPGRADE, OWNER_TERMS};
+use clap::Subcommand;
 
 /// The campaigns that are counted after a block.
 const COUNTED_MAX: u32 = 100;

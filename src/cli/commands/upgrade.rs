@@ -2,17 +2,17 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use serde::Serialize;
-use tokio::time::{Instant, sleep};
-
-use super::status;
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::{DEGRADED, Failure, NOT_FOUND},
     output::Output,
     time, typed,
 };
 use andante_server::status::why_not_stop;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::status;
 
 /// The time between two checks with `--wait`.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-
-use crate::shared::{
+use andante_api::v1::{self, AuthorityStage, AuthorityStep, ReplaceAuthorityResponse as Progress};
+use andante_client::Authority;
+use andante_frontend::{
     connect::Common,
     failure::{Failure, REFUSED, UNKNOWN_FATE},
     output::Output,
     time,
 };
-use andante_api::v1::{self, AuthorityStage, AuthorityStep, ReplaceAuthorityResponse as Progress};
-use andante_client::Authority;
+use tokio::time::{Instant, sleep};
 
 /// The time between two questions to the cluster.
 const ASK_EVERY: Duration = Duration::from_millis(250);

@@ -2,9 +2,9 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use serde::Serialize;
-
-use crate::shared::{
+use andante_api::v1::Campaign;
+use andante_client::Client;
+use andante_frontend::{
     campaign::{
         bulk::each,
         file,
@@ -17,8 +17,7 @@ use crate::shared::{
     typed,
     wording::Wording,
 };
-use andante_api::v1::Campaign;
-use andante_client::Client;
+use serde::Serialize;
 
 /// Campaigns of a page when they are chosen.
 const PAGE_SIZE: usize = 500;

@@ -1,6 +1,7 @@
 //! `andante campaign changes`.
 
-use crate::shared::{
+use andante_api::v1::{ListCampaignChangesRequest, ListCampaignChangesResponse};
+use andante_frontend::{
     campaign::changes::what,
     connect::Common,
     look::{self, counted},
@@ -8,7 +9,6 @@ use crate::shared::{
     time, typed,
     wording::Wording,
 };
-use andante_api::v1::{ListCampaignChangesRequest, ListCampaignChangesResponse};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

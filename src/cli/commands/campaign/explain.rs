@@ -4,8 +4,7 @@ use andante_api::v1::{
     CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
 };
 use andante_campaign::explain::Pace;
-
-use crate::shared::{
+use andante_frontend::{
     campaign::{condition, floor, list::pace},
     connect::Common,
     look::{self, in_line, money, percent},

@@ -5,9 +5,8 @@ use std::{
     path::PathBuf,
 };
 
-use anyhow::Context as _;
-
-use crate::shared::{
+use andante_api::v1::Campaign;
+use andante_frontend::{
     campaign::{
         exported as lines,
         list::{Filter, Pages},
@@ -18,7 +17,7 @@ use crate::shared::{
     output::Output,
     titles::{self, Titles},
 };
-use andante_api::v1::Campaign;
+use anyhow::Context as _;
 
 /// Campaigns read per page.
 const PAGE_SIZE: usize = 500;
@@ -91,7 +90,8 @@ fn write_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{commands::campaign::tests::campaign, shared::json::tests::read_campaigns};
+    use crate::commands::campaign::tests::campaign;
+    use andante_frontend::json::tests::read_campaigns;
 
     fn written(format: Format, campaigns: &[Campaign]) -> String {
         let mut written = Vec::new();

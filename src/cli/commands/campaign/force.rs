@@ -2,12 +2,11 @@
 
 use andante_api::reason;
 use andante_client::CallError;
-use tonic_types::StatusExt as _;
-
-use crate::shared::{
+use andante_frontend::{
     failure::{Failure, REFUSED},
     output::Output,
 };
+use tonic_types::StatusExt as _;
 
 /// How often the command asks. The loss can grow while a campaign runs.
 const QUESTIONS_MAX: u32 = 3;

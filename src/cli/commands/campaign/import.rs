@@ -2,8 +2,9 @@
 
 use std::{collections::HashSet, path::PathBuf, process::ExitCode};
 
-use super::warn;
-use crate::shared::{
+use andante_api::v1::{ForecastCampaignsRequest, ImportCampaignsResponse};
+use andante_client::Client;
+use andante_frontend::{
     campaign::{
         file,
         import::{Checked, Imported, Options, Remark, carry_out, only_owner},
@@ -16,8 +17,8 @@ use crate::shared::{
     output::Output,
     wording::Wording,
 };
-use andante_api::v1::{ForecastCampaignsRequest, ImportCampaignsResponse};
-use andante_client::Client;
+
+use super::warn;
 
 /// The warnings from the forecast that a dry run shows.
 const DOUBTS_SHOWN: usize = 10;
@@ -129,8 +130,8 @@ fn describe(imported: &Imported, file_lines: &[u64], wording: &Wording) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared::campaign::import::Skipped;
     use andante_api::v1::{FieldChange, ImportChange, ImportFailure};
+    use andante_frontend::campaign::import::Skipped;
 
     #[test]
     fn the_summary_tells_lines_of_the_file() {

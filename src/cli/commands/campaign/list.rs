@@ -2,11 +2,8 @@
 
 use std::collections::HashSet;
 
-use clap::builder::RangedU64ValueParser;
-use serde::Serialize;
-
-use super::standing;
-use crate::shared::{
+use andante_api::v1::{Campaign, CampaignOrder};
+use andante_frontend::{
     campaign::{
         list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
         older,
@@ -17,8 +14,11 @@ use crate::shared::{
     output::Output,
     time,
 };
-use andante_api::v1::{Campaign, CampaignOrder};
 use andante_server::feature;
+use clap::builder::RangedU64ValueParser;
+use serde::Serialize;
+
+use super::standing;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -175,8 +175,9 @@ fn table(campaigns: &[Campaign], explains: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{commands::campaign::tests::campaign, shared::campaign::list::State};
+    use crate::commands::campaign::tests::campaign;
     use andante_api::v1::{CampaignPhase, CampaignState};
+    use andante_frontend::campaign::list::State;
 
     #[test]
     fn campaigns_are_listed_in_a_table() {
@@ -202,10 +203,13 @@ mod tests {
         for phase in CampaignPhase::value_variants() {
             let word = standing(*phase, CampaignState::Active);
             let (state, checked) = State::from_str(&word, true).expect("is known").parts();
-            assert!(checked == Some(*phase) || crate::shared::json::name(state) == word, "{word}");
+            assert!(checked == Some(*phase) || andante_frontend::json::name(state) == word, "{word}");
         }
         for state in CampaignState::value_variants() {
-            assert_eq!(State::from_str(&crate::shared::json::name(state), true).map(State::parts), Ok((*state, None)));
+            assert_eq!(
+                State::from_str(&andante_frontend::json::name(state), true).map(State::parts),
+                Ok((*state, None))
+            );
         }
     }
 

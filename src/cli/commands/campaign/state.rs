@@ -2,13 +2,9 @@
 
 use std::process::ExitCode;
 
-use tonic::Code;
-
-use super::{
-    bulk::{self, Done, SELECTORS, Targets},
-    force, show, standing,
-};
-use crate::shared::{
+use andante_api::v1::{self, Campaign, CampaignState};
+use andante_client::{CallError, Client};
+use andante_frontend::{
     campaign::lock,
     connect::Common,
     failure::{Failure, NOT_FOUND, REFUSED},
@@ -16,8 +12,12 @@ use crate::shared::{
     output::Output,
     wording::Wording,
 };
-use andante_api::v1::{self, Campaign, CampaignState};
-use andante_client::{CallError, Client};
+use tonic::Code;
+
+use super::{
+    bulk::{self, Done, SELECTORS, Targets},
+    force, show, standing,
+};
 
 /// The campaigns that a question names.
 const NAMES_SHOWN: usize = 10;

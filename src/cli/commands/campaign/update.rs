@@ -4,6 +4,19 @@ mod lists;
 
 use std::process::ExitCode;
 
+use andante_api::{
+    reason,
+    v1::{self, CampaignState, FieldChange},
+};
+use andante_client::{CallError, Client};
+use andante_frontend::{
+    campaign::{bulk::each, changes, import, older, postponed},
+    connect::Common,
+    failure::{Failure, REFUSED},
+    output::Output,
+    time,
+    wording::Wording,
+};
 use tonic_types::StatusExt as _;
 
 use self::lists::{Edits, ListArgs};
@@ -12,22 +25,7 @@ use super::{
     bulk::{self, Done, Targets},
     described, say_notes, warn,
 };
-use crate::{
-    commands::spec_args::{Settings, SpecArgs},
-    shared::{
-        campaign::{bulk::each, changes, import, older, postponed},
-        connect::Common,
-        failure::{Failure, REFUSED},
-        output::Output,
-        time,
-        wording::Wording,
-    },
-};
-use andante_api::{
-    reason,
-    v1::{self, CampaignState, FieldChange},
-};
-use andante_client::{CallError, Client};
+use crate::commands::spec_args::{Settings, SpecArgs};
 
 /// Tries of a change of lists while others change the same campaign.
 const TRIES: u32 = 5;

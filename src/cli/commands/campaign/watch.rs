@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-use tonic::{Code, Streaming};
-
-use super::standing;
-use crate::shared::{
-    campaign::list::counts_plays,
-    campaign::list::explanation,
+use andante_api::v1;
+use andante_campaign::explain::Pace;
+use andante_client::Client;
+use andante_frontend::{
+    campaign::list::{counts_plays, explanation},
     connect::Common,
     look::{self, in_line},
     output::Output,
     time, typed,
 };
-use andante_api::v1;
-use andante_campaign::explain::Pace;
-use andante_client::Client;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Streaming};
+
+use super::standing;
 
 /// Time before another node is asked for the lines that one does not send any more.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);

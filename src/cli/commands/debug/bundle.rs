@@ -14,6 +14,14 @@ use std::{
 
 use andante_api::v1::{GetActivityResponse, GetClusterStatusResponse, GetServerInfoResponse, Role};
 use andante_client::Client;
+use andante_frontend::{
+    connect::Common,
+    failure::{Failure, REFUSED},
+    look::counted,
+    operation,
+    output::Output,
+    time, version,
+};
 use andante_server::{feature::FEATURE_LEVEL, settings::ClusterSettings};
 use anyhow::Context as _;
 use futures::{
@@ -25,14 +33,6 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::redact::redact;
-use crate::shared::{
-    connect::Common,
-    failure::{Failure, REFUSED},
-    look::counted,
-    operation,
-    output::Output,
-    time, version,
-};
 
 /// How many nodes are read at the same time.
 const NODES_AT_ONCE: usize = 8;

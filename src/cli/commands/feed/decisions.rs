@@ -4,6 +4,7 @@ use std::mem::take;
 
 use andante_api::v1::{BidRecord, ClaimRecord, DecisionRecord, WatchDecisionsRequest, WatchDecisionsResponse};
 use andante_client::DecisionStream;
+use andante_frontend::{connect::Common, failure::Failure, output::Output};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -11,7 +12,6 @@ use super::{
     read::{WRITE_GRACE, print_lines},
     until_forced_to_end, values,
 };
-use crate::shared::{connect::Common, failure::Failure, output::Output};
 
 pub(super) const HELP: &str = "\
 Examples:

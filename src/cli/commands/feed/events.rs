@@ -1,27 +1,14 @@
 //! Shows the events and the errors of the exporter and of a compaction.
 
 use andante_feed::{ExportError, ExportEvent, Gap};
-use serde_json::{Value, json};
-
-use super::{read, values};
-use crate::shared::{
+use andante_frontend::{
     failure::{FAILED, Failure, REFUSED, UNAVAILABLE},
     look::counted,
     output::Output,
 };
+use serde_json::{Value, json};
 
-impl From<ExportError> for Failure {
-    fn from(error: ExportError) -> Self {
-        let exit = match error {
-            ExportError::Cluster(error) => return error.into(),
-            ExportError::Target(error) => return error.into(),
-            ExportError::Mismatch(_) => REFUSED,
-            ExportError::Incomplete(_) | ExportError::Vanished(_) => UNAVAILABLE,
-            ExportError::Damaged { .. } | ExportError::Encoding(_) => FAILED,
-        };
-        Failure::new(exit, error.to_string())
-    }
-}
+use super::{read, values};
 
 /// Prints an event. New files go to standard output, and other events go to standard error. With `--json`, all events
 /// go to standard output.

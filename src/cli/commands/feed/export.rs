@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use andante_feed::{ExportEvent, ExportOptions, Exporter};
+use andante_frontend::{
+    connect::Common,
+    failure::{Failure, ROWS_LOST, UNAVAILABLE},
+    output::Output,
+    time,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     events::report,
     files::{Place, incomplete},
     until_forced_to_end, values,
-};
-use crate::shared::{
-    connect::Common,
-    failure::{Failure, ROWS_LOST, UNAVAILABLE},
-    output::Output,
-    time,
 };
 
 /// The time for the last files after a signal. Kubernetes kills a process after 30 seconds by default.

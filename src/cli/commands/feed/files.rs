@@ -3,20 +3,18 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use andante_feed::{ExportEvent, Gap, date_of};
+use andante_frontend::{
+    failure::{Failure, NOT_FOUND, ROWS_LOST},
+    look::{counted, table},
+    output::Output,
+    time,
+};
 use andante_store::Target;
 use jiff::civil::Date;
 use serde_json::{Value, json};
 
 use super::{events, values};
-use crate::{
-    commands::backup_schedule::TargetArgs,
-    shared::{
-        failure::{Failure, NOT_FOUND, ROWS_LOST},
-        look::{counted, table},
-        output::Output,
-        time,
-    },
-};
+use crate::commands::backup_schedule::TargetArgs;
 
 pub(super) const COMPACT_HELP: &str = "\
 Examples:

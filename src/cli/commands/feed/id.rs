@@ -3,9 +3,8 @@
 use std::io::{self, BufRead as _, Read as _};
 
 use andante_api::{json::token_from_text, placement_id};
+use andante_frontend::{failure::Failure, output::Output};
 use serde_json::json;
-
-use crate::shared::{failure::Failure, output::Output};
 
 /// The longest line of input. A token has 86 characters.
 const LINE_BYTES_MAX: u64 = 1_024;

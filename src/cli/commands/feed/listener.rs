@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use andante_api::v1::{ListenerHashes, LookUpListenersResponse};
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::Failure,
     input::read_bounded,

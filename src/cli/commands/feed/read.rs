@@ -4,17 +4,17 @@ use std::{convert::Infallible, mem::take, ops::Range, time::Duration};
 
 use andante_api::v1::{CreateFeedReaderRequest, FeedCursor, FeedRowKind, ReadFeedRequest};
 use andante_client::{CallError, Client, FeedStream};
-use serde::Serialize;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
-use tokio_util::sync::CancellationToken;
-
-use super::{until_forced_to_end, values};
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::{Failure, REFUSED},
     look::printable,
     output::Output,
 };
+use serde::Serialize;
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{until_forced_to_end, values};
 
 /// An acknowledgement costs a log entry in every shard with new rows, so the command does not send one per message.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);

@@ -2,17 +2,17 @@
 
 use andante_api::v1::{FeedReader, GetFeedStatusResponse};
 use andante_client::CallError;
-use serde_json::json;
-use tonic::Code;
-
-use super::values::{self, size};
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     failure::{Failure, NOT_FOUND, REFUSED},
     look::{align_right, counted, table},
     output::Output,
     time,
 };
+use serde_json::json;
+use tonic::Code;
+
+use super::values::{self, size};
 
 pub(super) const STATUS_HELP: &str = "\
 Examples:

@@ -4,8 +4,7 @@ use andante_api::v1::{
     Forecast, ForecastBasis, ForecastCampaignsResponse, ForecastGaps, ForecastLimit, ForecastLoss,
     ForecastOptInResponse, SuggestTracksResponse, TrackForecast,
 };
-
-use crate::shared::{
+use andante_frontend::{
     forecast::{self, about, is_known},
     look::{self, counted, in_line, money, percent, thousands},
 };

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
+use andante_frontend::{failure::Failure, input::read_bounded};
 use andante_ingest::{Mapping, MappingOptions};
-
-use crate::shared::{failure::Failure, input::read_bounded};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

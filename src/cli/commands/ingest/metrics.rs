@@ -2,6 +2,7 @@
 
 use std::{future::ready, net::SocketAddr};
 
+use andante_frontend::{failure::Failure, output::Output};
 use andante_ingest::Monitor;
 use axum::{
     Router,
@@ -10,8 +11,6 @@ use axum::{
 };
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::shared::{failure::Failure, output::Output};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -2,16 +2,15 @@
 
 use std::{convert::Infallible, path::PathBuf, time::Duration};
 
+use andante_frontend::{
+    look::{self, bar, counted, in_line, mb, money},
+    output::Output,
+};
 use andante_ingest::{Counts, Monitor, Notice, Tally};
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-use crate::shared::{
-    look::{self, bar, counted, in_line, mb, money},
-    output::Output,
-};
 
 /// How often the progress is shown on a terminal, in the log of a run that has an end, and in that of a service.
 const BAR_EVERY: Duration = Duration::from_millis(200);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::shared::typed;
+use andante_frontend::typed;
 use andante_server::{
     config::{Flag, LogFormat, Switch},
     feature::FEATURE_LEVEL,

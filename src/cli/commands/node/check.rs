@@ -3,15 +3,15 @@
 use std::io;
 
 use andante_files::FileError;
-use comfy_table::{ColumnConstraint, Table};
-use serde::Serialize;
-
-use super::{certificate_source, membership::join};
-use crate::shared::look;
+use andante_frontend::look;
 use andante_server::{
     access::SignOn,
     config::{Config, ConfigError, Explained, Loaded},
 };
+use comfy_table::{ColumnConstraint, Table};
+use serde::Serialize;
+
+use super::{certificate_source, membership::join};
 
 /// A configuration, checked and explained.
 #[derive(Debug, Serialize)]

@@ -20,6 +20,15 @@ use andante_cluster::{
     host::offline,
     storage::keep_new_files_private,
 };
+use andante_console::{self as console, Protection, Root};
+use andante_frontend::{failure::Failure, output::Output, threads::Threads};
+use andante_server::{
+    access::{CertificateSource, ServerTls, SignOn},
+    config::{self, Config, Explained, Loaded, LogFormat},
+    handlers::{self, Listeners, ServeConfig},
+    node::{Node, NodeConfig},
+    telemetry,
+};
 use anyhow::Context as _;
 use sd_notify::NotifyState;
 use serde::Serialize;
@@ -31,17 +40,6 @@ use self::{
     check::{Checked, check_files, describe},
     membership::{forms, is_alone, peer_config, start},
     signals::{tell_systemd, tell_when_ready},
-};
-use crate::{
-    console::{self, Protection, Root},
-    shared::{failure::Failure, output::Output, threads::Threads},
-};
-use andante_server::{
-    access::{CertificateSource, ServerTls, SignOn},
-    config::{self, Config, Explained, Loaded, LogFormat},
-    handlers::{self, Listeners, ServeConfig},
-    node::{Node, NodeConfig},
-    telemetry,
 };
 
 /// Signals within this time count as one, because some programs signal both a process and its group.

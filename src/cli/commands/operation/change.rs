@@ -1,10 +1,9 @@
 //! What a change would do to an operation: the difference between the operation now and the cluster's answer to a dry
 //! run.
 
-use serde::Serialize;
-
-use crate::shared::{json, look::counted, operation::view::OperationView};
 use andante_api::v1::StepState;
+use andante_frontend::{json, look::counted, operation::view::OperationView};
+use serde::Serialize;
 
 /// An operation, and what would change.
 #[derive(Debug, Serialize)]

@@ -2,19 +2,17 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use tokio::time::Instant;
-
-use crate::{
-    commands::node::signal,
-    shared::{
-        failure::{CANCELLED, Failure, INTERRUPTED, NOBODY_SAYS, OPERATION_FAILED, UNAVAILABLE, UNKNOWN_FATE},
-        look::bar,
-        operation::{get, view::OperationView},
-        output::Output,
-    },
-};
 use andante_api::v1::OperationState;
 use andante_client::Client;
+use andante_frontend::{
+    failure::{CANCELLED, Failure, INTERRUPTED, NOBODY_SAYS, OPERATION_FAILED, UNAVAILABLE, UNKNOWN_FATE},
+    look::bar,
+    operation::{get, view::OperationView},
+    output::Output,
+};
+use tokio::time::Instant;
+
+use crate::commands::node::signal;
 
 /// Time between two reads of an operation.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -89,9 +87,9 @@ mod tests {
     };
 
     use super::*;
-    use crate::shared::failure::REFUSED;
     use andante_api::v1;
     use andante_client::ClientConfig;
+    use andante_frontend::failure::REFUSED;
 
     #[tokio::test]
     async fn waiting_ends_at_once_when_a_retry_can_t_help() {

@@ -4,9 +4,7 @@ use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use andante_api::v1::{OptInList, OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
 use andante_client::Client;
-use serde::Serialize;
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     exit_code::{self, REFUSED},
     failure::Failure,
@@ -15,6 +13,7 @@ use crate::shared::{
     output::Output,
     typed,
 };
+use serde::Serialize;
 
 /// The changed tracks that the text lists, unless it is a dry run.
 const TRACKS_SHOWN: usize = 20;

@@ -3,9 +3,7 @@
 use std::io::Cursor;
 
 use andante_api::v1::{ExportOptInsRequest, OptInRecord};
-use serde::Serialize;
-
-use crate::shared::{
+use andante_frontend::{
     campaign::sheet::cell::{self, Dialect},
     connect::Common,
     look::{bar, counted},
@@ -13,6 +11,7 @@ use crate::shared::{
     output::Output,
     time, typed,
 };
+use serde::Serialize;
 
 const COLUMNS: [&str; 10] =
     ["track_id", "isrc", "title", "artist", "owner", "author", "markets", "surfaces", "from", "until"];

@@ -2,15 +2,14 @@
 
 use andante_api::v1::{self, SelectedArtist, SelectedTrack, Selection};
 use andante_client::{CallError, Client};
-use serde::Serialize;
-
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     look::{self, in_line},
     opt_in::{self, Row},
     output::Output,
     typed,
 };
+use serde::Serialize;
 
 const PAGE_SIZE: u32 = 5_000;
 

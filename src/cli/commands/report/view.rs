@@ -1,8 +1,7 @@
 //! Reports and statements as tables for people.
 
 use andante_api::v1::{Audience, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
-
-use crate::shared::{
+use andante_frontend::{
     audience, json,
     look::{self, in_line},
     report::{Report, adjustment_title, due_micros, group, opt_in_title, pace, remarks, signed, statement_figures},

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use crate::shared::{input::refused, json};
 use andante_files::value;
+use andante_frontend::{input::refused, json};
 use andante_ingest::{Play, read_reversals};
 
 #[derive(Debug, PartialEq, Eq)]

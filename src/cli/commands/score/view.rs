@@ -1,17 +1,17 @@
 //! The reply of `andante score` as text for people.
 
-use crate::shared::{
-    json,
-    look::{self, in_line, money},
-    score::{omitted_decisions, why_missing},
-    time,
-};
 use andante_api::{
     json::token_to_text,
     placement_id,
     v1::{CampaignDecision, Offer, Placement, ScoreRequest, ScoreResponse},
 };
 use andante_client::Ranking;
+use andante_frontend::{
+    json,
+    look::{self, in_line, money},
+    score::{omitted_decisions, why_missing},
+    time,
+};
 
 pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> String {
     let mut lines = vec![if request.offers { ranking(request, response) } else { scores(response) }];

@@ -11,8 +11,7 @@ use andante_files::{
     table::{Row, TITLE_LINES_MAX, Table, column_name},
     value::{self, clean},
 };
-
-use crate::shared::{campaign::sheet::cell, failure::Failure, input::unread};
+use andante_frontend::{campaign::sheet::cell, failure::Failure, input::unread};
 
 /// The largest text, which is enough for a full register.
 const FILE_BYTES_MAX: u64 = 4 << 30;

@@ -7,13 +7,7 @@ use andante_api::{
     v1::{PutTracksRequest, RemoveTracksRequest, RemoveTracksResponse, TrackUpdate},
 };
 use andante_client::Client;
-use andante_server::register;
-use futures::{StreamExt as _, stream};
-use prost::Message as _;
-use serde::Serialize;
-
-use super::file::Reading;
-use crate::shared::{
+use andante_frontend::{
     connect::Common,
     exit_code::{self, NOT_FOUND, PARTLY_DONE, REFUSED},
     failure::Failure,
@@ -21,6 +15,12 @@ use crate::shared::{
     output::Output,
     typed,
 };
+use andante_server::register;
+use futures::{StreamExt as _, stream};
+use prost::Message as _;
+use serde::Serialize;
+
+use super::file::Reading;
 
 /// The tracks of one call, and the calls in flight. Concurrent calls share the syncs of the logs.
 const BATCH_TRACKS: usize = 4_000;

@@ -8,12 +8,7 @@ use std::{
 
 use andante_api::v1::{GetTracksRequest, ListTracksRequest, Track};
 use andante_client::Client;
-use andante_server::register::READ_MAX;
-use anyhow::Context as _;
-use serde::Serialize;
-
-use super::file::COLUMNS;
-use crate::shared::{
+use andante_frontend::{
     campaign::sheet::cell::{self, MARK},
     connect::Common,
     export::{self, Format},
@@ -22,6 +17,11 @@ use crate::shared::{
     output::Output,
     typed,
 };
+use andante_server::register::READ_MAX;
+use anyhow::Context as _;
+use serde::Serialize;
+
+use super::file::COLUMNS;
 
 const UNKNOWN_SHOWN: usize = 10;
 

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
-
-use crate::{
-    commands::spec_args::{Settings, SpecArgs},
-    shared::{failure::Failure, titles, typed},
-};
 use andante_api::v1::CampaignSpec;
 use andante_client::Client;
+use andante_frontend::{failure::Failure, titles, typed};
+use clap::ValueEnum;
+
+use crate::commands::spec_args::{Settings, SpecArgs};
 
 /// Changes of lists; the entries that are not named stay.
 #[derive(Debug, Clone, Default, clap::Args)]

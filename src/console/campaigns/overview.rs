@@ -1,0 +1,73 @@
+//! The first page. For a visitor with a single owner, it is that owner's page.
+
+use andante_api::v1::{CampaignOrder, CampaignPhase, ListCampaignsRequest, Role};
+use askama::Template;
+use serde::Serialize;
+
+use super::{
+    PART_MAX,
+    figures::Figure,
+    listed::{Attention, Listed, Table},
+    owner,
+};
+use crate::{
+    fields::link,
+    missing::{Missing, within},
+    visit::{Answer, Section, Visit},
+};
+
+const CAMPAIGNS_SHOWN: u32 = 10;
+
+/// Each part has the JSON of `andante campaign list`, or null if it could not be read.
+#[derive(Serialize)]
+struct Data {
+    attention: Option<Listed>,
+    running: Option<Listed>,
+    missing: Vec<String>,
+}
+
+#[derive(Template)]
+#[template(path = "campaigns/overview.html")]
+struct Page<'a> {
+    may_edit: bool,
+    missing: &'a [String],
+    attention: Option<Attention>,
+    /// The owners to which the visitor's token is bound, each with its link.
+    owners: Vec<(String, String)>,
+    figures: Vec<Figure>,
+    running: Option<Table>,
+}
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    if visit.info.owners.len() == 1 {
+        return Box::pin(owner::show_at(visit, "/overview")).await;
+    }
+    let request = ListCampaignsRequest {
+        page_size: CAMPAIGNS_SHOWN,
+        phase: CampaignPhase::Running.into(),
+        order: CampaignOrder::Streams.into(),
+        descending: true,
+        with_totals: true,
+        ..Default::default()
+    };
+    let (attention, running) = tokio::join!(
+        within(PART_MAX, Listed::read_attention(&visit, "")),
+        within(PART_MAX, Listed::read(&visit, request)),
+    );
+    let mut missing = Missing::of(&visit);
+    let running = missing.note_unless_refused("the running campaigns", running)?;
+    let attention = missing.note("the campaigns that need attention", attention);
+    let mut missing = missing.into_messages();
+    missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
+    let data = Data { attention, running, missing };
+    let currency = &visit.info.currency;
+    let page = Page {
+        may_edit: visit.may(Role::Campaign),
+        missing: &data.missing,
+        attention: data.attention.as_ref().and_then(|listed| listed.attention(&visit, "")),
+        owners: visit.info.owners.iter().map(|name| (name.clone(), link("/owner", &[("name", name)]))).collect(),
+        figures: data.running.as_ref().map(|listed| listed.figures("Running campaigns", currency)).unwrap_or_default(),
+        running: data.running.as_ref().map(|listed| listed.table(&visit, "")),
+    };
+    Ok(visit.show(Section::Overview, "Overview", &page, &data))
+}

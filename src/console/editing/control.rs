@@ -1,0 +1,153 @@
+//! The inputs of a form, each with its label, hint and error.
+
+use andante_frontend::{failure::Failure, look::shortened, terms::TERMS};
+use askama::Template;
+
+use crate::text::sentence;
+
+/// How a value is entered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Input {
+    #[default]
+    Line,
+    Lines,
+    Day,
+    Time,
+    /// The options, each with its value and its title.
+    Choice(Vec<(String, String)>),
+}
+
+/// One input. Its name is also its id in the page.
+#[derive(Debug, Clone, Default, Template)]
+#[template(path = "editing/control.html")]
+pub(crate) struct Control {
+    pub(crate) name: &'static str,
+    pub(crate) label: String,
+    pub(crate) hint: &'static str,
+    /// What follows the hint for this visitor, such as a limit in the owner's terms.
+    pub(crate) note: String,
+    pub(crate) input: Input,
+    pub(crate) is_required: bool,
+    pub(crate) value: String,
+    /// It is empty if the value is fine.
+    pub(crate) error: String,
+}
+
+impl Control {
+    fn kind(&self) -> &'static str {
+        match self.input {
+            Input::Day => "date",
+            Input::Time => "time",
+            _ => "text",
+        }
+    }
+
+    /// The value and the title of each option, and whether it is chosen.
+    fn options(&self) -> Vec<(&str, &str, bool)> {
+        let Input::Choice(options) = &self.input else { return Vec::new() };
+        options.iter().map(|(value, title)| (value.as_str(), title.as_str(), *value == self.value)).collect()
+    }
+}
+
+/// A message of the API or of a command's code. Its sentences with a command or with the key of a term are folded away.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Template)]
+#[template(path = "editing/message.html")]
+pub(crate) struct Message {
+    /// The input that the message links to, if it has one.
+    input: &'static str,
+    plain: String,
+    technical: String,
+}
+
+impl Message {
+    pub(crate) fn new(message: &str) -> Self {
+        let whole = sentence(&in_form(message));
+        let is_technical = |part: &&str| {
+            part.contains("\"andante ") || TERMS.iter().any(|term| part.contains(&format!("term {}", term.name)))
+        };
+        let (technical, plain): (Vec<&str>, Vec<&str>) = whole.split_inclusive(". ").partition(is_technical);
+        let [plain, technical] = [plain, technical].map(|parts| parts.concat().trim_end().to_owned());
+        if plain.is_empty() {
+            Self { plain: technical, ..Self::default() }
+        } else {
+            Self { input: "", plain, technical }
+        }
+    }
+
+    pub(crate) fn all(messages: &[String]) -> Vec<Self> {
+        messages.iter().map(|message| Self::new(message)).collect()
+    }
+}
+
+/// A message with quotation marks in place of the backticks that a terminal shows, and without the micros that follow an
+/// amount for programmers.
+pub(crate) fn in_form(message: &str) -> String {
+    let mut plain = String::new();
+    for part in message.split_inclusive(" micros)") {
+        let amount = part.strip_suffix(" micros)").and_then(|rest| rest.rsplit_once(" ("));
+        plain += amount.filter(|(_, micros)| micros.parse::<u64>().is_ok()).map_or(part, |(before, _)| before);
+    }
+    plain.replace('`', "\"")
+}
+
+/// The list of errors above a form. It gets the focus, and links to the inputs.
+#[derive(Debug, Clone, Default, Template)]
+#[template(path = "editing/errors.html")]
+pub(crate) struct Errors {
+    /// The name of an input with its error. The name is empty for an error of the whole form.
+    pub(crate) entries: Vec<(&'static str, String)>,
+}
+
+impl Errors {
+    /// Adds an error, unless the input has one already.
+    pub(crate) fn add(&mut self, name: &'static str, error: &str) {
+        if name.is_empty() || self.of(name).is_empty() {
+            self.entries.push((name, sentence(&shortened(error))));
+        }
+    }
+
+    /// The error of an input, without its technical sentences.
+    pub(crate) fn of(&self, name: &str) -> String {
+        let entry = self.entries.iter().find(|(other, _)| *other == name);
+        entry.map(|(_, error)| Message::new(error).plain).unwrap_or_default()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    fn messages(&self) -> Vec<Message> {
+        self.entries.iter().map(|entry| Message { input: entry.0, ..Message::new(&entry.1) }).collect()
+    }
+
+    /// The errors for a script that asked for JSON.
+    pub(crate) fn into_failure(self) -> Failure {
+        Failure::invalid(self.entries.into_iter().map(|(name, why)| (name.to_owned(), why)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_folded_away_unless_nothing_else_is_said() {
+        for (message, plain, technical) in [
+            (
+                "there is no limit. Run `andante cluster settings`",
+                "There is no limit.",
+                "Run \"andante cluster settings\".",
+            ),
+            (
+                "too many. Raise the term max-opt-in-tracks. Or wait",
+                "Too many. Or wait.",
+                "Raise the term max-opt-in-tracks.",
+            ),
+            ("at most 0.10 (100000 micros) here (in micros)", "At most 0.10 here (in micros).", ""),
+            ("run `andante status`", "Run \"andante status\".", ""),
+            ("write `all`. It costs 0.02", "Write \"all\". It costs 0.02.", ""),
+        ] {
+            assert_eq!(Message::new(message), Message { input: "", plain: plain.into(), technical: technical.into() });
+        }
+    }
+}

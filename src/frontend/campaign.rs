@@ -1,0 +1,29 @@
+//! Campaigns in files, lists and words.
+
+pub mod bulk;
+pub mod changes;
+pub mod exported;
+pub mod file;
+pub mod import;
+pub mod list;
+pub mod lock;
+pub mod older;
+pub mod postponed;
+pub mod sheet;
+
+use super::json;
+use andante_api::v1::DeliveryCheck;
+
+/// The name of the condition that a check of `campaign explain` is about.
+pub fn condition(check: &DeliveryCheck) -> String {
+    json::name(check.condition()).to_lowercase().replace('_', " ")
+}
+
+/// What an opt-in's floor factor says about its artist.
+pub fn floor(factor: f64) -> String {
+    if factor < 1.005 {
+        "the artist is not below the floor, so the boost is not raised".into()
+    } else {
+        format!("the artist is below the floor, so the boost is multiplied by {factor:.2}")
+    }
+}

@@ -1,0 +1,258 @@
+//! The columns of a table of campaigns, and the names by which people and programs know them.
+
+use andante_api::settings::{Kind, SETTINGS, Setting};
+use andante_files::{sheet::Choice, table::column_name};
+
+use super::{Reading, amount};
+
+/// Columns that an import does not take over.
+pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];
+/// They follow this many settings. Newer settings come after them, so that the released columns keep their positions.
+pub(super) const TOLD_AFTER: usize = 18;
+/// The last column of an export. It says which version of the campaign the row shows.
+pub(super) const VERSION: &str = "version";
+/// With a track register, an export has this further column. Older programs take it for remarks.
+pub(crate) const TITLES: &str = "titles_and_artists";
+/// A column whose name contains one of these words holds remarks for people.
+const NOTE_WORDS: [&str; 14] = [
+    "note",
+    "notes",
+    "comment",
+    "comments",
+    "remark",
+    "remarks",
+    "description",
+    "memo",
+    "info",
+    "artist",
+    "artists",
+    "contact",
+    "manager",
+    "release",
+];
+/// Further columns of a record company's plan that are not settings.
+const DESCRIPTIVE: [&str; 12] = [
+    "track_title",
+    "track_name",
+    "song",
+    "song_title",
+    "album",
+    "album_title",
+    "upc",
+    "catalogue_number",
+    "catalog_number",
+    "po",
+    "po_number",
+    "purchase_order",
+];
+/// What record companies and the options call the columns of settings.
+const TRADE_NAMES: [(&str, &[&str]); 7] = [
+    ("track_ids", &["isrc", "isrcs", "isrc_code", "isrc_codes"]),
+    ("markets", &["territory", "territories"]),
+    ("price_micros", &["cost_per_stream", "price_per_stream", "cps"]),
+    ("owner", &["advertiser", "record_label"]),
+    ("labels", &["tags", "tag"]),
+    ("start_ms", &["flight_start", "first_day"]),
+    ("end_ms", &["flight_end", "last_day"]),
+];
+
+/// What a column of a file holds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Column {
+    /// A setting in the usual notation of its kind.
+    Setting(&'static Setting),
+    /// Money in micros, not as an amount.
+    Micros(&'static Setting),
+    /// A time, in UTC where its cell names no zone.
+    Utc(&'static Setting),
+    /// A window, with a number of days in each cell.
+    Days(&'static Setting),
+    /// Decides whether an import takes the campaign.
+    State,
+    /// The money that had been billed at the export, as an amount.
+    Settled,
+    /// The same in micros.
+    SettledMicros,
+    /// The deliveries that had been billed at the export.
+    Billed,
+    /// See [`VERSION`].
+    Version,
+    /// What only the cluster can know.
+    Told,
+    /// Remarks, or a column that the user has asked to leave out.
+    Skipped,
+    /// Spreadsheets save empty columns, too.
+    Nameless,
+}
+
+impl Column {
+    /// The column with this header, as a table gives it.
+    pub(super) fn of(header: &str) -> Option<Self> {
+        // Tables made of JSON name the message, too.
+        let name = header.strip_prefix("spec.").unwrap_or(header).replace('_', "");
+        // An asterisk refers to a footnote.
+        let name = name.strip_suffix(['*', ':']).filter(|name| !name.is_empty()).unwrap_or(&name);
+        Some(match name {
+            "" => Self::Nameless,
+            "latedays" => Self::of_setting("latewindowdays")?,
+            "state" => Self::State,
+            "settled" => Self::Settled,
+            "ledger.settledmicros" => Self::SettledMicros,
+            "billed" | "ledger.billed" => Self::Billed,
+            VERSION => Self::Version,
+            "etag" | "incarnation" | "createdms" | "updatedms" | "deletedms" | "explanation" | "phase"
+            | "plannedmicros" | "plannedplays" | "titlesandartists" => Self::Told,
+            name if name.starts_with("ledger.") || name.starts_with("barredtracks") => Self::Told,
+            name => Self::of_setting(name)?,
+        })
+    }
+
+    /// The column of a setting, by a header without underscores. The header may end with the unit of the cells.
+    fn of_setting(name: &str) -> Option<Self> {
+        let is = |name: &str, known: &str| known.bytes().filter(|byte| *byte != b'_').eq(name.bytes());
+        SETTINGS.iter().find_map(|setting| {
+            let names = |name: &str| headers(setting).any(|known| is(name, known));
+            let has_unit = |units: &[&str]| units.iter().filter_map(|unit| name.strip_suffix(unit)).any(names);
+            match setting.kind {
+                Kind::Money(_) if is(name, setting.field) => Some(Self::Micros(setting)),
+                Kind::Start(_) | Kind::End(_) if has_unit(&["(utc)", "utc"]) => Some(Self::Utc(setting)),
+                Kind::Window(_) if has_unit(&["(days)", "indays", "days"]) => Some(Self::Days(setting)),
+                _ => names(name).then_some(Self::Setting(setting)),
+            }
+        })
+    }
+
+    /// Like [`Column::of`], and also accepts a column of money with its currency, such as `budget_(eur)`.
+    pub(super) fn with_currency(header: &str) -> Option<(Self, Option<String>)> {
+        let priced = || {
+            let (name, sign) = header.trim_end_matches([')', ']']).rsplit_once(['(', '[', '_'])?;
+            let column = Self::of(name.trim_end_matches("_in")).filter(|column| column.is_amount())?;
+            Some((column, Some(amount::currency(&sign.to_uppercase())?)))
+        };
+        Self::of(header).map(|column| (column, None)).or_else(priced)
+    }
+
+    pub(super) fn setting(self) -> Option<&'static Setting> {
+        match self {
+            Self::Setting(setting) | Self::Micros(setting) | Self::Utc(setting) | Self::Days(setting) => Some(setting),
+            _ => None,
+        }
+    }
+
+    /// Whether it holds the setting with this field's name.
+    pub(super) fn holds(self, field: &str) -> bool {
+        self.setting().is_some_and(|setting| setting.field == field)
+    }
+
+    /// Whether its cells are amounts of money.
+    pub(super) fn is_amount(self) -> bool {
+        matches!(self, Self::Setting(Setting { kind: Kind::Money(_), .. }) | Self::Settled)
+    }
+
+    pub(super) fn is_time(self) -> bool {
+        self.setting().is_some_and(|setting| setting.kind.is_moment())
+    }
+}
+
+/// All names of a setting's column.
+fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
+    let of_trade = TRADE_NAMES.iter().filter(|(field, _)| *field == setting.field).flat_map(|(_, names)| *names);
+    setting.columns.iter().chain(of_trade).copied().chain([setting.field])
+}
+
+/// Reads `HEADER=COLUMN`, which says what a column with an unknown name holds.
+pub fn mapping(text: &str) -> Result<(String, String), String> {
+    let names = text.rsplit_once('=').map(|(header, column)| (column_name(header), column_name(column)));
+    match names.filter(|(header, _)| !header.is_empty()) {
+        Some((header, column)) if Column::of(&column).and_then(Column::setting).is_some() => Ok((header, column)),
+        Some((_, column)) => {
+            Err(format!("{column:?} is not the column of a setting. These are: {}", known().join(", ")))
+        }
+        None => Err(format!("write {:?} as HEADER=COLUMN, such as Spend=budget", text.trim())),
+    }
+}
+
+fn known() -> Vec<&'static str> {
+    exported().map(|setting| setting.columns[0]).collect()
+}
+
+impl Reading {
+    /// The column with this header, and the currency that the header names.
+    pub(super) fn column(&self, header: &str) -> Option<(Column, Option<String>)> {
+        let mapped = self.mapped.iter().find(|(from, _)| from == header);
+        Column::with_currency(mapped.map_or(header, |(_, to)| to))
+    }
+
+    /// The advice to give a [`mapping`], as the end of a sentence.
+    pub(super) fn how_to_map(&self, mapping: &str) -> String {
+        match self.is_form {
+            true => format!("enter {mapping} under “Columns with other names”"),
+            false => format!("import the file with --map-column {mapping}"),
+        }
+    }
+
+    /// The sheet of a workbook that has the campaigns.
+    pub fn choice(&self) -> Choice {
+        let mapped = self.mapped.iter().map(|(from, _)| from.as_str());
+        let known = SETTINGS.iter().flat_map(headers).map(str::to_owned).chain(mapped.map(str::to_owned));
+        let (key_columns, other_columns) =
+            known.partition(|header| self.column(header).is_some_and(|(column, _)| column.holds("name")));
+        Choice { name: self.sheet.clone(), key_columns, other_columns }
+    }
+}
+
+/// The settings in the order of an export's columns.
+pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
+    let mut settings = Vec::from_iter(SETTINGS);
+    settings.sort_by_key(|setting| setting.position);
+    settings.into_iter()
+}
+
+/// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
+/// `markets` would otherwise promote in every country.
+pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column>, String> {
+    let ignored: Vec<String> = reading.ignored.iter().map(|name| column_name(name)).collect();
+    if let Some((from, _)) = reading.mapped.iter().find(|(from, _)| !header.contains(from)) {
+        return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
+    }
+    let column = |name: &String| {
+        let is_ignored = ignored.contains(name);
+        let is_note = || {
+            DESCRIPTIVE.contains(&name.as_str())
+                || name.split(|c: char| !c.is_alphabetic()).any(|word| NOTE_WORDS.contains(&word))
+        };
+        let known = reading.column(name).map(|(column, _)| column).filter(|_| !is_ignored);
+        known.or_else(|| (is_ignored || is_note()).then_some(Column::Skipped))
+    };
+    let advice = match reading.is_form {
+        true => "You can enter it under “Columns to leave out”",
+        false => "`campaign import` leaves a column out with --ignore-column",
+    };
+    let unknown: Vec<&String> = header.iter().filter(|name| column(name).is_none()).collect();
+    if !unknown.is_empty() {
+        let quoted: Vec<String> = unknown.iter().map(|name| format!("{name:?}")).collect();
+        let known = [known(), TOLD.to_vec()].concat();
+        let (columns, are) = if unknown.len() == 1 { ("column", "is") } else { ("columns", "are") };
+        return Err(format!(
+            "the {columns} {} {are} unknown. {advice}. If a column holds a setting, {}. The header may contain these \
+             columns: {}",
+            quoted.join(", "),
+            reading.how_to_map("HEADER=COLUMN"),
+            known.join(", ")
+        ));
+    }
+    let mut columns: Vec<Column> = Vec::with_capacity(header.len());
+    for (name, column) in header.iter().filter_map(|name| Some((name, column(name)?))) {
+        if let Some(first) = column.setting().and_then(|setting| columns.iter().position(|c| c.holds(setting.field))) {
+            return Err(format!(
+                "the columns {:?} and {name:?} set the same thing. Remove one of them. {advice}",
+                header[first]
+            ));
+        }
+        columns.push(column);
+    }
+    if !columns.iter().any(|column| column.holds("name")) {
+        return Err("the header has no column \"name\", but each campaign needs a name".to_owned());
+    }
+    Ok(columns)
+}

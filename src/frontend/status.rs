@@ -1,0 +1,144 @@
+//! The state of nodes and shards in words.
+
+use super::{
+    look::{counted, percent},
+    time,
+};
+use andante_api::v1::{Cordon, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
+use andante_server::{operation::because, status::by};
+
+/// How one node reaches another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// Both ends are the same node.
+    Itself,
+    /// The node has not reported this link.
+    Unknown,
+    /// The nodes do not reach each other.
+    Broken,
+    /// The node with this id relays their messages.
+    Through(u64),
+    /// The nodes are connected to each other.
+    Direct,
+}
+
+impl Reach {
+    /// The link as the first node reports it.
+    pub fn of(from: &NodeStatus, to: &NodeStatus) -> Self {
+        match from.links.iter().find(|link| link.node_id == to.node_id) {
+            _ if from.node_id == to.node_id => Self::Itself,
+            None => Self::Unknown,
+            Some(link) if !link.up => Self::Broken,
+            Some(link) if link.via_node_id != 0 => Self::Through(link.via_node_id),
+            Some(_) => Self::Direct,
+        }
+    }
+}
+
+/// The nodes that can hold shards.
+pub fn with_shards(nodes: &[NodeStatus]) -> impl Iterator<Item = &NodeStatus> {
+    nodes.iter().filter(|node| !node.serve_only)
+}
+
+/// How current a node's catalog is, for a table.
+pub fn catalog(node: &NodeStatus) -> String {
+    match node.catalog_shards_behind {
+        _ if !node.error.is_empty() => "unknown".to_owned(),
+        0 => "in sync".to_owned(),
+        // Without a leader, nobody knows by how much.
+        shards if node.catalog_lag_entries == 0 => format!("behind on {}", counted(u64::from(shards), "shard")),
+        shards => {
+            let shards = counted(u64::from(shards), "shard");
+            format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)
+        }
+    }
+}
+
+/// Who has cordoned a node, until when and why.
+pub fn cordoned(cordon: &Cordon) -> String {
+    let until = if cordon.until_ms == 0 { String::new() } else { format!(" until {}", time::show(cordon.until_ms)) };
+    let state = if cordon.maintenance { "put into maintenance" } else { "cordoned" };
+    format!("{state} by {}{until}{}", by(&cordon.owner), because(&cordon.reason))
+}
+
+/// A surface's name, its listener cost, its limit, and the effect of that limit.
+pub fn listener_cost(surface: &SurfaceCost) -> [String; 4] {
+    let opt_ins = (surface.opt_in_ceiling > 0.0).then(|| {
+        format!("opt-ins use {} with a boost of {:.3}", percent::<2>(surface.opt_in_cost), surface.opt_in_ceiling)
+    });
+    let effect = match (surface.limit > 0.0, surface.is_limiting, opt_ins) {
+        (false, ..) => String::new(),
+        (true, false, opt_ins) => opt_ins.unwrap_or_else(|| "not reached".into()),
+        (true, true, None) => "lowers boosts".into(),
+        (true, true, Some(opt_ins)) => format!("lowers boosts, and {opt_ins}"),
+    };
+    let limit = if surface.limit > 0.0 { percent::<2>(surface.limit) } else { "none".into() };
+    [surface.surface.clone(), percent::<2>(surface.cost), limit, effect]
+}
+
+/// A shard's leader, for a table.
+pub fn leader(shard: &ShardStatus) -> String {
+    if shard.leader == 0 { "none".to_owned() } else { format!("{} (term {})", shard.leader, shard.term) }
+}
+
+/// The nodes with a shard's replicas, for a table.
+pub fn replicas(shard: &ShardStatus) -> String {
+    let replica = |replica: &ReplicaStatus| {
+        let lag = match replica {
+            ReplicaStatus { stuck: true, lag_entries, .. } => format!("{lag_entries}, stuck"),
+            ReplicaStatus { follows: true, lag_entries, .. } => lag_entries.to_string(),
+            _ => "no reply".to_owned(),
+        };
+        let learner = if replica.voter { "" } else { ", learner" };
+        format!("{} ({lag}{learner})", replica.node_id)
+    };
+    shard.replicas.iter().map(replica).collect::<Vec<_>>().join(" ")
+}
+
+/// The result of a shard's trial write, for a table.
+pub fn probe(shard: &ShardStatus) -> String {
+    if shard.probe_error.is_empty() {
+        format!("{:.1} ms", shard.probe_micros as f64 / 1_000.0)
+    } else {
+        format!("FAILED: {}", shard.probe_error)
+    }
+}
+
+/// What is unusual about a shard, for a table.
+pub fn remarks(shard: &ShardStatus) -> String {
+    let mut remarks = Vec::new();
+    if shard.under_replicated {
+        remarks.push("under-replicated".to_owned());
+    }
+    // The second of two nodes only copies.
+    let is_pair = shard.target.len() == 2;
+    let is_there =
+        |node: &u64| shard.replicas.iter().any(|replica| (replica.voter || is_pair) && replica.node_id == *node);
+    if shard.leader == 0 && !shard.target.is_empty() {
+        // Only a leader says where the shard is.
+        remarks.push(format!("assigned to nodes {:?}", shard.target));
+    } else if !shard.target.iter().all(is_there) {
+        remarks.push(format!("moving to nodes {:?}", shard.target));
+    }
+    if shard.operation_id != 0 {
+        remarks.push(format!("operation {}", shard.operation_id));
+    }
+    remarks.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_does_not_get_on_and_one_that_only_copies_are_told_apart() {
+        let replica =
+            |node_id, voter, stuck: bool| ReplicaStatus { node_id, voter, lag_entries: 7, follows: !stuck, stuck };
+        let of = |replicas, target| ShardStatus { leader: 1, replicas, target, ..Default::default() };
+        let shown = |shard: &ShardStatus| (replicas(shard), remarks(shard));
+        let stuck = of(vec![replica(1, true, false), replica(2, true, true)], vec![1, 2, 3]);
+        assert_eq!(shown(&stuck), ("1 (7) 2 (7, stuck)".to_owned(), "moving to nodes [1, 2, 3]".to_owned()));
+        let pair = of(vec![replica(1, true, false), replica(2, false, false)], vec![1, 2]);
+        assert_eq!(shown(&pair), ("1 (7) 2 (7, learner)".to_owned(), String::new()));
+    }
+}

@@ -1,0 +1,195 @@
+//! The terms of an owner as people read and type them.
+
+use andante_api::v1::{self, BillableKind, OwnerTerms};
+use andante_client::{CallError, Client};
+use andante_files::value::{self, length_text, money_text};
+use clap::ValueEnum as _;
+
+use super::typed;
+
+/// One field of `OwnerTerms`.
+#[derive(Debug)]
+pub struct Term {
+    /// The name of its field.
+    pub field: &'static str,
+    /// Its name in `--set` and in a form.
+    pub name: &'static str,
+    /// What a form says below the term's input.
+    pub hint: &'static str,
+    /// Its value in a form that `read` accepts, if it is set.
+    pub text: fn(&OwnerTerms) -> Option<String>,
+    /// Sets it from a text. An empty text makes it unset.
+    pub read: fn(&mut OwnerTerms, &str) -> Result<(), String>,
+}
+
+macro_rules! term {
+    ($field:ident, $name:literal, $show:expr, $parse:expr, $hint:literal) => {
+        Term {
+            field: stringify!($field),
+            name: $name,
+            hint: $hint,
+            text: |terms| terms.$field.map($show),
+            read: |terms, text| {
+                terms.$field = Some(text).filter(|text| !text.is_empty()).map($parse).transpose()?;
+                Ok(())
+            },
+        }
+    };
+}
+
+/// All terms, in the order in which they are shown.
+pub const TERMS: &[Term] = &[
+    term!(min_price_micros, "min-price", money_text, typed::money, "The lowest price, and the default price."),
+    term!(max_price_micros, "max-price", or_none(money_text), typed::daily_cap, "The highest price, or none."),
+    Term {
+        field: "billable",
+        name: "billable",
+        hint: "What the owner pays for: stream or impression.",
+        text: |terms| terms.billable().to_possible_value().map(|kind| kind.get_name().to_owned()),
+        read: |terms, text| {
+            let kind = if text.is_empty() { Ok(BillableKind::Unspecified) } else { BillableKind::from_str(text, true) };
+            terms.set_billable(kind.map_err(|_| "write stream or impression")?);
+            Ok(())
+        },
+    },
+    term!(min_stream_ms, "min-stream", length_text, length, "How long a play must last to count."),
+    term!(hold_ms, "hold", length_text, length, "How long a placement can be billed."),
+    term!(
+        late_window_ms,
+        "late-window",
+        or_none(length_text),
+        length,
+        "How much later a play can still bill, or none."
+    ),
+    term!(max_boost_cap, "max-boost-cap", plain, value::decimal, "The highest boost cap."),
+    term!(min_relevance_floor, "min-relevance-floor", plain, value::decimal, "The lowest relevance floor."),
+    term!(min_relative_floor, "min-relative-floor", plain, value::decimal, "The lowest relative floor."),
+    term!(max_frequency_cap, "max-frequency-cap", plain, typed::count, "The highest frequency cap. 0 requires no cap."),
+    term!(
+        min_frequency_window_ms,
+        "min-frequency-window",
+        length_text,
+        length,
+        "The shortest window of a required cap."
+    ),
+    term!(allows_goals, "allows-goals", plain, switch, "Whether free goals in plays are allowed: true or false."),
+    term!(
+        max_campaigns,
+        "max-campaigns",
+        plain,
+        value::whole,
+        "The most campaigns, with ended ones. 0 means no limit."
+    ),
+    term!(
+        own_tracks_only,
+        "own-tracks-only",
+        plain,
+        switch,
+        "Whether the owner may promote only its own eligible tracks: true or false."
+    ),
+    term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
+];
+
+fn plain(value: impl std::fmt::Display) -> String {
+    value.to_string()
+}
+
+fn or_none(show: fn(u64) -> String) -> impl Fn(u64) -> String {
+    move |number| if number == 0 { "none".to_owned() } else { show(number) }
+}
+
+/// A length of time with its unit, or `none` for 0.
+fn length(text: &str) -> Result<u64, String> {
+    if text.eq_ignore_ascii_case("none") { Ok(0) } else { super::time::duration(text) }
+}
+
+fn switch(text: &str) -> Result<bool, String> {
+    text.to_lowercase().parse().map_err(|_| "write true or false".to_owned())
+}
+
+/// An owner without its usage. The empty name stands for the default terms.
+pub async fn read(client: &Client, name: &str) -> Result<v1::Owner, CallError> {
+    let owner = match name {
+        "" => client.list_owners(v1::ListOwnersRequest {}).await?.defaults,
+        name => client.get_owner(v1::GetOwnerRequest { owner: name.to_owned(), with_usage: false }).await?.owner,
+    };
+    Ok(owner.unwrap_or_default())
+}
+
+/// The term that a path of the API names, such as `terms.hold_ms`.
+pub fn of_path(path: &str) -> Option<&'static Term> {
+    TERMS.iter().find(|term| path.strip_prefix("terms.") == Some(term.field))
+}
+
+/// What does not fit in a campaign.
+pub fn misfit(campaign: &v1::MisfitCampaign) -> String {
+    let sentence = |violation: &v1::InvalidField| {
+        let setting = andante_api::settings::named(super::wording::field_of(&violation.field));
+        format!("the {} {}", setting.map_or_else(|| violation.field.clone(), |one| one.title()), violation.description)
+    };
+    campaign.violations.iter().map(sentence).collect::<Vec<_>>().join("; ")
+}
+
+/// Each fact about an owner's credit and state, with its title.
+pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static str, String)> {
+    let state = match (owner.suspended, &*owner.suspension_reason) {
+        (false, _) => "active".to_owned(),
+        (true, "") => "suspended".to_owned(),
+        (true, reason) => format!("suspended: {reason}"),
+    };
+    let mut facts =
+        vec![("state", state), ("credit limit", owner.credit_limit_micros.map_or("none".into(), money_text))];
+    if let Some(usage) = usage {
+        if let Some(limit_micros) = owner.credit_limit_micros {
+            let left_micros = limit_micros.saturating_sub(usage.booked_micros);
+            facts.extend([("booked", money_text(usage.booked_micros)), ("credit left", money_text(left_micros))]);
+        }
+        facts.push(("campaigns", usage.campaigns.to_string()));
+    }
+    facts
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn the_table_has_exactly_the_fields_of_the_contract() {
+        let files = prost_types::FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).unwrap();
+        let mut messages = files.file.iter().flat_map(|file| &file.message_type);
+        let terms = messages.find(|message| message.name() == "OwnerTerms").expect("it is in the contract");
+        assert!(terms.field.iter().map(|field| field.name()).eq(TERMS.iter().map(|term| term.field)));
+    }
+
+    #[test]
+    fn what_is_shown_can_be_typed_again() {
+        let typed = [
+            "0.015",
+            "none",
+            "Impression",
+            "1500ms",
+            "90s",
+            "36h",
+            "0.5",
+            "0.1",
+            "1",
+            "3",
+            "7d",
+            "true",
+            "5000",
+            "true",
+            "20000",
+        ];
+        let (mut terms, mut again) = (OwnerTerms::default(), OwnerTerms::default());
+        for (term, text) in TERMS.iter().zip(typed) {
+            assert_eq!((term.text)(&terms), None, "{}", term.name);
+            (term.read)(&mut terms, text).unwrap();
+            (term.read)(&mut again, &(term.text)(&terms).expect(term.name)).unwrap();
+        }
+        assert_eq!(terms, again);
+        TERMS.iter().for_each(|term| (term.read)(&mut terms, "").unwrap());
+        assert_eq!(terms, OwnerTerms::default());
+    }
+}
