@@ -13,6 +13,7 @@ pub mod minor_unit;
 pub mod placement_id;
 pub mod reason;
 pub mod settings;
+mod unary;
 pub mod v1;
 
 /// Domain of every ErrorInfo.

@@ -1,10 +1,13 @@
 //! The attempts of one call: which node gets the next one, how long it may take, and when the call ends.
 
-use std::time::Duration;
+use std::{
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use andante_env::Backoff;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
+use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired, metadata::MetadataMap};
 
 use super::{
     Client,
@@ -60,7 +63,8 @@ impl Client {
     ) -> Result<Resp, CallError>
     where
         Req: Clone,
-        Fut: Future<Output = Result<Response<Resp>, Status>>,
+        Resp: Send,
+        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
         let mut attempts = Attempts::new(self, kind, deadline);
         loop {
@@ -98,7 +102,8 @@ impl<'a> Attempts<'a> {
         send: impl FnOnce(Service, Request<Req>) -> Fut,
     ) -> Result<Resp, (Failure, Status)>
     where
-        Fut: Future<Output = Result<Response<Resp>, Status>>,
+        Resp: Send,
+        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
         let left = self.time_left();
         let limit = match self.kind {
@@ -115,7 +120,8 @@ impl<'a> Attempts<'a> {
         send: impl FnOnce(Service, Request<Req>) -> Fut,
     ) -> Result<Resp, (Failure, Status)>
     where
-        Fut: Future<Output = Result<Response<Resp>, Status>>,
+        Resp: Send,
+        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
         self.attempt_within(self.time_left(), request, send).await
     }
@@ -131,8 +137,32 @@ impl<'a> Attempts<'a> {
         send: impl FnOnce(Service, Request<Req>) -> Fut,
     ) -> Result<Resp, (Failure, Status)>
     where
-        Fut: Future<Output = Result<Response<Resp>, Status>>,
+        Resp: Send,
+        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
+        // Everything else about an attempt is in functions that are compiled only once.
+        let (endpoint, limit) = self.begin(limit).await;
+        let mut request = Request::new(request);
+        request.set_timeout(limit);
+        let mut answer = None;
+        let call = endpoint.begin();
+        let sent = send(endpoint.service.clone(), request);
+        self.finish(
+            endpoint,
+            call,
+            limit,
+            pin!(async {
+                let (metadata, message, _) = sent.await?.into_parts();
+                answer = Some(message);
+                Ok(metadata)
+            }),
+        )
+        .await?;
+        Ok(answer.expect("the attempt has succeeded"))
+    }
+
+    /// Picks the node of the next attempt, and returns it with the attempt's time limit.
+    async fn begin(&mut self, limit: Duration) -> (&'a Endpoint, Duration) {
         // A new client does not know yet which nodes are frozen or cut off.
         if *self.client.shared.first_answers.borrow() > 0 {
             let mut awaited = self.client.shared.first_answers.clone();
@@ -144,16 +174,24 @@ impl<'a> Attempts<'a> {
         let endpoint = self.client.shared.pool.pick(&mut self.tried);
         self.count += 1;
         self.token_changes = self.client.shared.head.token.changes();
-        let mut request = Request::new(request);
-        request.set_timeout(limit);
-        let call = endpoint.begin();
+        (endpoint, limit)
+    }
+
+    /// Waits for the answer, and records how the attempt has ended.
+    async fn finish(
+        &mut self,
+        endpoint: &Endpoint,
+        call: InFlight<'_>,
+        limit: Duration,
+        sent: Pin<&mut (dyn Future<Output = Result<MetadataMap, Status>> + Send + '_)>,
+    ) -> Result<(), (Failure, Status)> {
         let answered = async {
-            let answer = send(endpoint.service.clone(), request).await;
-            endpoint.check_cluster(answer.as_ref().map_or_else(Status::metadata, Response::metadata))?;
+            let answer = sent.await;
+            endpoint.check_cluster(answer.as_ref().unwrap_or_else(Status::metadata))?;
             answer
         };
         match timeout_at(Instant::now() + limit, answered).await {
-            Ok(Ok(response)) => {
+            Ok(Ok(_)) => {
                 // The time that a claim waits for an allowance says nothing about the node's load.
                 if self.kind == Kind::Claiming {
                     call.end_unmeasured();
@@ -161,7 +199,7 @@ impl<'a> Attempts<'a> {
                     call.end(None, false);
                 }
                 self.reached = true;
-                Ok(response.into_inner())
+                Ok(())
             }
             Ok(Err(status)) if !is_timeout(&status) => Err(self.failed(endpoint, call, status)),
             Ok(Err(_)) | Err(_) => Err(self.timed_out(endpoint, call, limit)),

@@ -40,7 +40,8 @@ impl Client {
         send: impl Fn(Service, Request<Req>) -> Fut,
     ) -> Result<Vec<Res>, CallError>
     where
-        Fut: Future<Output = Result<Response<Vec<Res::Answer>>, Status>>,
+        Fut: Future<Output = Result<Response<Vec<Res::Answer>>, Status>> + Send,
+        Res::Answer: Send,
     {
         let mut results = vec![Res::unsent(); items.len()];
         let mut open: Vec<usize> = (0..items.len()).collect();

@@ -447,14 +447,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/CreateToken",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "CreateToken"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists all access tokens without their secrets.
         ///
@@ -474,14 +474,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/ListTokens",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "ListTokens"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Revokes an access token. Each node rejects the token as soon as it learns of the change, usually within a second.
         /// The last valid token with the operator role cannot be revoked.
@@ -502,14 +502,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/RevokeToken",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "RevokeToken"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Creates a token that lets a new node join the cluster.
         ///
@@ -529,14 +529,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/CreateJoinToken",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "CreateJoinToken"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the certificate of the cluster's own certificate authority. A client that trusts it can verify the nodes.
         ///
@@ -556,14 +556,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/GetAuthority",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "GetAuthority"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The
         /// call does not wait for the nodes. Repeat it until `done` is true. Steps need feature level 5.
@@ -584,14 +584,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/ReplaceAuthority",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "ReplaceAuthority"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
         /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
@@ -613,14 +613,14 @@ pub mod access_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.AccessService/RotateTokenKeys",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.AccessService", "RotateTokenKeys"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -822,7 +822,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -832,7 +832,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -867,7 +867,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTokensSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -877,7 +877,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -912,7 +912,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RevokeTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -922,7 +922,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -958,7 +958,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateJoinTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -968,7 +968,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1003,7 +1003,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetAuthoritySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1013,7 +1013,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1049,7 +1049,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReplaceAuthoritySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1059,7 +1059,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1095,7 +1095,7 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RotateTokenKeysSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1105,7 +1105,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3447,14 +3447,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/CreateCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "CreateCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
         /// node setting `purge_after_ms`).
@@ -3475,14 +3475,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/GetCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns one page of campaigns, by default sorted by name. A page ends at the requested size or at about 3 MiB.
         ///
@@ -3502,14 +3502,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/ListCampaigns",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "ListCampaigns"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
         /// stays the same.
@@ -3530,14 +3530,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/UpdateCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "UpdateCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
         ///
@@ -3557,14 +3557,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/PauseCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "PauseCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Resumes a paused campaign.
         ///
@@ -3584,14 +3584,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/ResumeCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "ResumeCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Ends a campaign permanently. Tokens that were already issued can still be billed.
         ///
@@ -3611,14 +3611,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/EndCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "EndCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Stops a campaign at once, and removes it when its last allowance has closed and its late windows have ended.
         ///
@@ -3639,14 +3639,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/DeleteCampaign",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "DeleteCampaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
         /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
@@ -3699,14 +3699,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/CheckImport",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "CheckImport"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
         /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
@@ -3728,7 +3728,7 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/ExplainCampaign",
             );
@@ -3737,7 +3737,7 @@ pub mod campaign_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.CampaignService", "ExplainCampaign"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
         ///
@@ -3785,7 +3785,7 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/ListCampaignChanges",
             );
@@ -3794,7 +3794,7 @@ pub mod campaign_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.CampaignService", "ListCampaignChanges"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in
         /// order, in one or more messages. The cluster must use feature level 4 or later.
@@ -3843,14 +3843,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/BookAdjustment",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "BookAdjustment"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
         /// are included. The cluster must use feature level 4 or later.
@@ -3871,14 +3871,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/GetLift",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetLift"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
         /// billed. A token that is bound to owners blocks the track only in their campaigns. The cluster must use feature level
@@ -3900,14 +3900,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/BlockTrack",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "BlockTrack"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lets campaigns promote a blocked track again. A token that is bound to owners can lift only their own blocks.
         ///
@@ -3927,14 +3927,14 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/UnblockTrack",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "UnblockTrack"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets only their own blocks.
         ///
@@ -3954,7 +3954,7 @@ pub mod campaign_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.CampaignService/ListBlockedTracks",
             );
@@ -3963,7 +3963,7 @@ pub mod campaign_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.CampaignService", "ListBlockedTracks"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -4308,7 +4308,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4318,7 +4318,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4353,7 +4353,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4363,7 +4363,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4399,7 +4399,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListCampaignsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4409,7 +4409,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4445,7 +4445,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4455,7 +4455,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4491,7 +4491,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PauseCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4501,7 +4501,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4537,7 +4537,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResumeCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4547,7 +4547,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4582,7 +4582,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EndCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4592,7 +4592,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4628,7 +4628,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4638,7 +4638,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4722,7 +4722,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckImportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4732,7 +4732,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4768,7 +4768,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExplainCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4778,7 +4778,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4863,7 +4863,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListCampaignChangesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4873,7 +4873,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4955,7 +4955,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BookAdjustmentSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4965,7 +4965,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5000,7 +5000,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetLiftSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5010,7 +5010,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5045,7 +5045,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BlockTrackSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5055,7 +5055,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5090,7 +5090,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UnblockTrackSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5100,7 +5100,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5136,7 +5136,7 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBlockedTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5146,7 +5146,7 @@ pub mod campaign_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6300,7 +6300,7 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/GetClusterStatus",
             );
@@ -6309,7 +6309,7 @@ pub mod cluster_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.ClusterService", "GetClusterStatus"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the calls and the nodes' resources of the last hour, and the recent events. The call needs no majority, and
         /// names the nodes whose figures are missing.
@@ -6330,14 +6330,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/GetActivity",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "GetActivity"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the configuration, the latest log lines and the metrics of any node. The call needs no majority. It fails
         /// with NOT_FOUND if the cluster has no such node.
@@ -6358,14 +6358,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/GetDiagnostics",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "GetDiagnostics"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the settings that all nodes share, as the answering node currently applies them.
         ///
@@ -6385,7 +6385,7 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/GetClusterSettings",
             );
@@ -6394,7 +6394,7 @@ pub mod cluster_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.ClusterService", "GetClusterSettings"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Changes the settings that the mask names. Either all of them change or none does. The answering node applies them
         /// before it answers. The other nodes usually follow within a second, without a restart. No change can overspend a
@@ -6419,7 +6419,7 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/UpdateClusterSettings",
             );
@@ -6428,7 +6428,7 @@ pub mod cluster_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.ClusterService", "UpdateClusterSettings"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the steps that an operation would take, or the error with which StartOperation would refuse it.
         ///
@@ -6448,14 +6448,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/PlanOperation",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "PlanOperation"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Starts an operation. The operation continues by itself even if nodes fail, and does not cause client requests to
         /// fail. If an open operation already has the same goal and limits, the call returns that operation.
@@ -6479,14 +6479,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/StartOperation",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "StartOperation"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns one operation, including what its steps are waiting for.
         ///
@@ -6506,14 +6506,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/GetOperation",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "GetOperation"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists all open operations and the 256 that ended most recently.
         ///
@@ -6533,14 +6533,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/ListOperations",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "ListOperations"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Pauses, resumes, cancels or throttles an operation.
         ///
@@ -6560,14 +6560,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/UpdateOperation",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "UpdateOperation"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Explains why a shard is on its nodes, what is wrong with a node, or why a campaign is not delivering.
         ///
@@ -6587,14 +6587,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/Explain",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "Explain"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Finishes an upgrade that nodes hold with `hold_upgrade`, and waits until the cluster has its new feature level. The
         /// previous program cannot open the nodes' data afterwards. The call fails with IMPOSSIBLE unless every node answers and
@@ -6616,14 +6616,14 @@ pub mod cluster_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ClusterService/FinalizeUpgrade",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "FinalizeUpgrade"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -6881,7 +6881,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterStatusSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6891,7 +6891,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6926,7 +6926,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetActivitySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6936,7 +6936,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6972,7 +6972,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetDiagnosticsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6982,7 +6982,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7018,7 +7018,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterSettingsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7028,7 +7028,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7067,7 +7067,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateClusterSettingsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7077,7 +7077,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7112,7 +7112,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PlanOperationSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7122,7 +7122,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7158,7 +7158,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StartOperationSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7168,7 +7168,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7203,7 +7203,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetOperationSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7213,7 +7213,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7249,7 +7249,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOperationsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7259,7 +7259,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7295,7 +7295,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateOperationSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7305,7 +7305,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7340,7 +7340,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExplainSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7350,7 +7350,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7386,7 +7386,7 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FinalizeUpgradeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7396,7 +7396,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7714,14 +7714,14 @@ pub mod backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.BackupService/DescribeCluster",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "DescribeCluster"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Streams a consistent snapshot of a shard's campaigns. The snapshot includes every write that was acknowledged
         /// before the call. The shard keeps serving requests while it is read.
@@ -7775,14 +7775,14 @@ pub mod backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.BackupService/BeginRestore",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "BeginRestore"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Restores a batch of campaigns. Each campaign goes to the shard that its name maps to.
         ///
@@ -7802,14 +7802,14 @@ pub mod backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.BackupService/RestoreCampaigns",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "RestoreCampaigns"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Compares the restored campaigns with the backup. If they match, the campaigns start delivering. Otherwise the call
         /// fails with NOT_RESTORABLE and changes nothing.
@@ -7830,14 +7830,14 @@ pub mod backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.BackupService/FinishRestore",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "FinishRestore"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
         /// schedulers write to the same target, the cluster chooses one of them to make the backups. Another one takes over
@@ -7859,14 +7859,14 @@ pub mod backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.BackupService/ReportBackups",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "ReportBackups"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -8071,7 +8071,7 @@ pub mod backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8081,7 +8081,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8162,7 +8162,7 @@ pub mod backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BeginRestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8172,7 +8172,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8208,7 +8208,7 @@ pub mod backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreCampaignsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8218,7 +8218,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8253,7 +8253,7 @@ pub mod backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FinishRestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8263,7 +8263,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8298,7 +8298,7 @@ pub mod backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportBackupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8308,7 +8308,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9097,14 +9097,14 @@ pub mod score_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ScoreService/Score",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ScoreService", "Score"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Exchanges the quotes of offers for placements. Each placement has a token, and its price is reserved from the
         /// campaign's budget. Only placements can be billed. Report what happened to each token with OutcomeService.
@@ -9134,14 +9134,14 @@ pub mod score_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ScoreService/Claim",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ScoreService", "Claim"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -9306,7 +9306,7 @@ pub mod score_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9316,7 +9316,7 @@ pub mod score_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9350,7 +9350,7 @@ pub mod score_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ClaimSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9360,7 +9360,7 @@ pub mod score_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10093,14 +10093,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/CreateFeedReader",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "CreateFeedReader"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Deletes a reader, and drops the rows that only it has not acknowledged.
         ///
@@ -10120,14 +10120,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/DeleteFeedReader",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "DeleteFeedReader"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns the readers with their lag, and the size of the backlog.
         ///
@@ -10147,14 +10147,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/GetFeedStatus",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "GetFeedStatus"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
         /// replace old ones. The call needs the role `operator`.
@@ -10175,14 +10175,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/SetFeedLimit",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "SetFeedLimit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Streams a reader's rows from all shards. The rows of one shard come in order. Any node serves the stream, and it
         /// continues through leader changes and shard moves. After an error, call again with the latest cursors.
@@ -10230,14 +10230,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/AcknowledgeFeed",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "AcknowledgeFeed"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Fixes the bounds and the name of a reader's next batch of one shard, for sinks that must store each row exactly
         /// once. Reserve a batch, store the batch that the response names, and then acknowledge its end. Until then, every
@@ -10259,14 +10259,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/ReserveFeedBatch",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "ReserveFeedBatch"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Streams the decisions and claims of a stable sample of listeners from all nodes. Nodes record them only while a
         /// stream is open. They are not replicated, and they are dropped if the caller is too slow.
@@ -10316,14 +10316,14 @@ pub mod feed_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.FeedService/LookUpListeners",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.FeedService", "LookUpListeners"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -10560,7 +10560,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateFeedReaderSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10570,7 +10570,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10606,7 +10606,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteFeedReaderSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10616,7 +10616,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10651,7 +10651,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetFeedStatusSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10661,7 +10661,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10696,7 +10696,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetFeedLimitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10706,7 +10706,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10787,7 +10787,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AcknowledgeFeedSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10797,7 +10797,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10833,7 +10833,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReserveFeedBatchSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10843,7 +10843,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10924,7 +10924,7 @@ pub mod feed_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LookUpListenersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10934,7 +10934,7 @@ pub mod feed_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11543,14 +11543,14 @@ pub mod forecast_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ForecastService/SuggestTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ForecastService", "SuggestTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -11808,7 +11808,7 @@ pub mod forecast_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SuggestTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11818,7 +11818,7 @@ pub mod forecast_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12492,14 +12492,14 @@ pub mod opt_in_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OptInService/WithdrawTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OptInService", "WithdrawTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Summarizes an owner's selection for this month and the next. Every name has an answer.
         ///
@@ -12519,14 +12519,14 @@ pub mod opt_in_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OptInService/GetSelection",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OptInService", "GetSelection"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists the artists of an owner's selection, sorted by name.
         ///
@@ -12546,7 +12546,7 @@ pub mod opt_in_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OptInService/ListSelectedArtists",
             );
@@ -12555,7 +12555,7 @@ pub mod opt_in_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.OptInService", "ListSelectedArtists"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists the tracks of an owner's selection, sorted by id.
         ///
@@ -12575,7 +12575,7 @@ pub mod opt_in_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OptInService/ListSelectedTracks",
             );
@@ -12584,7 +12584,7 @@ pub mod opt_in_service_client {
                 .insert(
                     GrpcMethod::new("andante.v1.OptInService", "ListSelectedTracks"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Says which track was opted in during a period, by whom, where and when. The records are kept for 490 days.
         ///
@@ -12604,14 +12604,14 @@ pub mod opt_in_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OptInService/ExportOptIns",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OptInService", "ExportOptIns"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -12847,7 +12847,7 @@ pub mod opt_in_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WithdrawTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12857,7 +12857,7 @@ pub mod opt_in_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12892,7 +12892,7 @@ pub mod opt_in_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSelectionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12902,7 +12902,7 @@ pub mod opt_in_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12938,7 +12938,7 @@ pub mod opt_in_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSelectedArtistsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12948,7 +12948,7 @@ pub mod opt_in_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12984,7 +12984,7 @@ pub mod opt_in_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSelectedTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12994,7 +12994,7 @@ pub mod opt_in_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13029,7 +13029,7 @@ pub mod opt_in_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportOptInsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13039,7 +13039,7 @@ pub mod opt_in_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13513,14 +13513,14 @@ pub mod outcome_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OutcomeService/Report",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OutcomeService", "Report"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Reverses up to 1,000 billed plays, for example fraudulent ones, and credits their price to their owners. Check
         /// every result, because the call can succeed while single tokens fail.
@@ -13544,14 +13544,14 @@ pub mod outcome_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OutcomeService/Reverse",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OutcomeService", "Reverse"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -13698,7 +13698,7 @@ pub mod outcome_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13708,7 +13708,7 @@ pub mod outcome_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13743,7 +13743,7 @@ pub mod outcome_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReverseSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13753,7 +13753,7 @@ pub mod outcome_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14134,14 +14134,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/GetOwner",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Lists the default terms, and the owners that have terms of their own, a credit limit or a suspension.
         ///
@@ -14161,14 +14161,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/ListOwners",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "ListOwners"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
         /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
@@ -14190,14 +14190,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/SetTerms",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Sets or removes an owner's credit limit. It binds every caller, and does not stop campaigns that are already booked.
         ///
@@ -14217,14 +14217,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/SetCreditLimit",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Raises an owner's credit limit by the amount of a payment.
         ///
@@ -14244,14 +14244,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/RecordPayment",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "RecordPayment"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
         /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
@@ -14272,14 +14272,14 @@ pub mod owner_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.OwnerService/SetSuspension",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -14467,7 +14467,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetOwnerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14477,7 +14477,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14512,7 +14512,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOwnersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14522,7 +14522,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14557,7 +14557,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetTermsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14567,7 +14567,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14602,7 +14602,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetCreditLimitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14612,7 +14612,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14647,7 +14647,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecordPaymentSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14657,7 +14657,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14692,7 +14692,7 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetSuspensionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14702,7 +14702,7 @@ pub mod owner_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14959,14 +14959,14 @@ pub mod server_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ServerService/GetServerInfo",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ServerService", "GetServerInfo"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Confirms that the node's clock is right. After its clock jumps by more than the skew margin, a node does not close
         /// or forget any allowance until the clock is confirmed. The call fails with CLOCK_DIFFERS if `expected_now_ms`
@@ -14988,14 +14988,14 @@ pub mod server_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.ServerService/ConfirmClock",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.ServerService", "ConfirmClock"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -15142,7 +15142,7 @@ pub mod server_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetServerInfoSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15152,7 +15152,7 @@ pub mod server_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15187,7 +15187,7 @@ pub mod server_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfirmClockSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15197,7 +15197,7 @@ pub mod server_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15539,14 +15539,14 @@ pub mod track_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.TrackService/PutTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.TrackService", "PutTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Removes tracks from the register. Campaigns keep them, but an owner with the term `own_tracks_only` cannot promote
         /// them any more.
@@ -15567,14 +15567,14 @@ pub mod track_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.TrackService/RemoveTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.TrackService", "RemoveTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns tracks by id or by ISRC.
         ///
@@ -15594,14 +15594,14 @@ pub mod track_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.TrackService/GetTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.TrackService", "GetTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Returns one page of tracks, sorted by id.
         ///
@@ -15621,14 +15621,14 @@ pub mod track_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.TrackService/ListTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.TrackService", "ListTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Reports what the register says about the tracks of a campaign that is about to be created or updated.
         ///
@@ -15648,14 +15648,14 @@ pub mod track_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Raw;
             let path = http::uri::PathAndQuery::from_static(
                 "/andante.v1.TrackService/CheckTracks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.TrackService", "CheckTracks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
     }
 }
@@ -15833,7 +15833,7 @@ pub mod track_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15843,7 +15843,7 @@ pub mod track_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15878,7 +15878,7 @@ pub mod track_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15888,7 +15888,7 @@ pub mod track_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15923,7 +15923,7 @@ pub mod track_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15933,7 +15933,7 @@ pub mod track_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15968,7 +15968,7 @@ pub mod track_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15978,7 +15978,7 @@ pub mod track_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16013,7 +16013,7 @@ pub mod track_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckTracksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16023,7 +16023,7 @@ pub mod track_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

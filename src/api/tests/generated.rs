@@ -401,6 +401,25 @@ fn with_names(mut builder: Builder) -> Builder {
     builder
 }
 
+/// Leads every unary call of the clients and servers through `unary.rs`. The generator has no option for that.
+fn with_one_unary_path(code: &str) -> String {
+    const CODEC: &str = "tonic_prost::ProstCodec::default()";
+    let mut methods = code.split(CODEC);
+    let mut changed = methods.next().unwrap().to_owned();
+    for method in methods {
+        let raw = method
+            .replace(
+                "self.inner.unary(req, path, codec).await",
+                "crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)",
+            )
+            .replace("grpc.unary(method, req)", "grpc.unary(crate::unary::Method::new(method), req)");
+        changed += if raw == method { CODEC } else { "crate::unary::Raw" };
+        changed += &raw;
+    }
+    assert!(changed.contains("unary::decoded") && changed.contains("unary::Method"), "the generator has changed");
+    changed
+}
+
 #[test]
 fn the_checked_in_code_is_that_of_the_proto_files() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the workspace");
@@ -415,6 +434,10 @@ fn the_checked_in_code_is_that_of_the_proto_files() {
         }
         let builder = tonic_prost_build::configure().out_dir(out.path());
         (module.settings)(builder).compile_fds(described).unwrap_or_else(|e| panic!("{}: {e}", module.folder));
+        if module.folder == "src/api" {
+            let file = out.path().join("andante.v1.rs");
+            fs::write(&file, with_one_unary_path(&fs::read_to_string(&file).expect("reads"))).expect("writes");
+        }
 
         let checked_in = root.join(module.folder).join("generated");
         for file in fs::read_dir(out.path()).expect("lists") {

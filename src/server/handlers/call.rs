@@ -1,6 +1,12 @@
 //! What all RPCs share: deadline, admission, trace, metrics, and an answer even if the handler panics.
 
-use std::{future::Future, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    panic::AssertUnwindSafe,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use andante_base::{
     owners,
@@ -11,7 +17,7 @@ use andante_base::{
 };
 use andante_campaign::proto::Caller;
 use andante_cluster::{env::Clock, peer::grpc_timeout};
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     sync::{Mutex, watch},
@@ -39,6 +45,8 @@ const RESERVE_MAX: Duration = Duration::from_millis(50);
 /// A call waits for its place for this part of its time, and at most for [`PATIENCE_MAX`].
 const PATIENCE_PART: u32 = 2;
 const PATIENCE_MAX: Duration = Duration::from_secs(30);
+
+type Work<'a> = Pin<&'a mut (dyn Future<Output = Result<(), ApiError>> + Send + 'a)>;
 
 /// State that all handlers share.
 pub(crate) struct Api {
@@ -105,7 +113,8 @@ impl Api {
         work: impl FnOnce(Instant) -> W,
     ) -> impl Future<Output = Result<Response<T>, Status>>
     where
-        W: Future<Output = Result<T, ApiError>>,
+        T: Send,
+        W: Future<Output = Result<T, ApiError>> + Send,
     {
         self.answer_in(method.pool(), method, metadata, request_id, work)
     }
@@ -120,14 +129,31 @@ impl Api {
         work: impl FnOnce(Instant) -> W,
     ) -> Result<Response<T>, Status>
     where
-        W: Future<Output = Result<T, ApiError>>,
+        T: Send,
+        W: Future<Output = Result<T, ApiError>> + Send,
     {
+        let deadline = Deadline::of(method, metadata, self.node.settings(), Instant::now());
+        let work = work(deadline.as_ref().map_or_else(|_| Instant::now(), |deadline| deadline.work_until));
+        let mut answer = None;
+        self.run(pool, method, metadata, request_id, deadline, pin!(work.map_ok(|done| answer = Some(done)))).await?;
+        Ok(Response::new(answer.expect("the work has succeeded")))
+    }
+
+    /// The part of [`Api::answer_in`] that is compiled only once. With an invalid deadline, `work` is never polled.
+    async fn run(
+        &self,
+        pool: Pool,
+        method: Method,
+        metadata: &MetadataMap,
+        request_id: &str,
+        deadline: Result<Deadline, ApiError>,
+        work: Work<'_>,
+    ) -> Result<(), Status> {
         let begun = self.clock.monotonic_micros();
         let rpc = self.node.metrics().rpc.begin(method);
         let span = CallSpan::of_client(method.full_name(), metadata);
-        let result = match Deadline::of(method, metadata, self.node.settings(), Instant::now()) {
+        let result = match deadline {
             Ok(deadline) => {
-                let work = pin!(work(deadline.work_until));
                 let work = async move {
                     let Some(job) = Job::current() else { return work.await };
                     let patience = deadline.work_until.saturating_duration_since(Instant::now()) / PATIENCE_PART;
@@ -147,10 +173,10 @@ impl Api {
         };
         let micros = self.clock.monotonic_micros().saturating_sub(begun);
         match result {
-            Ok(answer) => {
+            Ok(()) => {
                 rpc.finish(Code::Ok, micros);
                 span.finish(Code::Ok, "");
-                Ok(Response::new(answer))
+                Ok(())
             }
             Err(error) => {
                 let status = Status::from(error);
