@@ -5,7 +5,7 @@
 //! - A node starts its tasks through `cluster/src/tasks.rs`, which supervises them.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
-//! - No modules of the command line import each other, at any depth.
+//! - No modules of the command line or the console import each other, at any depth.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,6 +78,8 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("src/backup/", "threads", "a client"),
     ("src/cli/", "threads", "the command line is not a node"),
     ("src/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
+    ("src/console/", "threads", "it has threads of its own, and the simulation does not run it"),
+    ("src/frontend/", "threads", "a client"),
     ("src/feed/", "threads", "a client"),
     ("src/files/sheet/child.rs", "monotonic time", "the deadline of a real process, which the simulation never starts"),
     ("src/ingest/", "threads", "a client"),
@@ -93,12 +95,13 @@ const ALLOWED: &[(&str, &str, &str)] = &[
 const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "cluster/storage", "src"];
 
 /// Crates with the order of their modules: each imports only those before it. (Between crates the compiler checks it.)
+/// `*` stands for the crate's root and all modules that are not named.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "cluster/src",
         &["fatal", "tasks", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"],
     ),
-    ("src/cli", &["shared", "console", "commands", "groups", "units", "examples"]),
+    ("src/cli", &["commands", "groups", "units", "examples"]),
     (
         "src/ingest",
         &[
@@ -107,7 +110,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "src/server",
+        "src/base",
         &[
             "wire_spec",
             "words",
@@ -127,30 +130,16 @@ const LAYERS: &[(&str, &[&str])] = &[
             "access",
             "rpc",
             "metrics",
-            "learner",
             "work",
-            "listener_cost",
             "config",
             "telemetry",
-            "weeks",
-            "counters",
-            "cell",
-            "shard",
-            "actor",
-            "peer",
-            "decision_log",
-            "selection",
-            "status",
-            "topology",
-            "exchange",
-            "campaigns",
-            "router",
-            "operation",
-            "activity",
-            "node",
-            "handlers",
         ],
     ),
+    ("src/actor", &["weeks", "cell", "shard", "*"]),
+    ("src/router", &["learner", "listener_cost", "counters", "peer", "decision_log", "topology", "exchange", "*"]),
+    ("src/management", &["selection", "*"]),
+    ("src/status", &["*", "operation", "activity"]),
+    ("src/server", &["node", "handlers"]),
 ];
 
 #[test]
@@ -194,7 +183,7 @@ fn modules_import_only_lower_layers() {
             paths.iter().filter_map(|path| Some((path.rsplit("::").next()?, path.split("::").next()?))).collect();
         let layer = |name: &str| {
             let module = exports.get(name).copied().unwrap_or(name);
-            order.iter().position(|known| *known == module)
+            [module, "*"].iter().find_map(|name| order.iter().position(|known| known == name))
         };
         let mut files = Vec::new();
         sources(&folder, &mut files);
@@ -222,7 +211,11 @@ fn modules_import_only_lower_layers() {
 
 #[test]
 fn no_modules_of_the_command_line_import_each_other() {
-    let (folder, mut files) = (root().join("src/cli"), Vec::new());
+    ["src/cli", "src/console", "src/frontend"].into_iter().for_each(assert_no_cycles);
+}
+
+fn assert_no_cycles(folder: &str) {
+    let (folder, mut files) = (root().join(folder), Vec::new());
     sources(&folder, &mut files);
     // An import counts for the two modules at which the paths of the importer and the imported item part.
     let mut imports = BTreeSet::new();
@@ -236,7 +229,7 @@ fn no_modules_of_the_command_line_import_each_other() {
             }
         }
     }
-    assert!(imports.contains(&("console".into(), "shared".into())), "the sources moved: {imports:?}");
+    assert!(imports.len() > 10, "the sources moved: {imports:?}");
     // An import is not part of a cycle if its target imports nothing or nothing imports its source.
     let is_loose = |(from, to): &&(String, String), all: &BTreeSet<(String, String)>| {
         !all.iter().any(|other| other.0 == *to) || !all.iter().any(|other| other.1 == *from)
@@ -309,7 +302,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
 #[test]
 fn a_node_starts_its_tasks_through_the_supervisor() {
     let mut files = Vec::new();
-    for folder in ["cluster/src", "src/server"] {
+    for folder in ["cluster/src", "src/actor", "src/base", "src/management", "src/router", "src/server", "src/status"] {
         sources(&root().join(folder), &mut files);
     }
     let mut found = BTreeMap::new();

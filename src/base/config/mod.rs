@@ -6,6 +6,7 @@
 mod console;
 mod explain;
 mod load;
+mod log_filter;
 
 use std::{fmt, net::SocketAddr, path::PathBuf};
 
@@ -325,10 +326,7 @@ impl Config {
 impl Config {
     /// The filter of log lines, for `EnvFilter`.
     pub fn log_directives(&self) -> String {
-        // Spaces around a directive would belong to its name.
-        let directives = self.log_filter.split(',').map(str::trim).collect::<Vec<_>>().join(",");
-        // Filters that were written when the program was one crate name `andante::router` and the like.
-        directives.replace("andante::", "andante_server::")
+        log_filter::directives(&self.log_filter)
     }
 
     fn validate_log_filter(&self) -> Result<(), ConfigError> {
@@ -588,8 +586,6 @@ mod tests {
             let config = Config { log_filter: filter.to_owned(), ..Config::default() };
             assert_eq!(config.validate(), Ok(()), "{filter}");
         }
-        let config = Config { log_filter: "info, andante::router=debug".to_owned(), ..Config::default() };
-        assert_eq!(config.log_directives(), "info,andante_server::router=debug");
     }
 
     #[test]
