@@ -310,3 +310,6 @@ impl Needs {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests;
