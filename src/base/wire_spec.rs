@@ -2,6 +2,7 @@
 
 use andante_api::v1;
 use andante_campaign::{
+    goal::Goal,
     limits::{
         BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FREQUENCY_WINDOW_DEFAULT_MS, HOLD_DEFAULT_MS, MIN_STREAM_DEFAULT_MS,
     },
@@ -69,11 +70,11 @@ pub fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
         surfaces: spec.surfaces.clone(),
         markets: spec.markets.clone(),
         start_ms: spec.start_ms,
-        end_ms: if spec.opt_in.is_some() { 0 } else { spec.end_ms },
-        budget_micros: money(spec, spec.budget_micros),
-        price_micros: money(spec, spec.price_micros),
-        daily_cap_micros: money(spec, spec.daily_cap_micros),
-        goal_plays: if spec.opt_in.is_some() { 0 } else { plays(spec, spec.budget_micros) },
+        end_ms: if spec.goal() == Goal::OptIn { 0 } else { spec.end_ms },
+        budget_micros: spec.money(spec.budget_micros),
+        price_micros: spec.money(spec.price_micros),
+        daily_cap_micros: spec.money(spec.daily_cap_micros),
+        goal_plays: spec.goal().plays(),
         daily_cap_plays: plays(spec, spec.daily_cap_micros),
         time_zone: spec.time_zone.clone(),
         display_name: spec.display_name.clone(),
@@ -88,11 +89,6 @@ pub fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
         frequency_window_ms: spec.frequency_window_ms,
         expected_billable_share: spec.expected_billable_share,
     }
-}
-
-/// An amount of the book if it is money, and otherwise 0.
-pub fn money(spec: &proto::Spec, amount: u64) -> u64 {
-    if spec.counts_plays { 0 } else { amount }
 }
 
 /// An amount of the book if it is a number of plays, and otherwise 0.

@@ -28,6 +28,7 @@ pub mod carrier_names;
 pub mod controller;
 pub mod explain;
 pub mod forecast;
+pub mod goal;
 pub mod guardrails;
 pub mod lift;
 pub mod limits;

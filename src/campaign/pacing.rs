@@ -32,6 +32,7 @@ use super::{
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
 };
+use crate::goal::Goal;
 
 mod billable;
 mod claims;
@@ -97,8 +98,8 @@ pub struct Settings {
     pub start_ms: u64,
     /// End of the flight, exclusive.
     pub end_ms: u64,
-    /// Budget in micros.
-    pub budget_micros: u64,
+    /// What the plan must deliver.
+    pub goal: Goal,
     /// The daily cap in micros, or 0.
     pub daily_cap_micros: u64,
     /// Price of a delivery in micros.
@@ -115,8 +116,6 @@ pub struct Settings {
     pub plan_from_ms: u64,
     /// Money settled at that moment.
     pub plan_from_micros: u64,
-    /// Whether the campaign carries an opt-in. Its budget and its end then mean nothing to pacing.
-    pub is_opt_in: bool,
 }
 
 impl From<&Spec> for Settings {
@@ -124,7 +123,7 @@ impl From<&Spec> for Settings {
         Settings {
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
-            budget_micros: spec.budget_micros,
+            goal: spec.goal(),
             daily_cap_micros: spec.daily_cap_micros,
             price_micros: spec.price_micros,
             hold_ms: spec.hold_ms,
@@ -133,7 +132,6 @@ impl From<&Spec> for Settings {
             expected_billable_share: spec.expected_billable_share,
             plan_from_ms: 0,
             plan_from_micros: 0,
-            is_opt_in: spec.opt_in.is_some(),
         }
     }
 }
@@ -159,14 +157,14 @@ impl Settings {
 
     /// The money that the plan spends from then on. It is the rest of the budget, unless the daily cap allows less.
     pub fn plan_micros(&self) -> u64 {
-        let rest_micros = self.budget_micros.saturating_sub(self.plan_from_micros);
+        let rest_micros = self.goal.amount().saturating_sub(self.plan_from_micros);
         book::plan::micros(rest_micros, self.daily_cap_micros, self.end_ms - self.plan_starts_ms())
     }
 
     /// What should be billed by `now_ms`: what was spent at the latest change, and the money of the plan, spread over
     /// the rest of the flight as its traffic is. It is 0 for an opt-in.
     pub fn planned_micros(&self, shape: &Shape, now_ms: u64) -> u64 {
-        if self.is_opt_in {
+        if self.goal == Goal::OptIn {
             return 0;
         }
         let from_ms = self.plan_starts_ms();
@@ -368,7 +366,7 @@ impl Pacer {
     pub fn step(&mut self, input: &StepInput) -> Weights {
         self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
-        if !self.settings.is_opt_in {
+        if self.settings.goal != Goal::OptIn {
             self.learn_rates(input);
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
@@ -376,7 +374,7 @@ impl Pacer {
         // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more offers.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
         self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
-        if self.settings.is_opt_in {
+        if self.settings.goal == Goal::OptIn {
             self.uptake.observe(now_ms, input.floor_due, input.wins(), input.takes);
             self.learn_gap(input);
         } else if input.opportunities > 0 {
@@ -481,9 +479,10 @@ impl Pacer {
     /// The probability that a track which is held back competes for a candidate anyway. The limit by the budget is needed
     /// because the threshold falls when a campaign has no other tracks.
     fn probe_chance(&self) -> f64 {
-        let held_per_ms = self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0 && !self.settings.is_opt_in);
+        let held_per_ms =
+            self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0 && self.settings.goal != Goal::OptIn);
         let Some(held_per_ms) = held_per_ms else { return PROBE_SHARE };
-        let plays_per_ms = self.plays(self.settings.budget_micros as f64) / self.settings.flight_ms() as f64;
+        let plays_per_ms = self.plays(self.settings.goal.amount() as f64) / self.settings.flight_ms() as f64;
         let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
     }
@@ -504,7 +503,10 @@ impl Pacer {
 
     /// The multiplier. It is 0 for an opt-in.
     pub fn mu(&self) -> f64 {
-        if self.settings.is_opt_in { 0.0 } else { self.mu }
+        match self.settings.goal {
+            Goal::Money(_) | Goal::Plays(_) => self.mu,
+            Goal::OptIn => 0.0,
+        }
     }
 
     /// Learned probability that a placement becomes billable.
@@ -519,7 +521,7 @@ impl Pacer {
 
     /// Tokens that the plan hands out within `life_ms`, at the present price. An opt-in goes by its recent takes.
     pub fn pace_share_tokens(&self, life_ms: u64) -> u64 {
-        if self.settings.is_opt_in {
+        if self.settings.goal == Goal::OptIn {
             return self.uptake.takes_within(life_ms);
         }
         self.plans().map(|plan| plan.tokens_within(life_ms)).fold(u64::MAX, u64::min)
@@ -528,7 +530,7 @@ impl Pacer {
     /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities
     /// that it wins.
     pub fn mean_ms_between_takes(&self) -> f64 {
-        if self.settings.is_opt_in {
+        if self.settings.goal == Goal::OptIn {
             return self.uptake.ms_between_takes();
         }
         let planned_ms = self.plans().map(|plan| plan.ms_between_takes()).fold(0.0, f64::max);
@@ -553,7 +555,7 @@ impl Pacer {
 
     /// Money reserved in open allowances that is not expected to be billed, micros. An opt-in reserves no money.
     pub fn stranded_micros(&self) -> u64 {
-        if self.settings.is_opt_in {
+        if self.settings.goal == Goal::OptIn {
             return 0;
         }
         let expected = self.last.holds.expected_micros(self.share.mean());
@@ -567,7 +569,8 @@ impl Pacer {
 
     fn diagnose_with_silence_until(&self, counters: &Counters, until_ms: u64) -> Diagnosis {
         let LastStep { now_ms, settled_micros, holds, .. } = self.last;
-        let Settings { budget_micros, start_ms, plan_from_ms, .. } = self.settings;
+        let Settings { goal, start_ms, plan_from_ms, .. } = self.settings;
+        let budget_micros = goal.amount();
         let money = Money {
             budget: self.plays(budget_micros as f64).floor(),
             planned: self.plays(self.planned_micros(now_ms) as f64),
@@ -577,7 +580,10 @@ impl Pacer {
             billable_share: self.share.mean(),
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };
-        let diagnose = if self.settings.is_opt_in { Diagnosis::of_opt_in } else { Diagnosis::new };
+        let diagnose = match goal {
+            Goal::Money(_) | Goal::Plays(_) => Diagnosis::new,
+            Goal::OptIn => Diagnosis::of_opt_in,
+        };
         diagnose(self.funnel, &money, counters, until_ms)
     }
 
@@ -586,7 +592,7 @@ impl Pacer {
     pub(crate) fn count_pause(&mut self, now_ms: u64, counters: &Counters, updated_ms: u64) {
         if let Some(since_ms) = self.funnel.last_traffic_ms()
             && Hindrances::is_pause(now_ms.saturating_sub(since_ms), self.settings.flight_ms())
-            && !self.settings.is_opt_in
+            && self.settings.goal != Goal::OptIn
         {
             let before = self.diagnose_with_silence_until(counters, since_ms);
             self.hindrances.count(&before, self.settings.start_ms.max(updated_ms), now_ms.min(self.settings.end_ms));
@@ -596,7 +602,7 @@ impl Pacer {
     /// Counts the time since the previous diagnosis for what blocks the campaign now, but no time before the campaign's
     /// latest change. Returns the sums so far.
     pub fn count_hindrance(&mut self, diagnosis: &Diagnosis, updated_ms: u64) -> Hindrances {
-        if !self.settings.is_opt_in && self.last.now_ms >= self.settings.start_ms {
+        if self.settings.goal != Goal::OptIn && self.last.now_ms >= self.settings.start_ms {
             let (from_ms, now_ms) =
                 (self.settings.start_ms.max(updated_ms), self.last.now_ms.min(self.settings.end_ms));
             self.hindrances.observe(diagnosis, from_ms, now_ms, self.settings.flight_ms());

@@ -21,6 +21,7 @@ use andante_campaign::{
         attention::{can_judge, is_short},
         projection::Basis,
     },
+    goal::Goal,
     pacing::Settings,
 };
 use andante_cluster::ShardId;
@@ -101,7 +102,7 @@ impl Flags {
 /// Whether a campaign can need attention at all.
 fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
     matches!(phase(campaign, now_ms), CampaignPhase::Scheduled | CampaignPhase::Running)
-        && campaign.spec.opt_in.is_none()
+        && campaign.spec.goal() != Goal::OptIn
 }
 
 fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {

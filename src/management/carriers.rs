@@ -6,6 +6,7 @@ use andante_base::work::{self, checkpoint};
 use andante_campaign::{
     book::carriers::owner_key,
     carrier_names::carrier_prefix,
+    goal::Goal,
     proto::{Author, OptInFence, Refusal, SetCarriers, Update, command::Kind},
 };
 use andante_cluster::ShardId;
@@ -115,7 +116,7 @@ impl Campaigns {
             checkpoint().await;
             let campaign = stored.campaign();
             let is_read = *stored.name == *after && campaign.incarnation <= query.after_incarnation;
-            let spec = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some() && !is_read);
+            let spec = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn && !is_read);
             let Some(spec) = spec.filter(|spec| query.owner.is_empty() || spec.owner == query.owner) else { continue };
             let log_bytes = stored.opt_in_log_bytes() as u64;
             part.recorded_bytes += log_bytes + CARRIER_BYTES;

@@ -5,6 +5,7 @@ use andante_api::v1::{self, CampaignPhase, DeliveryCondition as Condition};
 use andante_campaign::{
     book::CampaignState,
     explain::{Hindrances, LostReason, Pace},
+    goal::Goal,
     pacing::Settings,
     proto::State,
 };
@@ -93,7 +94,7 @@ impl Campaigns {
         let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
         let is_short = |wanted_micros| Pace::of(settled_micros, wanted_micros, spec.price_micros) == Pace::Behind;
         let is_over = matches!(phase(campaign, now_ms), CampaignPhase::Finished | CampaignPhase::Ended);
-        if !is_over || spec.opt_in.is_some() || !is_short(spec.budget_micros) {
+        if !is_over || spec.goal() == Goal::OptIn || !is_short(spec.budget_micros) {
             return None;
         }
         let stopped_ms = campaign.plan_time_ms(now_ms).min(spec.end_ms);

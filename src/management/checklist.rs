@@ -13,6 +13,7 @@ use andante_api::v1::{self, CampaignPhase, CheckResult};
 use andante_campaign::{
     book::CampaignState,
     explain::{NO_TRAFFIC_MS, projection::Delivery},
+    goal::Goal,
     proto::{self, Bar, Spec},
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
@@ -121,7 +122,7 @@ impl Campaigns {
         };
         let checks = checks::all(&facts);
         let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
-        if campaign.spec.opt_in.is_some() {
+        if campaign.spec.goal() == Goal::OptIn {
             let checks = opt_in::adapted(checks, &facts, why_unlimited(&campaign.spec, &settings).is_none());
             let weights = if has_actor { cell.view().weights } else { shard.pacer(&campaign).weights() };
             let checklist = v1::ExplainCampaignResponse {

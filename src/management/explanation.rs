@@ -13,6 +13,7 @@ use andante_campaign::{
     controller::PacingStatus,
     day::Today,
     explain::{LostReason, NO_TRAFFIC_MS},
+    goal::Goal,
     proto::{self, State},
 };
 
@@ -129,7 +130,7 @@ pub(super) fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blo
 pub(super) fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
     let is_targeted = |surface: &String| spec.surfaces.is_empty() || spec.surfaces.contains(surface);
     let has_limit = || settings.listener_cost_limit > 0.0 || settings.surface_cost_limits.keys().any(is_targeted);
-    (spec.opt_in.is_some() && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
+    (spec.goal() == Goal::OptIn && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
 }
 
 /// The current day of a campaign that has a daily cap.

@@ -9,6 +9,7 @@ use andante_actor::cell::Cell;
 use andante_base::{owners, work::checkpoint};
 use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Interval, Market, Question, market_code, predict},
+    goal::GoalKind,
     proto::{self, CountedRows, Spec, State},
     request::admits,
     token::{surface_hash, track_key},
@@ -314,7 +315,8 @@ impl Campaigns {
         let mut add_rival = |cell: &Cell| {
             let settings = &*cell.view().settings;
             let has_room = has_rivals && rivals.len() < RIVALS_MAX && rival_tracks < RIVAL_TRACKS_MAX;
-            let competes = !settings.is_opt_in && settings.end_ms > from_ms && !cell.funds().is_exhausted();
+            let competes =
+                settings.goal != GoalKind::OptIn && settings.end_ms > from_ms && !cell.funds().is_exhausted();
             if has_room && competes && !rivals.contains_key(&cell.key) {
                 rivals.insert(cell.key, String::from(&*settings.name));
                 rival_tracks += settings.tracks.len();
@@ -323,7 +325,10 @@ impl Campaigns {
         let takes_part = |cell: &Cell| {
             let settings = &*cell.view().settings;
             let is_in_time = settings.end_ms > now_ms && settings.start_ms < until_ms;
-            settings.active && is_in_time && (for_opt_in || !settings.is_opt_in) && !booked.contains(&cell.key)
+            settings.active
+                && is_in_time
+                && (for_opt_in || settings.goal != GoalKind::OptIn)
+                && !booked.contains(&cell.key)
         };
         for campaign in asked.iter().filter(|_| has_rivals) {
             for tracks in campaign.bidder.tracks.chunks(AT_ONCE) {
@@ -365,10 +370,10 @@ impl Campaigns {
 fn bystander(cell: &Cell) -> Bystander {
     let view = cell.view();
     let (settings, weights) = (&*view.settings, &view.weights);
-    let boost = match settings.is_opt_in {
-        true => f64::INFINITY,
-        false if cell.funds().is_exhausted() => 0.0,
-        false => weights.boost(settings.price_micros),
+    let boost = match settings.goal {
+        GoalKind::OptIn => f64::INFINITY,
+        _ if cell.funds().is_exhausted() => 0.0,
+        GoalKind::Money | GoalKind::Plays => weights.boost(settings.price_micros),
     };
     let bidder = Bidder {
         tracks: Vec::new(),
@@ -380,7 +385,7 @@ fn bystander(cell: &Cell) -> Bystander {
         boost_cap: weights.boost_cap,
         relevance_floor: weights.relevance_floor,
         relative_floor: settings.relative_floor,
-        is_opt_in: settings.is_opt_in,
+        is_opt_in: settings.goal == GoalKind::OptIn,
     };
     Bystander { bidder, boost }
 }

@@ -11,7 +11,7 @@ use andante_base::{
     rpc::Pool,
     work::{Refused, checkpoint},
 };
-use andante_campaign::{pacing::Settings, proto, token::campaign_key};
+use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
 use andante_machine::mutant;
 use andante_router::peer::{CallError, v1};
@@ -428,7 +428,7 @@ impl Campaigns {
         let shard = shard.map(|shard| &**shard);
         let blocked = campaign.spec.as_ref();
         let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.topology.blocked));
-        let carrier = campaign.spec.as_ref().filter(|spec| spec.opt_in.is_some());
+        let carrier = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn);
         let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
         let attention = shard.filter(|_| campaign.state() == proto::State::Active).and_then(|shard| {
             let stored = shard.book().stored(campaign.key)?;

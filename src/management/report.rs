@@ -17,6 +17,7 @@ use andante_api::v1::{
 use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     book::{CampaignState, Journal},
+    goal::Goal,
     history::{Dimension, FOLDED_DAY, History, Member, Opening, OwnerPart, Spans, Tally},
     limits::HISTORY_HOURS,
     proto::{Adjustment, Day, Plan, Spec},
@@ -301,7 +302,7 @@ impl<'a> Rows<'a> {
     fn heading(&self, owner: &str) -> Heading {
         let (ReadReport { by_owner, by_campaign, campaign, .. }, spec) = (self.query, self.spec);
         let text = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { String::new() };
-        let is_opt_in = *by_campaign && spec.opt_in.is_some() && campaign.is_empty();
+        let is_opt_in = *by_campaign && spec.goal() == Goal::OptIn && campaign.is_empty();
         // A former owner keeps its own rows, but does not see what has become of the campaign.
         let is_described = *by_campaign && !is_opt_in && self.covers(&spec.owner);
         Heading {
@@ -318,7 +319,7 @@ impl<'a> Rows<'a> {
         let undated = self.undated().filter(|opening| has_listeners(&opening.tally));
         // A carrier drops its old days together with their months, so no tally shows what is missing.
         let (history, utc_day) = (self.history, |at_ms| Day::in_utc(at_ms).number);
-        let is_forgotten = self.spec.opt_in.is_some()
+        let is_forgotten = self.spec.goal() == Goal::OptIn
             && !spans.is_kept_on(utc_day(self.query.now_ms))
             && utc_day(history.campaign.created_ms) <= *days(self.query).end();
         let folded =
@@ -339,7 +340,7 @@ impl<'a> Rows<'a> {
     /// Like [`Rows::add`], for the row of a day, or for that of the whole period if the report has no days.
     fn add_day(&mut self, owner: &str, day: u32, tally: Tally, planned: u64) {
         let is_by_day = detail(self.query) == ReportDimension::Day;
-        if is_by_day && day == FOLDED_DAY && self.spec.opt_in.is_some() {
+        if is_by_day && day == FOLDED_DAY && self.spec.goal() == Goal::OptIn {
             self.add(owner, key_of(Member::Other), tally, planned);
         } else if !is_by_day || self.query.by_campaign {
             let key = if is_by_day { calendar::date(day).to_string() } else { String::new() };

@@ -125,8 +125,7 @@ pub(super) fn rank(
         CampaignOrder::Name => return 0,
         CampaignOrder::Start => spec.start_ms,
         CampaignOrder::End => spec.end_ms,
-        CampaignOrder::Budget if spec.opt_in.is_some() => 0,
-        CampaignOrder::Budget => spec.budget_micros,
+        CampaignOrder::Budget => spec.goal().amount(),
         CampaignOrder::Spent => settled_micros,
         CampaignOrder::Streams => campaign.counters.streams,
         CampaignOrder::Behind | CampaignOrder::Unspecified => {
@@ -149,13 +148,12 @@ fn planned_micros(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> u64 {
 /// What one campaign adds to the totals of a list.
 pub(super) fn totals(campaign: &CampaignState, shard: &Shard, needs_attention: bool, now_ms: u64) -> ListTotals {
     let (spec, counters) = (&campaign.spec, &campaign.counters);
-    let in_money = |micros: u64| if spec.counts_plays { 0 } else { micros };
     ListTotals {
         needing_attention: needs_attention.into(),
-        budget_micros: in_money(spec.budget_micros),
-        settled_micros: in_money(campaign.ledger.settled_micros()),
-        planned_micros: in_money(planned_micros(campaign, shard, now_ms)),
-        goal_plays: if spec.counts_plays && spec.opt_in.is_none() { spec.budget_micros } else { 0 },
+        budget_micros: spec.money(spec.budget_micros),
+        settled_micros: spec.money(campaign.ledger.settled_micros()),
+        planned_micros: spec.money(planned_micros(campaign, shard, now_ms)),
+        goal_plays: spec.goal().plays(),
         billed: counters.billed,
         streams: counters.streams,
         saves: counters.saves,

@@ -10,6 +10,7 @@ use andante_actor::cell::{Cell, ClaimRefused, WaitingClaim, track_key};
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::feature;
 use andante_campaign::{
+    goal::GoalKind,
     guardrails::{listener_room, slate_placements},
     lift::Method,
     proto::{Kind, Outcome},
@@ -80,7 +81,7 @@ impl Router {
         if open.len() > room {
             // Paid campaigns go before opt-ins.
             open.sort_by_cached_key(|(_, quote)| {
-                self.cell_of(quote).is_some_and(|cell| cell.view().settings.is_opt_in)
+                self.cell_of(quote).is_some_and(|cell| cell.view().settings.goal == GoalKind::OptIn)
             });
         }
         // The quotes beyond that room get their turn if earlier ones are refused.

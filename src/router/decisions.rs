@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use andante_actor::cell::{Cell, SlateTerms, Standing};
 use andante_api::v1::{self, DecisionReason};
-use andante_campaign::{merge::Offer, score::Intent};
+use andante_campaign::{goal::GoalKind, merge::Offer, score::Intent};
 
 use super::{place::Placing, score::Scoring};
 use crate::topology::Entry;
@@ -77,7 +77,7 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
 fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Cell) -> (f64, f64) {
     let (query, track) = (&scoring.query, scoring.candidates.tracks[position]);
     let relevance = scoring.candidates.relevances[position];
-    let is_opt_in = cell.view().settings.is_opt_in;
+    let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
     if is_opt_in && query.opt_ins.terms().is_err() {
         return (0.0, f64::MAX);
     }

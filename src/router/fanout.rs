@@ -13,7 +13,7 @@ use std::{
 
 use andante_actor::cell::Bid;
 use andante_api::v1::{self, MissingReason};
-use andante_campaign::{explain::LostReason, key_hash::KeyState, merge::Offer, score::Intent};
+use andante_campaign::{explain::LostReason, goal::GoalKind, key_hash::KeyState, merge::Offer, score::Intent};
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
@@ -235,7 +235,7 @@ impl<'a> FanOut<'a> {
             let offer = offer(&self.scoring.query, (*candidate, place as u32), *campaign, bid);
             let route = self.routes.get(&entries[place].shard());
             if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
-                let is_opt_in = entries[place].cell.view().settings.is_opt_in;
+                let is_opt_in = entries[place].cell.view().settings.goal == GoalKind::OptIn;
                 match self.scoring.auction.as_mut().filter(|_| is_opt_in) {
                     Some(auction) => auction.opt_in_offers.push(offer),
                     None => self.offers.push(offer),

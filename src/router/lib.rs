@@ -5,7 +5,7 @@
 //! - `call` decodes a score request.
 //! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
 //!   the response, with its `coverage` and its `decisions`.
-//! - `runs` orders the cells that a request reads, and `slate` holds the auction of a request that says where its slate ends.
+//! - `runs` orders the cells that a request reads, and `slate` passes a request with a slate length to the auction.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
@@ -13,6 +13,9 @@
 //! - `counting` feeds the counters for forecasts.
 //! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
 //!   surfaces.
+//!
+//! The router finds its way with the [`topology`], and calls other nodes through [`peer`]. The [`exchange`] carries the
+//! reports of cells to their leaders.
 
 mod call;
 mod candidates;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use andante_actor::cell::Standing;
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
+    goal::GoalKind,
     merge::{Offer, Selection},
     propensity::{Choice, Field},
     score::{Intent, need},
@@ -43,7 +44,7 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
     // A preview promotes nothing, and another node does not send the bids that it has dropped.
     let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
-        let (candidate, is_opt_in) = (position as u32, cell.view().settings.is_opt_in);
+        let (candidate, is_opt_in) = (position as u32, cell.view().settings.goal == GoalKind::OptIn);
         let (track, relevance) = (candidates.tracks[position], candidates.relevances[position]);
         let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
         let cutoff = contest.filter(|_| !scoring.organic.contains(candidate, relevance));

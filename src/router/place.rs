@@ -1,7 +1,10 @@
 //! Picks the winners among the bids of a request. For a request with slots, it takes their tokens from this node's cells
 //! and notes the winners for which a leader must be asked.
 
-use andante_actor::cell::{Cell, ScoreQuery, TakeRefused};
+use andante_actor::{
+    auction::Awarded,
+    cell::{Cell, ScoreQuery, TakeRefused},
+};
 use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
@@ -11,7 +14,7 @@ use andante_campaign::{
     token::Origin,
 };
 
-use super::{Router, mint::Token, score::Scoring, slate::Awarded};
+use super::{Router, mint::Token, score::Scoring};
 use crate::topology::Entry;
 
 /// The winners of a request so far.
@@ -45,7 +48,7 @@ impl Placing {
             None => max_placements(wanted, candidates.distinct(), scoring.promoted_share),
         };
         let winners_max = winners_max.min(scoring.listener_room);
-        let awarded = scoring.auction.as_ref().map(|auction| auction.award(scoring, &offers, winners_max));
+        let awarded = scoring.award(&offers, winners_max);
         if let Some(awarded) = &awarded {
             offers.clone_from(&awarded.contest.winners);
         }

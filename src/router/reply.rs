@@ -3,6 +3,7 @@
 use andante_api::v1;
 use andante_base::feature;
 use andante_campaign::{
+    goal::GoalKind,
     merge::Offer,
     quote::{QUOTE_LIFE_MS, Quote, cluster_tag, expiry_s, quoted_score},
     score::Intent,
@@ -33,12 +34,12 @@ impl Router {
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
             let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
             let has_slots = scoring.query.intent == Intent::Slots;
-            auction.measure(self, scoring, awarded, if has_slots { &placed } else { &placing.shown });
+            scoring.measure(self, auction, awarded, if has_slots { &placed } else { &placing.shown });
             if has_slots && scoring.request.cutoff == 0.0 {
-                slate = awarded.slate(scoring, &placed);
+                slate = scoring.slate(awarded, &placed);
             }
             if paid_offers > 0 {
-                offers.extend(awarded.protections(scoring, &placing.shown));
+                offers.extend(scoring.protections(awarded, &placing.shown));
                 offers.sort_unstable_by_key(|offer| offer.candidate);
             }
         }
@@ -113,7 +114,7 @@ impl Router {
                 price_micros: settings.money(winner.price_micros),
                 quote: if is_private { quote.sign_privately(&keys, cluster) } else { quote.sign(&keys, cluster) },
                 protects: false,
-                opt_in: settings.is_opt_in,
+                opt_in: settings.goal == GoalKind::OptIn,
             });
             true
         });

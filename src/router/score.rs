@@ -4,7 +4,10 @@
 
 use std::sync::Arc;
 
-use andante_actor::cell::{Bid, OptInAccess, ScoreQuery, track_key};
+use andante_actor::{
+    auction::Auction,
+    cell::{Bid, OptInAccess, ScoreQuery, track_key},
+};
 use andante_api::v1::{self, DecisionReason, MissingReason};
 use andante_base::blocked::OwnerBlocks;
 use andante_campaign::{
@@ -24,7 +27,7 @@ use super::{
     coverage::ShardCoverage,
     place::Placing,
     runs::{CACHED_CAMPAIGNS, Run, Runs},
-    slate::{self, Auction},
+    slate,
 };
 use crate::topology::{Entry, Route, TrackEntries};
 
@@ -117,12 +120,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
                     (Some(reason), _) => Err(reason),
                     (None, Some(auction)) => {
-                        entry.cell.bid_for_slate(query, auction.terms, (track, relevance), is_dry_run).map(|bid| {
-                            auction.bids.push((i as u32, place, bid));
-                            let mut offer = bid.offer(query, auction.terms, (i as u32, place), entry.key());
-                            auction.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
-                            offer
-                        })
+                        auction.bid(query, &entry.cell, (i as u32, place), (track, relevance), is_dry_run)
                     }
                     (None, None) => entry
                         .cell
@@ -204,8 +202,13 @@ impl Router {
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
         let organic = slate::organic(request, &candidates.relevances);
-        let auction =
-            organic.has_slate().then(|| Auction::new(self, settings, (surface.hash, &request.surface), &organic));
+        let (auction, opt_ins) = if organic.has_slate() {
+            let limit = settings.cost_limit(&request.surface);
+            let (ceiling, opt_ins) = self.topology.listener_costs.ceilings((surface.hash, &request.surface), limit);
+            (Some(Auction::new(&organic, ceiling, settings.protect_rivals)), opt_ins.into())
+        } else {
+            (None, OptInAccess::NoSlate)
+        };
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
                 self.sources.peek(surface.hash, &request.model, relevances)
@@ -213,7 +216,7 @@ impl Router {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
             skip_margin: settings.skip_margin,
-            opt_ins: auction.as_ref().map_or(OptInAccess::NoSlate, |auction| auction.opt_ins),
+            opt_ins,
             seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };

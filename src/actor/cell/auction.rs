@@ -6,6 +6,7 @@
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
+    goal::GoalKind,
     listener_cost::{Ceiling, SlateCost},
     merge::{Offer, chance},
     opt_in::OptInSlate,
@@ -120,7 +121,7 @@ impl Standing {
 /// exactly. A disliked track gets nothing from its artist's floor.
 #[inline]
 fn scores(view: &View, query: &ScoreQuery, (factor, is_disliked): (f64, bool), ceiling: Ceiling) -> [f64; 2] {
-    let boosts = if view.settings.is_opt_in {
+    let boosts = if view.settings.goal == GoalKind::OptIn {
         let floor_factor = if is_disliked { 1.0 } else { f64::from(view.weights.floor_factor) };
         [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
     } else {
@@ -153,7 +154,7 @@ impl Cell {
             false => None,
         };
         let (cap, price_micros) = (view.weights.boost_cap, view.settings.price_micros);
-        let (money_micros, is_opt_in) = (view.settings.money(price_micros), view.settings.is_opt_in);
+        let (money_micros, is_opt_in) = (view.settings.money(price_micros), view.settings.goal == GoalKind::OptIn);
         Ok(SlateBid {
             relevance,
             factor,

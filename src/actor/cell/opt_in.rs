@@ -20,6 +20,14 @@ pub enum OptInAccess {
     Open(OptInTerms),
 }
 
+/// The access in a request with a slate. A meter has terms for opt-ins only under a limit.
+impl From<Option<OptInTerms>> for OptInAccess {
+    #[inline]
+    fn from(terms: Option<OptInTerms>) -> Self {
+        terms.map_or(Self::NoLimit, Self::Open)
+    }
+}
+
 impl OptInAccess {
     /// The terms, or the reason why opt-ins do not bid.
     #[inline]

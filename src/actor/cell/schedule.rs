@@ -3,12 +3,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::{Block, Cell, WakeReason};
 use andante_campaign::{
     controller::schedule::{BUSY_INTERVAL_MAX_MS, Backlog, Cadence, Moment, Outlook, Quiet, step_threshold},
+    goal::GoalKind,
     pacing::StepInput,
     proto::Grant,
 };
+
+use super::{Block, Cell, WakeReason};
 
 #[derive(Default)]
 pub(super) struct State {
@@ -134,7 +136,7 @@ impl<'a> Schedule<'a> {
     /// Makes a new holder step at every tick at first. An opt-in has no threshold to learn, so it steps seldom at once.
     pub(super) fn restart(self) {
         self.end_quiet();
-        let is_learned = self.0.view().settings.is_opt_in && self.0.shard.hosts_actors();
+        let is_learned = self.0.view().settings.goal == GoalKind::OptIn && self.0.shard.hosts_actors();
         self.state().learned.store(if is_learned { u32::MAX.into() } else { 0 }, Ordering::Relaxed);
         self.state().interval_ms.store(0, Ordering::Relaxed);
     }

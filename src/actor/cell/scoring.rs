@@ -2,15 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cell, CellSettings, HolderState, OptInAccess, View};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     controller::schedule::Moment,
     explain::LostReason,
+    goal::GoalKind,
     guardrails::Capped,
     merge::chance,
     score::{Intent, Verdict, bounded, scattered},
 };
+
+use super::{Cell, CellSettings, HolderState, OptInAccess, View};
 
 /// The parts of a score request that are the same for all its candidates.
 #[derive(Debug, Clone, Copy)]
@@ -300,7 +302,9 @@ impl Cell {
             return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
         }
         let off_target = settings.off_target(query.market, query.surface);
-        if let Some(off_target) = off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.is_opt_in)) {
+        if let Some(off_target) =
+            off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.goal == GoalKind::OptIn))
+        {
             if query.intent != Intent::Preview {
                 self.sample_off_target(off_target, query.now_ms);
             }

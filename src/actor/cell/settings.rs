@@ -1,6 +1,8 @@
 //! Settings of a campaign, in the form that the score path reads.
 
-use andante_campaign::{book::CampaignState, guardrails::FrequencyLimit, markets::served_as, proto::State, token};
+use andante_campaign::{
+    book::CampaignState, goal::GoalKind, guardrails::FrequencyLimit, markets::served_as, proto::State, token,
+};
 
 use super::OffTarget;
 
@@ -27,10 +29,8 @@ pub struct CellSettings {
     pub end_ms: u64,
     /// Price of a delivery of the next allowance, micros.
     pub price_micros: u64,
-    /// Whether the budget is a number of plays. The price is then 1, which callers see as 0.
-    pub counts_plays: bool,
-    /// Whether it carries an opt-in.
-    pub is_opt_in: bool,
+    /// What it aims at. Unless that is money, the price is 1, which callers see as 0.
+    pub goal: GoalKind,
     /// The relevance floor, as a multiple of the typical relevance.
     pub relative_floor: f64,
     /// Frequency cap.
@@ -59,8 +59,7 @@ impl CellSettings {
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
             price_micros: spec.price_micros,
-            counts_plays: spec.counts_plays,
-            is_opt_in: spec.opt_in.is_some(),
+            goal: spec.goal().kind(),
             relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
             active: campaign.state == State::Active,
@@ -69,7 +68,7 @@ impl CellSettings {
 
     /// A price of this campaign as money.
     pub fn money(&self, price_micros: u64) -> u64 {
-        if self.counts_plays { 0 } else { price_micros }
+        self.goal.money(price_micros)
     }
 
     /// The part of the targeting that a request from this market and surface does not match.

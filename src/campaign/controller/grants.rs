@@ -4,6 +4,7 @@ use crate::{
     allowance::grant_size,
     book::CampaignState,
     day::Today,
+    goal::Goal,
     limits::{CLOSED_ALLOWANCES_MAX, OPEN_ALLOWANCES_MAX},
     pacing::{DaySpend, Holds, Pacer, StepInput},
     proto::{Grant, Holder},
@@ -75,7 +76,7 @@ pub(super) fn grant(
     let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
     let tokens =
-        if spec.opt_in.is_some() { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };
+        if spec.goal() == Goal::OptIn { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };
     let n = grant_size(campaign.grantable_micros(today), spec.price_micros, tokens);
     (n > 0).then(|| Grant {
         campaign: campaign.key,

@@ -10,6 +10,7 @@ use super::grants::Current;
 use crate::{
     book::CampaignState,
     day::Today,
+    goal::Goal,
     limits::OPEN_ALLOWANCES_MAX,
     pacing::{Pacer, StepInput},
     proto::{Grant, Holder},
@@ -196,7 +197,7 @@ impl Sharing {
             let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
-            let is_late = campaign.spec.opt_in.is_none() && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
+            let is_late = campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
             other.is_refused = n < TOKENS_MIN
                 || is_late
                 || campaign.open.len() + grants.len() >= OPEN_MAX

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     day::DAY_MS,
+    goal::Goal,
     guardrails::FrequencyLimit,
     markets::served_as,
     proto::{Counters, Kind, Spec},
@@ -113,11 +114,11 @@ impl Campaign {
                 markets: markets.map(market_code).collect(),
                 start_ms: spec.start_ms.max(now_ms),
                 end_ms: spec.end_ms,
-                price_micros: if spec.counts_plays { 0 } else { spec.price_micros },
+                price_micros: spec.money(spec.price_micros),
                 boost_cap: spec.boost_cap,
                 relevance_floor: spec.relevance_floor,
                 relative_floor: spec.relative_floor,
-                is_opt_in: spec.opt_in.is_some(),
+                is_opt_in: spec.goal() == Goal::OptIn,
             },
             excluded: keys(false),
             like: None,

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
+    goal::Goal,
     merge::chance,
     relevance::SourceScale,
     score::{bounded, scattered},
@@ -40,7 +41,7 @@ impl Odd {
 
 /// The placements in the minute that begins 30 seconds after the odd requests. Every placement bills at once.
 fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
-    let settings = Settings { budget_micros: 86_400 * planned_per_s * PRICE_MICROS, ..tests::settings() };
+    let settings = Settings { goal: Goal::Money(86_400 * planned_per_s * PRICE_MICROS), ..tests::settings() };
     let (mut pacer, mut source) = (Pacer::new(settings, Arc::new(Shape::flat())), SourceScale::default());
     let measured = odd.end() + 30 * REQUESTS_PER_S..odd.end() + 90 * REQUESTS_PER_S;
     let (mut input, mut placements) = (StepInput::default(), 0);

@@ -5,7 +5,7 @@
 //! is too far ahead.
 
 use super::{DaySpend, Holds, Pacer, Settings};
-use crate::{day::DAY_MS, score::Throttle, traffic::hour_of_week};
+use crate::{day::DAY_MS, goal::Goal, score::Throttle, traffic::hour_of_week};
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
 /// more of the budget, a lower one spends it on better opportunities.
@@ -74,8 +74,8 @@ impl Pacer {
 
     /// The plan for the whole budget, except for the late reserve.
     pub(super) fn flight(&self) -> Plan<'_> {
-        let budget_micros = self.settings.budget_micros.saturating_sub(self.late_reserve.flight_micros);
-        let settings = Settings { budget_micros, ..self.settings };
+        let budget_micros = self.settings.goal.amount().saturating_sub(self.late_reserve.flight_micros);
+        let settings = Settings { goal: self.settings.goal.with_amount(budget_micros), ..self.settings };
         Plan { pacer: self, settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
     }
 
@@ -88,17 +88,23 @@ impl Pacer {
             let end_ms = ends_ms.min(self.settings.end_ms);
             let start_ms = starts_ms.max(self.settings.start_ms).min(end_ms);
             let budget_micros = self.settings.daily_cap_micros.saturating_sub(self.late_reserve.day_micros);
-            let settings =
-                Settings { start_ms, end_ms, budget_micros, plan_from_ms: 0, plan_from_micros: 0, ..self.settings };
+            let settings = Settings {
+                start_ms,
+                end_ms,
+                goal: self.settings.goal.with_amount(budget_micros),
+                plan_from_ms: 0,
+                plan_from_micros: 0,
+                ..self.settings
+            };
             Plan { pacer: self, settings, settled_micros, holds }
         });
         let flight = self.flight();
         let has_slack = day.as_ref().is_none_or(|day| {
             let later_days = self.settings.end_ms.saturating_sub(day.settings.end_ms).div_ceil(DAY_MS);
-            let caps_micros = day.left_micros() + later_days as f64 * day.settings.budget_micros as f64;
+            let caps_micros = day.left_micros() + later_days as f64 * day.settings.goal.amount() as f64;
             self.plays(caps_micros - flight.left_micros()) >= 1.0
         });
-        has_slack.then_some(flight).into_iter().chain(day).filter(|_| !self.settings.is_opt_in)
+        has_slack.then_some(flight).into_iter().chain(day).filter(|_| self.settings.goal != Goal::OptIn)
     }
 
     /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
@@ -129,7 +135,7 @@ impl Pacer {
     /// Whether the throttle's lead has a whole play for each of these nodes. Otherwise only the leader can keep the
     /// campaign to its plan, so it must issue all tokens.
     pub fn is_divisible(&self, nodes: usize) -> bool {
-        self.plans().all(|plan| LEAD * self.plays(plan.settings.budget_micros as f64) >= nodes as f64)
+        self.plans().all(|plan| LEAD * self.plays(plan.settings.goal.amount() as f64) >= nodes as f64)
     }
 
     /// Limits the wins of all nodes together, if this share of them takes a token. The `spare` wins do not count after a
@@ -160,7 +166,7 @@ impl Plan<'_> {
     /// Money that is neither billed nor expected to be billed by open holds, micros.
     pub(super) fn left_micros(&self) -> f64 {
         let expected = self.holds.expected_micros(self.pacer.share.mean());
-        (self.settings.budget_micros as f64 - self.settled_micros as f64 - expected).max(0.0)
+        (self.settings.goal.amount() as f64 - self.settled_micros as f64 - expected).max(0.0)
     }
 
     /// The money that a token is expected to bill.
@@ -197,7 +203,7 @@ impl Plan<'_> {
             (self.settings.escrow_ms(self.pacer.life_ms()) as f64, self.settings.flight_ms() as f64);
         let last_plays_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
         // The time for the last plays assumes the worst of each try, so it would often take the whole flight.
-        let all_plays = self.pacer.plays(self.settings.budget_micros as f64);
+        let all_plays = self.pacer.plays(self.settings.goal.amount() as f64);
         let flight_share =
             if escrow_ms <= LAST_PLAYS_SHARE * flight_ms { LAST_PLAYS_SHARE } else { LAST_PLAYS_SHARE / 2.0 };
         let last_plays_ms = last_plays_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms);
@@ -214,7 +220,7 @@ impl Plan<'_> {
         // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
         // decide which opportunities find nothing free.
         let turn = self.pacer.traffic.expected(now_ms, now_ms + self.pacer.turn_ms() as u64)?;
-        let unbilled = self.settings.budget_micros.saturating_sub(self.settled_micros) as f64;
+        let unbilled = self.settings.goal.amount().saturating_sub(self.settled_micros) as f64;
         Some(plan.min(unbilled / turn.max(1.0)))
     }
 
@@ -226,7 +232,7 @@ impl Plan<'_> {
     }
 
     fn course(&self, now_ms: u64) -> Course {
-        let plays = self.pacer.plays(self.settings.budget_micros.saturating_sub(self.settings.plan_from_micros) as f64);
+        let plays = self.pacer.plays(self.settings.goal.amount().saturating_sub(self.settings.plan_from_micros) as f64);
         let (shape, from_ms) = (self.pacer.traffic.shape(), self.settings.plan_starts_ms());
         let whole = shape.mass(from_ms, self.horizon_ms(now_ms));
         let part = if whole > 0.0 { (shape.mass(from_ms, now_ms) / whole).min(1.0) } else { 1.0 };
@@ -257,7 +263,7 @@ impl Plan<'_> {
     /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
     fn surge_throttle(&self, claimed_share: f64) -> Throttle {
         let (pacer, settings) = (self.pacer, Settings { daily_cap_micros: 0, ..self.settings });
-        let plays = pacer.plays(settings.budget_micros as f64);
+        let plays = pacer.plays(settings.goal.amount() as f64);
         let share = pacer.peak_share.at_least(pacer.share.mean());
         // The start of a large campaign is a surge too. It shows only in the learned share.
         let has_surged = pacer.surge.was_seen() || pacer.share.mean() < SURGE_DIP * share;

@@ -3,8 +3,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::explain::{Losses, LostReason};
-use crate::traffic::HOUR_MS;
+use crate::{
+    explain::{Losses, LostReason},
+    goal::Goal,
+    traffic::HOUR_MS,
+};
 
 const START_MS: u64 = 1_704_067_200_000;
 
@@ -12,7 +15,7 @@ pub(super) fn settings() -> Settings {
     Settings {
         start_ms: START_MS,
         end_ms: START_MS + 24 * HOUR_MS,
-        budget_micros: 86_400_000,
+        goal: Goal::Money(86_400_000),
         price_micros: 1_000,
         hold_ms: 300_000,
         relevance_floor: 0.0,
@@ -20,7 +23,6 @@ pub(super) fn settings() -> Settings {
         expected_billable_share: 1.0,
         plan_from_ms: 0,
         plan_from_micros: 0,
-        is_opt_in: false,
         daily_cap_micros: 0,
     }
 }
@@ -251,7 +253,7 @@ fn an_allowance_outlives_the_time_between_two_candidates() {
 fn the_plan_goes_on_from_what_was_spent_at_the_latest_change() {
     let change_ms = START_MS + 12 * HOUR_MS;
     let changed = Settings { plan_from_ms: change_ms, plan_from_micros: 30_000_000, ..settings() };
-    let pacer = Pacer::new(Settings { budget_micros: 90_000_000, ..changed }, Arc::new(Shape::flat()));
+    let pacer = Pacer::new(Settings { goal: Goal::Money(90_000_000), ..changed }, Arc::new(Shape::flat()));
     for (hours, planned_micros) in [(12, 30_000_000), (18, 60_000_000), (24, 90_000_000)] {
         assert_eq!(pacer.planned_micros(START_MS + hours * HOUR_MS), planned_micros, "after {hours} h");
     }
@@ -273,7 +275,7 @@ fn a_campaign_on_plan_needs_no_explanation() {
 
 /// A pacer with a budget of ten plays, after a step at this hour with these plays billed.
 fn small(hour: u64, billed: u64) -> Pacer {
-    let mut pacer = Pacer::new(Settings { budget_micros: 10_000, ..settings() }, Arc::new(Shape::flat()));
+    let mut pacer = Pacer::new(Settings { goal: Goal::Money(10_000), ..settings() }, Arc::new(Shape::flat()));
     for second in [0, 1] {
         pacer.step(&StepInput { settled_micros: billed * 1_000, ..idle(hour * 3_600 + second, 10) });
     }
@@ -282,7 +284,8 @@ fn small(hour: u64, billed: u64) -> Pacer {
 
 #[test]
 fn a_small_budget_wins_once_at_its_start_and_then_waits_for_its_plan() {
-    let new = Pacer::new(Settings { budget_micros: 10_000, ..settings() }, Arc::new(Shape::flat())).weights().throttle;
+    let new =
+        Pacer::new(Settings { goal: Goal::Money(10_000), ..settings() }, Arc::new(Shape::flat())).weights().throttle;
     assert!(new.allows(0, START_MS) && !new.allows(1, START_MS));
     let ahead = small(0, 1).weights().throttle;
     assert!(!ahead.allows(0, START_MS + HOUR_MS / 2) && ahead.allows(0, START_MS + 3 * HOUR_MS));
@@ -355,7 +358,7 @@ proptest! {
     /// and a checkpoint gives the same weights.
     #[test]
     fn any_steps_leave_sane_weights(steps in prop::collection::vec(step(), 1..20), budget in 1u64..1 << 53) {
-        let settings = Settings { budget_micros: budget, ..settings() };
+        let settings = Settings { goal: Goal::Money(budget), ..settings() };
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
         for step in steps {
             let weights = pacer.step(&step);

@@ -8,6 +8,7 @@ use std::{collections::VecDeque, sync::Arc};
 use andante_campaign::{
     controller::schedule::quiet_ms,
     day::DAY_MS,
+    goal::Goal,
     pacing::{DaySpend, Holds, Pacer, Settings, StepInput},
     score::{Throttle, Weights},
     traffic::{HOUR_MS, Shape},
@@ -76,7 +77,7 @@ impl Flight {
         let settings = Settings {
             start_ms: START_MS,
             end_ms: START_MS + case.flight_ms,
-            budget_micros: case.plays * PRICE_MICROS,
+            goal: Goal::Money(case.plays * PRICE_MICROS),
             daily_cap_micros: case.daily_cap_plays * PRICE_MICROS,
             price_micros: PRICE_MICROS,
             hold_ms: HOLD_MS,
@@ -85,7 +86,6 @@ impl Flight {
             expected_billable_share: 0.5,
             plan_from_ms: 0,
             plan_from_micros: 0,
-            is_opt_in: false,
         };
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
         pacer.set_nodes(case.nodes, quiet_ms(case.flight_ms, case.nodes, case.flight_ms));

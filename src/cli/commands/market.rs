@@ -89,11 +89,14 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     slate_length: Option<u32>,
     /// Let the callers build the same slates and claim only the tracks that a boost has moved, without sending the length.
-    #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "unprotected", "organic_depth"])]
+    #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "opt_ins", "unprotected", "organic_depth"])]
     withhold_length: bool,
     /// Limit the listener cost of each surface to this share, such as 1%.
     #[arg(long, value_name = "SHARE", requires = "slate_length", value_parser = typed::share)]
     cost_limit: Option<f64>,
+    /// Opt in this share of the artists, such as 25%. An artist has five tracks.
+    #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
+    opt_ins: Option<f64>,
     /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
     #[arg(long, requires = "slate_length")]
     unprotected: bool,
@@ -132,7 +135,7 @@ pub(crate) struct Args {
     reading: Reading,
     /// Play the market on the cluster at --addr, in real time. The command creates campaigns there and deletes them
     /// afterwards. Use a test cluster.
-    #[arg(long, conflicts_with_all = ["nodes", "known_week", "cost_limit", "unprotected", "late", "replay"])]
+    #[arg(long, conflicts_with_all = ["nodes", "known_week", "cost_limit", "opt_ins", "unprotected", "late", "replay"])]
     live: bool,
     /// Seed from which tracks, listeners and outcomes are generated.
     #[arg(long, default_value_t = 1)]
@@ -157,6 +160,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!((0.0..=1.0).contains(&args.disliked), "--disliked must be from 0 to 1");
     for (option, value, [least, most]) in [
         ("--cost-limit", args.cost_limit, [0.0001, 1.0]),
+        ("--opt-ins", args.opt_ins, [0.0, 1.0]),
         ("--slates", Some(args.slates), [1.0, 5.0]),
         ("--demand", Some(args.demand), [0.0001, 1_000.0]),
         ("--daily-cap", args.daily_cap, [0.1, 31.0]),
@@ -187,6 +191,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         organic_depth: args.organic_depth.unwrap_or(0),
         slates: args.slates,
         cost_limit: args.cost_limit,
+        opt_ins: args.opt_ins.unwrap_or(0.0),
         protects_rivals: !args.unprotected,
         demand: args.demand,
         daily_cap: args.daily_cap,
@@ -294,6 +299,10 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         writeln!(out, "daily caps    a campaign spent at most {} of its cap in a day", percent::<1>(used))?;
     }
     print_allocation(&mut out, &report.allocation, args)?;
+    if let Some(of) = &report.opt_ins {
+        let cost = percent::<2>(of.listener_cost);
+        writeln!(out, "opt-ins       {} artists got {} plays for a listener cost of {cost}", of.artists, of.plays)?;
+    }
     for hour in [6, 12, 18] {
         if let Some(until) = report.hours.get(hour - 1) {
             let [spend, traffic] = [until.spend, until.traffic].map(percent::<0>);

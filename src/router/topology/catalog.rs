@@ -58,6 +58,13 @@ pub struct Entry {
     pub cell: Arc<Cell>,
 }
 
+impl AsRef<Cell> for Entry {
+    #[inline]
+    fn as_ref(&self) -> &Cell {
+        &self.cell
+    }
+}
+
 impl Entry {
     /// The campaign's key.
     pub fn key(&self) -> u64 {

@@ -2,6 +2,7 @@
 
 use andante_actor::cell::{Cell, CellSettings, View};
 use andante_campaign::{
+    goal::GoalKind,
     guardrails::FrequencyLimit,
     quality::{Qualities, Quality},
     score,
@@ -24,8 +25,8 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         start_ms: settings.start_ms,
         end_ms: settings.end_ms,
         price_micros: settings.price_micros,
-        counts_plays: settings.counts_plays,
-        opt_in: settings.is_opt_in,
+        counts_plays: settings.goal != GoalKind::Money,
+        opt_in: settings.goal == GoalKind::OptIn,
         frequency_cap: settings.frequency.cap,
         frequency_window_ms: settings.frequency.window_ms,
         active: settings.active,
@@ -59,8 +60,7 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         start_ms: campaign.start_ms,
         end_ms: campaign.end_ms,
         price_micros: campaign.price_micros,
-        counts_plays: campaign.counts_plays,
-        is_opt_in: campaign.opt_in,
+        goal: GoalKind::from_flags(campaign.counts_plays, campaign.opt_in),
         relative_floor: campaign.relative_floor,
         frequency: FrequencyLimit { cap: campaign.frequency_cap, window_ms: campaign.frequency_window_ms },
         active: campaign.active,

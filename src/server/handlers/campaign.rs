@@ -11,6 +11,7 @@ use andante_api::{settings, v1};
 use andante_base::{feature, owners, rpc::Method, work::checkpoint};
 use andante_campaign::{
     book::carriers::NOT_ONE_BY_ONE,
+    goal::Goal,
     proto::{self, Caller, Content},
     request::Asked,
     spec::{validate_new, validate_update},
@@ -470,7 +471,7 @@ async fn update(
         };
         // Every campaign in the book has settings.
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-        if old.opt_in.is_some() {
+        if old.goal() == Goal::OptIn {
             return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE));
         }
         let now_ms = api.node.agreed_ms();

@@ -16,6 +16,7 @@ use andante_base::{
     work::{self, checkpoint},
 };
 use andante_campaign::{
+    goal::Goal,
     proto::{self, Caller},
     request::Asked,
     spec::{is_name, validate_update},
@@ -433,7 +434,7 @@ async fn try_import(
             ..Default::default()
         })));
     }
-    if there.campaign.spec.as_ref().is_some_and(|spec| spec.opt_in.is_some()) {
+    if there.campaign.spec.as_ref().is_some_and(|spec| spec.goal() == Goal::OptIn) {
         return Err(ApiError::invalid("spec.name", andante_campaign::book::carriers::NOT_ONE_BY_ONE));
     }
     if let Some(why) = why_closed(there.phase(now_ms)) {

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use andante_api::{settings::SETTINGS, v1};
 use andante_base::{
     calendar,
-    wire_spec::{self, money, plays},
+    wire_spec::{self, plays},
     words,
 };
 use andante_campaign::{
@@ -62,7 +62,7 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
     let proto::Campaign { spec, incarnation, created_ms, updated_ms, settled_micros, open_micros, .. } =
         view.campaign.as_ref();
     let counters = view.campaign.counters.unwrap_or_default();
-    let in_money = |amount: u64| spec.as_ref().map_or(amount, |spec| money(spec, amount));
+    let in_money = |amount: u64| spec.as_ref().map_or(amount, |spec| spec.money(amount));
     v1::Campaign {
         spec: spec.as_ref().map(to_wire),
         etag: Version::of(&view.campaign).to_string(),

@@ -99,7 +99,7 @@ fn message(pacing: &PacingView) -> v1::WatchPacingResponse {
         settled_micros: campaign.settled_micros,
         open_micros: campaign.open_micros,
         planned_micros: pacing.planned_micros,
-        budget_micros: campaign.spec.as_ref().filter(|spec| spec.opt_in.is_none()).map_or(0, |spec| spec.budget_micros),
+        budget_micros: campaign.spec.as_ref().map_or(0, |spec| spec.goal().amount()),
         mu: pacing.mu,
         billable_share: pacing.billable_share,
         claimed_share: pacing.claimed_share,

@@ -50,7 +50,7 @@ impl Bidder {
     pub(super) fn new(policy: Policy, settings: Settings, billable_share: f64, seed: u64) -> Self {
         Bidder {
             policy,
-            escrow: Escrow::new(settings.budget_micros, settings.hold_ms, MARGIN_MS, settings.end_ms),
+            escrow: Escrow::new(settings.goal.amount(), settings.hold_ms, MARGIN_MS, settings.end_ms),
             placements: Vec::new(),
             billed_rows: Vec::new(),
             value: 0.0,

@@ -6,14 +6,15 @@
 
 use std::{path::Path, sync::Arc};
 
-use serde::Serialize;
-
-use crate::trace::{Format, Row, TraceError, read_all};
 use andante_campaign::{
     explain::{Losses, LostReason},
+    goal::Goal,
     markets::typical_shape,
     pacing::Settings,
 };
+use serde::Serialize;
+
+use crate::trace::{Format, Row, TraceError, read_all};
 
 mod bidder;
 mod clock;
@@ -266,10 +267,9 @@ impl<'a> Replay<'a> {
         let settings = Settings {
             plan_from_ms: 0,
             plan_from_micros: 0,
-            is_opt_in: false,
             start_ms: START_MS,
             end_ms,
-            budget_micros,
+            goal: Goal::Money(budget_micros),
             price_micros,
             hold_ms: delay_ms,
             relevance_floor: 0.0,

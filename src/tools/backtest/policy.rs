@@ -103,7 +103,7 @@ impl Policy {
                 let elapsed = (input.now_ms - settings.start_ms) as f64 / flight_ms as f64;
                 let spent = (input.settled_micros + input.holds.issued_micros - input.holds.settled_micros) as f64;
                 let factor =
-                    if spent > elapsed * settings.budget_micros as f64 { 1.0 - THROTTLE.1 } else { 1.0 + THROTTLE.1 };
+                    if spent > elapsed * settings.goal.amount() as f64 { 1.0 - THROTTLE.1 } else { 1.0 + THROTTLE.1 };
                 *rate = (*rate * factor).clamp(1e-6, 1.0);
             }
             Policy::Greedy(_) => {}
@@ -120,7 +120,7 @@ impl Policy {
             }
             // Without a plan the allowance is as large as the ledger grants.
             Policy::Linkedin { settings, .. } | Policy::Greedy(settings) => {
-                Target { pace_share_micros: settings.budget_micros, life_ms: allowance_life_ms(settings.hold_ms, 0, 0) }
+                Target { pace_share_micros: settings.goal.amount(), life_ms: allowance_life_ms(settings.hold_ms, 0, 0) }
             }
         }
     }

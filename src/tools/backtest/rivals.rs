@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use andante_campaign::{goal::Goal, pacing::Settings, traffic::Shape};
+
 use super::{
     Options,
     bidder::Bidder,
     policy::{Policy, PolicyName},
 };
 use crate::{chance, trace::Row};
-use andante_campaign::{pacing::Settings, traffic::Shape};
 
 /// Share of the rows that the rivals' budgets pay for.
 const DEMAND: f64 = 0.5;
@@ -41,7 +42,7 @@ impl Rivals {
         let n = options.rivals;
         let share = options.billable_share;
         let budget = DEMAND * rows.len() as f64 * own.price_micros as f64 * share / n.max(1) as f64;
-        let settings = Settings { budget_micros: (budget as u64).max(own.price_micros), ..own };
+        let settings = Settings { goal: Goal::Money((budget as u64).max(own.price_micros)), ..own };
         let bidders = (0..n as u64)
             .map(|i| {
                 let seed = options.seed.wrapping_add(1 + i);

@@ -12,7 +12,6 @@
 //!   promotion, and with the `optimum`.
 
 mod allocation;
-mod auction;
 mod cluster;
 mod live;
 mod offline;
@@ -33,7 +32,7 @@ pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass,
 pub use live::run_live;
 pub use offline::run;
 pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
-pub use report::{Exchange, HourShare, Lost, Progress, Report, SizeClass};
+pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
 pub use survey::Popularity;
 
 /// The start of an offline market: a Monday, 00:00 UTC.
@@ -91,6 +90,8 @@ pub struct Options {
     pub cost_limit: Option<f64>,
     /// Whether an offline cluster keeps campaigns from displacing each other's tracks.
     pub protects_rivals: bool,
+    /// The share of the artists that are opted in, in an offline cluster. An artist has five tracks.
+    pub opt_ins: f64,
     /// All budgets are multiplied by this.
     pub demand: f64,
     /// Each campaign's daily cap, as a multiple of its budget for an average day.
@@ -133,6 +134,7 @@ impl Default for Options {
             rescale: 1.0,
             nodes: 1,
             slots: false,
+            opt_ins: 0.0,
             reports: Reports::Mixed,
             disliked: 0.0,
             edits: false,

@@ -10,14 +10,17 @@ use andante_campaign::{
     merge::{Offer, Selection, chance},
     relevance::SourceScale,
     score::Intent,
+    slate::Organic,
     token::surface_hash,
     traffic::HOUR_MS,
 };
-use andante_server::cell::{Bid, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim};
+use andante_server::{
+    actor::auction::{Auction, Awarded, Lot},
+    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim},
+};
 
 use super::{
-    Options, Report, SLOTS, START_MS,
-    auction::Awarded,
+    OptIns, Options, Report, SLOTS, START_MS,
     cluster::{Cluster, Placed},
     record::{Placement, Record},
     visit::{Candidate, Request, Slate, Visit},
@@ -54,6 +57,8 @@ struct Market<'a> {
     /// The slates whose claims are not all decided, and the time of the next attempt.
     waiting: Vec<Draft>,
     retry_ms: u64,
+    /// The listener cost of the opt-ins, summed over all slates.
+    opt_in_costs: f64,
 }
 
 /// A slate that a caller is building.
@@ -78,7 +83,7 @@ impl<'a> Market<'a> {
             KnownWeek::Typical => typical_shape(&["GB"]),
             KnownWeek::Learned => world.week.clone(),
         });
-        let specs = world.campaigns.iter().map(|plan| plan.spec.clone());
+        let specs = world.campaigns.iter().map(|plan| plan.spec.clone()).chain(world.carriers.iter().cloned());
         Ok(Market {
             options,
             world,
@@ -87,6 +92,7 @@ impl<'a> Market<'a> {
             record: Record::new(world),
             waiting: Vec::new(),
             retry_ms: 0,
+            opt_in_costs: 0.0,
         })
     }
 
@@ -105,7 +111,14 @@ impl<'a> Market<'a> {
         self.cluster.finish(self.world.end_ms + AFTER_FLIGHT_MS);
         let campaigns = 0..self.world.campaigns.len();
         let balances: Vec<_> = campaigns.map(|campaign| self.cluster.balance(campaign)).collect();
-        Report { exchange: Some(self.cluster.exchanged()), ..Report::new(&self.record, &balances, self.cluster.lost()) }
+        let report = Report::new(&self.record, &balances, self.cluster.lost());
+        let artists = self.world.carriers.len();
+        let opt_ins = (artists > 0).then(|| OptIns {
+            artists,
+            plays: (0..artists).map(|at| self.cluster.balance(balances.len() + at).billed).sum(),
+            listener_cost: self.opt_in_costs / report.requests as f64,
+        });
+        Report { exchange: Some(self.cluster.exchanged()), opt_ins, ..report }
     }
 
     fn reach(&mut self, at_ms: u64, milestone: Milestone) {
@@ -174,8 +187,7 @@ impl<'a> Market<'a> {
             intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
             typical_relevance: scale.learn(request.relevances()),
             skip_margin: self.cluster.skip_margin(),
-            // A market has no opt-ins.
-            opt_ins: OptInAccess::NoLimit,
+            opt_ins: OptInAccess::NoSlate,
             seed,
         };
         let unit = self.record.unit(request, query.typical_relevance);
@@ -191,21 +203,51 @@ impl<'a> Market<'a> {
 
     fn score_with_length(&mut self, draft: &mut Draft) {
         let (request, node) = (&draft.visit.request, draft.node);
+        let relevances: Vec<f64> = request.relevances().collect();
+        let organic = Organic::new(self.world.slate_rule(), &relevances);
         let source = (node, request.surface);
         self.record.opportunities(request, draft.unit);
         let (_, meter) = self.sources.entry(source).or_default();
-        let awarded = Awarded::new(self.world, (&self.cluster, node), meter, request, &draft.query);
+        let mut auction = Auction::new(&organic, meter.ceiling(self.options.cost_limit), self.options.protects_rivals);
+        draft.query.opt_ins = meter.opt_in_terms().into();
+        let awarded = self.hold(&mut auction, draft, &organic, &relevances);
         let by_position = |offer: &Offer| Offer { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
         let mut played: Vec<Offer> = awarded.contest.winners.iter().map(by_position).collect();
         if self.options.slots {
             played.retain(|offer| self.take(draft, offer));
-            draft.slate.tracks = awarded.contest.slate(&awarded.relevances, &played);
+            draft.slate.tracks = awarded.contest.slate(&relevances, &played);
         } else {
             played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
             draft.claims.extend(played.iter().map(|offer| (*offer, None)));
             draft.boosts.extend(awarded.contest.protections(&played).iter().map(|kept| (kept.candidate, kept.score)));
         }
-        self.sources.entry(source).or_default().1.observe(awarded.cost(&played), draft.query.monotonic_ms);
+        let cost = auction.cost(&awarded, &relevances, &played);
+        self.opt_in_costs += cost.opt_ins.cost;
+        self.sources.entry(source).or_default().1.observe(cost, draft.query.monotonic_ms);
+    }
+
+    /// Holds an auction among the cells of the draft's node. The result's offers name their campaigns by key.
+    fn hold(&self, auction: &mut Auction, draft: &Draft, organic: &Organic, relevances: &[f64]) -> Awarded {
+        let query = &draft.query;
+        let mut tracks = Vec::new();
+        let mut cells: Vec<Vec<&Arc<Cell>>> = Vec::new();
+        let mut offers = Vec::new();
+        for (position, candidate) in (0..).zip(&draft.visit.request.candidates) {
+            let track = self.world.track_keys[candidate.track as usize];
+            let relevance = relevances[position as usize];
+            tracks.push(track);
+            cells.push(self.world.bidders(candidate.track).map(|at| self.cluster.cell(draft.node, at)).collect());
+            for (place, cell) in (0..).zip(&cells[position as usize]) {
+                if organic.contains(position, relevance) {
+                    cell.pass_organic(query, track, false);
+                } else if let Ok(offer) = auction.bid(query, cell, (position, place), (track, relevance), false) {
+                    offers.extend(offer);
+                }
+            }
+        }
+        let room = if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() };
+        let lot = Lot { query, organic, tracks: &tracks, relevances, is_dry_run: false, explains: false };
+        auction.award(&lot, |candidate| &cells[candidate as usize], &offers, room)
     }
 
     fn score_without_length(&mut self, draft: &mut Draft) {
@@ -269,14 +311,16 @@ impl<'a> Market<'a> {
         let (request, campaign) = (&draft.visit.request, offer.campaign as usize);
         let candidate = request.candidates[offer.candidate as usize];
         let (value, fate) = (candidate.relevance / draft.unit, self.world.fate(request.number, candidate));
-        self.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros: token.price_micros, fate });
+        if campaign < self.world.campaigns.len() {
+            self.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros: token.price_micros, fate });
+            draft.slate.paid.push((offer.candidate, campaign));
+        }
         if let Some(fate) = fate {
             let (track, surface) = (self.world.track_keys[candidate.track as usize], request.surface as u32);
             let placed = Placed { campaign, token, track, surface, issued_ms: now_ms };
             self.cluster.report_at(now_ms + fate.delay_ms, placed, fate);
         }
         draft.boosts.push((offer.candidate, offer.score));
-        draft.slate.paid.push((offer.candidate, campaign));
     }
 
     /// The bids of one node's cells for a request without a slate length.

@@ -57,6 +57,19 @@ pub struct Report {
     pub allocation: Allocation,
     /// The work between the nodes. A live market does not know it.
     pub exchange: Option<Exchange>,
+    /// What the opt-ins got, if there are any. Delivery and gain count only the other campaigns.
+    pub opt_ins: Option<OptIns>,
+}
+
+/// The result of all opt-ins of a market.
+#[derive(Clone, Debug, Serialize)]
+pub struct OptIns {
+    /// The artists that are opted in.
+    pub artists: usize,
+    /// Their promoted plays.
+    pub plays: u64,
+    /// Their part of the listener cost.
+    pub listener_cost: f64,
 }
 
 /// What the cells of an offline market and their leader have done for each other.
@@ -169,6 +182,7 @@ impl Report {
             daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
             allocation: record.hearing.allocation(balances),
             exchange: None,
+            opt_ins: None,
         }
     }
 }

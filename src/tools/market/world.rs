@@ -98,6 +98,10 @@ pub(super) struct World {
     pub(super) campaigns: Vec<Plan>,
     /// The campaigns of each track.
     pub(super) promoted: Vec<Vec<usize>>,
+    /// The carriers of the opt-ins. In a cluster, their positions follow those of the campaigns.
+    pub(super) carriers: Vec<Spec>,
+    /// The position of each track's carrier.
+    carried: Vec<Option<usize>>,
     /// The id of each track, and its key as cells know it.
     pub(super) track_ids: Vec<String>,
     pub(super) track_keys: Vec<u64>,
@@ -175,6 +179,8 @@ impl World {
         let generated_visits = (options.requests as f64 / mean_slates(options)).round() as u64;
         let mut world = World {
             campaigns: Vec::new(),
+            carriers: Vec::new(),
+            carried: vec![None; track_ids.len()],
             promoted: vec![Vec::new(); track_ids.len()],
             track_keys: track_ids.iter().map(track_key).collect(),
             track_ids,
@@ -206,7 +212,31 @@ impl World {
             !world.campaigns.is_empty(),
             "no track comes near a slate often enough for a campaign. Play more requests, or give a shorter slate length"
         );
+        world.draw_opt_ins();
         Ok(world)
+    }
+
+    /// Groups the tracks into artists, and gives some of them a carrier.
+    fn draw_opt_ins(&mut self) {
+        const ARTIST_TRACKS: usize = 5;
+        const OPT_IN: u64 = 0x0b7;
+        let all: Vec<usize> = (0..self.track_ids.len()).collect();
+        for (artist, tracks) in (0..).zip(all.chunks(ARTIST_TRACKS)) {
+            if uniform(self.options.seed, artist, OPT_IN) >= self.options.opt_ins {
+                continue;
+            }
+            for track in tracks {
+                self.carried[*track] = Some(self.campaigns.len() + self.carriers.len());
+            }
+            let hold_ms = (HOLD_DEFAULT_MS / self.options.speed).max(HOLD_MIN_MS);
+            let spec = Spec { name: format!("market-artist-{artist}"), hold_ms, ..self.default_spec(tracks, 0, 0) };
+            self.carriers.push(spec.into_opt_in());
+        }
+    }
+
+    /// The positions of a track's campaigns and of its carrier.
+    pub(super) fn bidders(&self, track: u32) -> impl Iterator<Item = usize> {
+        self.promoted[track as usize].iter().copied().chain(self.carried[track as usize])
     }
 
     /// Adds small campaigns with tracks of their own.
@@ -338,6 +368,10 @@ impl World {
 
     /// Whether the optimum uses this request.
     pub(super) fn is_sampled(&self, request: &Request) -> bool {
+        // The optimum knows only campaigns with a budget.
+        if !self.carriers.is_empty() {
+            return false;
+        }
         let slates = (self.visits as f64 * mean_slates(&self.options)) as u64;
         let most = self.options.optimum_slates;
         most > 0 && request.number.is_multiple_of(slates.div_ceil(most))

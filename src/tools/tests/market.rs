@@ -187,6 +187,19 @@ fn slates(options: Options) -> Allocation {
     report.allocation
 }
 
+#[test]
+fn opt_ins_get_the_listener_cost_that_paid_campaigns_leave() {
+    let [paid, both] = [0.0, 0.25].map(|opt_ins| {
+        let options = Options { slate_length: Some(10), cost_limit: Some(0.01), opt_ins, ..few_requests() };
+        run(&Options { campaigns: 10, requests: 8_000, nodes: 3, reports: Reports::Complete, ..options }).unwrap()
+    });
+    assert!(paid.opt_ins.is_none() && paid.allocation.listener_cost < 0.005, "{}", brief(&paid.allocation));
+    assert!((0.008..0.011).contains(&both.allocation.listener_cost), "{}", brief(&both.allocation));
+    assert!(both.utilisation[2] >= 0.98 * paid.utilisation[2], "{:?} {:?}", both.utilisation, paid.utilisation);
+    let opt_ins = both.opt_ins.unwrap();
+    assert!(opt_ins.plays > 1_000 && opt_ins.listener_cost > 0.005, "{opt_ins:?}");
+}
+
 fn few_requests() -> Options {
     Options { requests: 2_000, optimum_slates: 0, ..Options::default() }
 }

@@ -6,6 +6,7 @@ use andante_api::v1::{self, CampaignSpec, ForecastCampaignsRequest};
 use andante_base::work::checkpoint;
 use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
+    goal::Goal,
     limits::MICROS_MAX,
     proto::{self, Spec},
     spec::{is_name, validate_update},
@@ -99,7 +100,7 @@ fn plan(asker: Asker<'_>, request: &ForecastCampaignsRequest, there: Option<Camp
     let given = request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?;
     if let Some(there) = there {
         let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-        if old.opt_in.is_some() {
+        if old.goal() == Goal::OptIn {
             return Err(ApiError::invalid("spec.name", "carries an opt-in, so forecast its tracks as an opt-in"));
         }
         let record = v1::ImportCampaignsRequest { given: request.given.clone(), ..Default::default() };
@@ -162,7 +163,7 @@ fn loss(asker: Asker<'_>, forecast: &Forecast) -> v1::ForecastLoss {
         match rival.spec.as_ref().filter(|spec| asker.caller.covers(&spec.owner)) {
             Some(spec) => {
                 let plays = lost.round() as u64;
-                let micros = if spec.counts_plays { 0 } else { plays.saturating_mul(spec.price_micros) };
+                let micros = spec.money(plays.saturating_mul(spec.price_micros));
                 campaigns.push(v1::CampaignLoss { name: spec.name.clone(), owner: spec.owner.clone(), plays, micros });
             }
             None => others += lost,

@@ -1,0 +1,158 @@
+//! The auction for one slate. The router and the offline market both hold it.
+//!
+//! 1. [`Auction::bid`] asks a cell for its boost, once for each candidate outside the slate and each of its campaigns.
+//! 2. [`Auction::award`] lets the paid campaigns and then the opt-ins enter, and tells each cell how it has fared.
+//! 3. [`Auction::cost`] gives the surface's meter what the played winners cost the listener.
+
+use andante_api::v1::DecisionReason;
+use andante_campaign::{
+    goal::GoalKind,
+    listener_cost::{Ceiling, SlateCost},
+    merge::Offer,
+    opt_in::OptInSlate,
+    slate::{Contest, Organic},
+};
+
+use crate::cell::{Cell, ScoreQuery, SlateBid, SlateTerms, Standing};
+
+/// A request as the auction sees it.
+pub struct Lot<'a> {
+    /// What the cells know of the request.
+    pub query: &'a ScoreQuery,
+    /// The slate without promotion.
+    pub organic: &'a Organic,
+    /// The hash of each candidate's track.
+    pub tracks: &'a [u64],
+    /// The relevance of each candidate.
+    pub relevances: &'a [f64],
+    /// Whether the cells must count nothing.
+    pub is_dry_run: bool,
+    /// Whether the result lists its losers.
+    pub explains: bool,
+}
+
+/// The bids for a slate so far.
+pub struct Auction {
+    /// What all bids have in common.
+    pub terms: SlateTerms,
+    protects_rivals: bool,
+    /// The bids of this node's cells, each with its candidate and its place among that candidate's campaigns.
+    pub bids: Vec<(u32, u32, SlateBid)>,
+    /// The offers for the second round, from any node.
+    pub opt_in_offers: Vec<Offer>,
+}
+
+/// The result of an auction.
+pub struct Awarded {
+    /// The winners, and the tracks that they displace.
+    pub contest: Contest,
+    /// The protected candidates, each with the place of a campaign that protects it.
+    pub protected: Vec<(u32, usize)>,
+    /// What the opt-ins of this node's cells did, apart from their cost.
+    opt_ins: OptInSlate,
+    /// If the request is explained, the candidate, the campaign, the decision and the score of each bid that did not win.
+    pub losers: Vec<(u32, u64, DecisionReason, f64)>,
+}
+
+impl Auction {
+    /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
+    pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
+        let terms = SlateTerms { cutoff: organic.cutoff(), ceiling };
+        Self { terms, protects_rivals, bids: Vec::new(), opt_in_offers: Vec::new() }
+    }
+
+    /// Asks a cell for its bid, and returns its offer for the paid round if it has one. `place` is the cell's position
+    /// among the candidate's campaigns.
+    ///
+    /// # Errors
+    /// Why the candidate is no opportunity for this campaign.
+    #[inline]
+    pub fn bid(
+        &mut self,
+        query: &ScoreQuery,
+        cell: &Cell,
+        (candidate, place): (u32, u32),
+        (track, relevance): (u64, f64),
+        is_dry_run: bool,
+    ) -> Result<Option<Offer>, DecisionReason> {
+        let bid = cell.bid_for_slate(query, self.terms, (track, relevance), is_dry_run)?;
+        self.bids.push((candidate, place, bid));
+        let mut offer = bid.offer(query, self.terms, (candidate, place), cell.key);
+        self.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
+        Ok(offer)
+    }
+
+    /// Lets the paid `offers` and then the opt-ins enter the slate, at most `room` in all. Tells the cells what their
+    /// candidates needed. `cells` returns those of a candidate's campaigns, in the order of their places.
+    pub fn award<'c, C: AsRef<Cell> + 'c>(
+        &self,
+        lot: &Lot<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        offers: &[Offer],
+        room: usize,
+    ) -> Awarded {
+        let (contest, protected) = self.contest(lot, &cells, offers, room);
+        let mut losers = Vec::new();
+        let mut opt_ins = OptInSlate::default();
+        for (candidate, place, bid) in &self.bids {
+            let cell = cells(*candidate)[*place as usize].as_ref();
+            let reason = if bid.is_opt_in() {
+                let lacks_room = contest.winners.len() >= room && bid.can_win(self.terms);
+                let standing = (Standing::of_opt_in(&contest, *candidate), lacks_room);
+                cell.conclude_opt_in(lot.query, bid, standing, &mut opt_ins, lot.is_dry_run)
+            } else {
+                cell.conclude(lot.query, bid, Standing::of(&contest, *candidate), lot.is_dry_run)
+            };
+            if lot.explains && reason != DecisionReason::Promoted {
+                let has_competed = matches!(reason, DecisionReason::Outbid | DecisionReason::NoSlot);
+                losers.push((*candidate, cell.key, reason, if has_competed { bid.score() } else { 0.0 }));
+            }
+        }
+        // Only the scores of the opt-ins on other nodes are known, and their caps are at least as high.
+        opt_ins.boost_cap = self.opt_in_offers.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
+        Awarded { contest, protected, opt_ins, losers }
+    }
+
+    /// Plays both rounds, and returns the result with the protected candidates.
+    fn contest<'c, C: AsRef<Cell> + 'c>(
+        &self,
+        lot: &Lot<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        offers: &[Offer],
+        room: usize,
+    ) -> (Contest, Vec<(u32, usize)>) {
+        let mut protected = Vec::new();
+        let mut is_protected = |position: u32, counts: &dyn Fn(&Cell) -> bool| {
+            let protects = |cell: &Cell| counts(cell) && cell.protects(lot.query, lot.tracks[position as usize]);
+            let protector = cells(position).iter().map(C::as_ref).position(protects);
+            protected.extend(protector.map(|place| (position, place)));
+            protector.is_some()
+        };
+        // A campaign never pays to displace a track of its own.
+        let mut bidders: Vec<u64> = Vec::new();
+        if !self.protects_rivals {
+            bidders.extend(offers.iter().map(|bid| bid.campaign));
+            bidders.sort_unstable();
+        }
+        let stops_paid = |cell: &Cell| {
+            (self.protects_rivals || bidders.binary_search(&cell.key).is_ok())
+                && cell.view().settings.goal != GoalKind::OptIn
+        };
+        let mut contest =
+            lot.organic.contest(lot.relevances, offers, room, |position| is_protected(position, &stops_paid));
+        if !self.opt_in_offers.is_empty() || self.bids.iter().any(|(.., bid)| bid.is_opt_in()) {
+            let is_spared = |position| is_protected(position, &|_| true);
+            contest.admit_opt_ins(lot.relevances, &self.opt_in_offers, room, is_spared);
+        }
+        (contest, protected)
+    }
+
+    /// What the meter learns from the slate in which these winners are played.
+    pub fn cost(&self, awarded: &Awarded, relevances: &[f64], played: &[Offer]) -> SlateCost {
+        let contest = &awarded.contest;
+        SlateCost {
+            opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..awarded.opt_ins },
+            ..SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), contest.cost(relevances, played))
+        }
+    }
+}
