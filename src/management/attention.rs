@@ -30,7 +30,7 @@ use parking_lot::RwLock;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{
-    Campaigns, ListFilter,
+    Campaigns, Diagnoses, ListFilter,
     cause::{describe, main_hindrance, whole},
     explanation::why_blocked,
     projection::{Progress, most_plays, plays},
@@ -124,7 +124,7 @@ impl Campaigns {
         if !is_watched(campaign, now_ms) {
             return None;
         }
-        if let Some(why) = why_blocked(&campaign.spec, &campaign.bars, &self.topology.blocked) {
+        if let Some(why) = why_blocked(&campaign.spec, &campaign.bars, &self.blocked) {
             return Some(Trouble::Blocked(why));
         }
         if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
@@ -147,7 +147,8 @@ impl Campaigns {
 
     /// The same in words, if the cluster's feature level has them.
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
-        let trouble = self.trouble(campaign, shard, now_ms).filter(|_| self.feature_level() >= feature::ATTENTION)?;
+        let trouble =
+            self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
         let (whole, share) = (whole(campaign), percent::<0>);
         let cause = || {
             let reason = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
@@ -162,27 +163,29 @@ impl Campaigns {
         };
         Some(Attention { kind: trouble.kind().into(), reason })
     }
+}
 
+impl Diagnoses {
     /// Keeps the flags and their metric up to date.
     pub async fn watch_attention(self: Arc<Self>) {
         let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
         let metrics = &self.topology.metrics;
-        metrics.set_attention(|kind| self.flags.count(kind));
+        metrics.set_attention(|kind| self.campaigns.flags.count(kind));
         let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
         loop {
             sleep(PAUSE).await;
-            let (topology, is_on) = (&self.topology, self.feature_level() >= feature::ATTENTION);
+            let (topology, is_on) = (&self.topology, self.shards.feature_level() >= feature::ATTENTION);
             let shards: Vec<&Shard> =
                 topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
             let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
             if ids != led {
-                self.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
-                metrics.set_attention(|kind| self.flags.count(kind));
+                self.campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+                metrics.set_attention(|kind| self.campaigns.flags.count(kind));
                 (led, due, projected) = (ids, Instant::now(), Projected::default());
             }
             if Instant::now() >= due && !shards.is_empty() {
                 job.run(pin!(self.flag(shards, &mut projected))).await;
-                metrics.set_attention(|kind| self.flags.count(kind));
+                metrics.set_attention(|kind| self.campaigns.flags.count(kind));
                 let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
                 due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
             }
@@ -197,7 +200,7 @@ impl Campaigns {
         let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
-            let trouble = self.trouble(&campaign, shard, now_ms);
+            let trouble = self.campaigns.trouble(&campaign, shard, now_ms);
             flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
             let is_next =
                 if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
@@ -233,6 +236,6 @@ impl Campaigns {
                 flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, plays_at_end.expected / budget));
             }
         }
-        *self.flags.0.write() = flags;
+        *self.campaigns.flags.0.write() = flags;
     }
 }

@@ -1,9 +1,11 @@
 //! Backup and restore of whole shards.
 
+use std::sync::Arc;
+
 use andante_base::{
     backup_records,
     rpc::Pool,
-    work::{Place, Tenant, checkpoint},
+    work::{Place, Tenant, Workload, checkpoint},
 };
 use andante_campaign::{
     backup::LedgersDigest,
@@ -12,7 +14,11 @@ use andante_campaign::{
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
-use andante_router::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
+use andante_router::{
+    peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary},
+    topology::Topology,
+};
+use async_recursion::async_recursion as boxed;
 use futures::{
     StreamExt as _,
     future::join_all,
@@ -23,8 +29,8 @@ use tokio::time::{Duration, Instant};
 use tonic::Status;
 
 use super::{
-    Campaigns, ReadError, WriteError,
-    reads::{RETRY, part_of, pause, unavailable},
+    ReadError, WriteError,
+    shard_client::{RETRY, ShardClient, part_of, pause, unavailable},
 };
 
 /// Bytes of campaigns in one part, unless a single one has more. Small enough that encoding it blocks no other task.
@@ -33,12 +39,20 @@ const PART_BYTES: usize = 256 << 10;
 /// A shard's campaigns in parts. Only the last part has the summary; a stream without it is incomplete.
 pub type ShardParts = BoxStream<'static, Result<BackUpShardResponse, Status>>;
 
-impl Campaigns {
+/// Reads and restores whole shards.
+pub struct Backups {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+    pub(super) workload: Arc<Workload>,
+}
+
+impl Backups {
     /// All campaigns of a shard as of one moment after the call, from the local or a remote replica; with
     /// `summary_only`, the summary alone. `deadline` is for the first message.
     ///
     /// # Errors
     /// See [`ReadError`].
+    #[boxed]
     pub async fn back_up(
         &self,
         shard: ShardId,
@@ -68,7 +82,8 @@ impl Campaigns {
         }
     }
 
-    /// As [`Campaigns::back_up`], from the local replica.
+    /// As [`Self::back_up`], from the local replica.
+    #[boxed]
     pub async fn back_up_here(
         &self,
         shard: ShardId,
@@ -102,6 +117,7 @@ impl Campaigns {
     ///
     /// # Errors
     /// See [`ReadError`].
+    #[boxed]
     pub async fn summary(&self, shard: ShardId, deadline: Instant) -> Result<ShardSummary, ReadError> {
         let mut parts = self.back_up(shard, true, deadline).await?;
         while let Some(part) = parts.next().await {
@@ -118,6 +134,7 @@ impl Campaigns {
     ///
     /// # Errors
     /// See [`WriteError`].
+    #[boxed]
     pub async fn restore(
         &self,
         shard: ShardId,
@@ -127,7 +144,7 @@ impl Campaigns {
     ) -> Result<(), WriteError> {
         let restore = Restore { backup_id: backup_id.to_vec(), step: Some(step) };
         // Retried while the result is unknown, like writes with an id.
-        self.write(shard, Kind::Restore(restore), "restore", deadline).await.map(drop)
+        self.shards.write(shard, Kind::Restore(restore), "restore", deadline).await.map(drop)
     }
 
     /// Returns once every node issues tokens for this incarnation of the cluster, or a later one. `own` returns this
@@ -135,6 +152,7 @@ impl Campaigns {
     ///
     /// # Errors
     /// See [`ReadError`]: a node can't be reached, or is behind.
+    #[boxed]
     pub async fn until_incarnation(
         &self,
         incarnation: u32,

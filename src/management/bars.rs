@@ -33,7 +33,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{Campaigns, ListFilter, scan::Scan};
+use super::{ListFilter, Register, scan::Scan};
 
 /// The pause between two rounds, and the longer one after a shard has not answered.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -71,7 +71,7 @@ impl Restricted {
 
 /// What one node knows between two rounds.
 struct Enforcer {
-    campaigns: Arc<Campaigns>,
+    register: Arc<Register>,
     directory: watch::Receiver<Arc<Directory>>,
     roles: BTreeMap<ShardId, watch::Receiver<Role>>,
     restricted: Restricted,
@@ -85,11 +85,11 @@ struct Enforcer {
     silent: BTreeSet<ShardId>,
 }
 
-impl Campaigns {
+impl Register {
     /// Starts the task that keeps the bars up to date.
     pub fn enforce_register(self: &Arc<Self>) -> JoinHandle<()> {
         let mut enforcer = Enforcer {
-            campaigns: self.clone(),
+            register: self.clone(),
             directory: self.topology.host.directory(),
             roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
             restricted: Restricted::default(),
@@ -124,7 +124,7 @@ struct News {
 impl Enforcer {
     /// Collects what needs no message. It is `None` if there is nothing to do.
     fn news(&mut self) -> Option<News> {
-        let (before, topology) = (self.restricted.clone(), &self.campaigns.topology);
+        let (before, topology) = (self.restricted.clone(), &self.register.topology);
         if self.directory.has_changed().unwrap_or(false) {
             let directory = self.directory.borrow_and_update().clone();
             self.restricted = Restricted::of(&directory);
@@ -144,9 +144,9 @@ impl Enforcer {
             has_tracks |= book.registered_tracks() > 0;
             self.pending.extend(changed);
         }
-        let is_unannounced = has_tracks && !self.campaigns.may_have_register();
+        let is_unannounced = has_tracks && !self.register.may_have_register();
         let is_idle = self.restricted.is_empty() && !has_bars && !is_unannounced;
-        if is_idle || self.led.is_empty() || self.campaigns.feature_level() < feature::REGISTER {
+        if is_idle || self.led.is_empty() || self.register.shards.feature_level() < feature::REGISTER {
             // Without stamps, the next round compares all restricted campaigns.
             (self.pending, self.stamps) = Default::default();
             return None;
@@ -162,7 +162,7 @@ impl Enforcer {
             self.note_campaigns(&led, &before).await;
         }
         self.note_campaigns(&gained, &Restricted::default()).await;
-        if is_unannounced && let Err(error) = self.campaigns.announce_register(Instant::now() + WAIT_MAX).await {
+        if is_unannounced && let Err(error) = self.register.announce_register(Instant::now() + WAIT_MAX).await {
             tracing::debug!(%error, "the track register could not be announced");
         }
         if self.pending.is_empty() || self.has_old_terms().await {
@@ -184,7 +184,7 @@ impl Enforcer {
 
     /// Whether this node's copy of the terms was behind. Bars are still set while the directory does not answer.
     async fn has_old_terms(&self) -> bool {
-        let host = &self.campaigns.topology.host;
+        let host = &self.register.topology.host;
         let is_current = Box::pin(host.read_directory(Instant::now() + PAUSE)).await.is_ok();
         let directory = host.directory().borrow().clone();
         is_current && Restricted::of(&directory) != self.restricted
@@ -192,16 +192,16 @@ impl Enforcer {
 
     /// Notes the campaigns with tracks whose rights have changed. Returns false if some of the changes are not known.
     async fn note_changed_rights(&mut self) -> bool {
-        let (campaigns, deadline) = (self.campaigns.clone(), Instant::now() + WAIT_MAX);
-        let (topology, stamps) = (&campaigns.topology, &self.stamps);
+        let (register, deadline) = (self.register.clone(), Instant::now() + WAIT_MAX);
+        let (topology, stamps) = (&register.topology, &self.stamps);
         let ask = async |shard: ShardId| {
             let query =
                 ReadRegister { shard: shard.0, changed_since: stamps.get(&shard).copied(), ..Default::default() };
             // A replica that is behind only reports a change later.
             if topology.host.has_replica(shard) {
-                return campaigns.register_here(&query).await;
+                return register.register_here(&query).await;
             }
-            campaigns.read_register(query, deadline).await.ok()
+            register.read_register(query, deadline).await.ok()
         };
         let shards = Vec::from_iter(self.roles.keys().copied());
         let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
@@ -231,7 +231,7 @@ impl Enforcer {
 
     /// Notes the carriers that have one of these tracks in their next month, which the catalog does not list yet.
     async fn note_coming_tracks(&mut self, changed: &BTreeSet<u64>) {
-        let shards = self.led.iter().filter_map(|shard| self.campaigns.topology.shards.get(*shard));
+        let shards = self.led.iter().filter_map(|shard| self.register.topology.shards.get(*shard));
         let shards = shards.filter(|_| !changed.is_empty());
         let waiting: Vec<u64> = shards.flat_map(|shard| Vec::from_iter(shard.book().waiting_carriers())).collect();
         for key in waiting {
@@ -245,7 +245,7 @@ impl Enforcer {
 
     /// Notes the campaigns of these shards that have bars, and those of the owners that were not restricted `before`.
     async fn note_campaigns(&mut self, shards: &[ShardId], before: &Restricted) {
-        let topology = &self.campaigns.topology;
+        let topology = &self.register.topology;
         let shards: Vec<&Shard> = shards.iter().filter_map(|shard| Some(&**topology.shards.get(*shard)?)).collect();
         for shard in &shards {
             self.pending.extend(shard.book().campaigns_with_bars());
@@ -266,7 +266,7 @@ impl Enforcer {
 
     /// The campaign with this key, if this node leads it, it can still deliver, and it has or may need a bar.
     fn to_compare(&self, key: u64) -> Option<Arc<CampaignState>> {
-        let topology = &self.campaigns.topology;
+        let topology = &self.register.topology;
         let shard = topology.shards.get(topology.host.shard_of(key)).filter(|shard| self.led.contains(&shard.id))?;
         let stored = shard.book().stored(key)?;
         let campaign = stored.state();
@@ -289,7 +289,7 @@ impl Enforcer {
             let terms = OwnerTerms { own_tracks_only: Some(self.restricted.has(&spec.owner)), ..OwnerTerms::default() };
             let bar = |track: &String| {
                 let known = campaign.bar_of(track);
-                if terms.own_tracks_only() && self.silent.contains(&self.campaigns.shard_of_track(track)) {
+                if terms.own_tracks_only() && self.silent.contains(&self.register.shard_of_track(track)) {
                     self.pending.insert(key);
                     return known.cloned();
                 }
@@ -300,15 +300,15 @@ impl Enforcer {
             bars.sort_by(|one, other| one.track.cmp(&other.track));
             if *bars != *campaign.bars {
                 let asked = CampaignBars { campaign: key, incarnation, revision, bars };
-                commands.entry(self.campaigns.topology.host.shard_of(key)).or_default().push(asked);
+                commands.entry(self.register.topology.host.shard_of(key)).or_default().push(asked);
             }
         }
         // A campaign whose revision has changed meanwhile is noted as changed, and so is one whose bars change.
-        let (writer, deadline) = (&self.campaigns, Instant::now() + WAIT_MAX);
+        let (writer, deadline) = (&self.register, Instant::now() + WAIT_MAX);
         let write = |(shard, campaigns): (ShardId, Vec<CampaignBars>)| async move {
             let keys: Vec<u64> = campaigns.iter().map(|asked| asked.campaign).collect();
             let command = Kind::SetBars(SetBars { campaigns, now_ms: writer.topology.clock.now_ms() });
-            writer.write(shard, command, "", deadline).await.map_err(|_| (shard, keys))
+            writer.shards.write(shard, command, "", deadline).await.map_err(|_| (shard, keys))
         };
         let written = join_all(commands.into_iter().map(write).collect::<Vec<_>>()).await;
         for (shard, keys) in written.into_iter().filter_map(Result::err) {
@@ -319,11 +319,11 @@ impl Enforcer {
 
     /// Looks up tracks in the shards that answer.
     async fn look_up(&mut self, ids: &[&str]) -> Lookup {
-        let (mut reads, mut lookup) = (self.campaigns.reads_of(ids).await, Lookup::default());
+        let (mut reads, mut lookup) = (self.register.reads_of(ids).await, Lookup::default());
         reads.retain(|read| !self.silent.contains(&ShardId(read.shard)));
         let (shards, deadline) =
             (Vec::from_iter(reads.iter().map(|read| ShardId(read.shard))), Instant::now() + WAIT_MAX);
-        let reads: Vec<_> = reads.into_iter().map(|read| self.campaigns.read_register(read, deadline)).collect();
+        let reads: Vec<_> = reads.into_iter().map(|read| self.register.read_register(read, deadline)).collect();
         for (shard, part) in shards.into_iter().zip(join_all(reads).await) {
             match part {
                 Ok(part) => part.tracks.into_iter().for_each(|track| lookup.add(track)),

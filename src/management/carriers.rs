@@ -1,6 +1,6 @@
 //! Reads and writes the campaigns that carry opt-ins. Their names begin alike, so a shard reads only those.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_base::work::{self, checkpoint};
 use andante_campaign::{
@@ -10,21 +10,25 @@ use andante_campaign::{
     proto::{Author, OptInFence, Refusal, SetCarriers, Update, command::Kind},
 };
 use andante_cluster::ShardId;
-use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCampaignsResponse, ReadCarriers};
-use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
+use andante_router::{
+    peer::v1::{CarrierView, CarriersPart, ReadCampaignsResponse, ReadCarriers},
+    topology::Topology,
+};
+use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{Campaigns, Read, ReadError, WriteError, reads::unavailable};
+use super::{
+    Read, ReadError, SHARDS_AT_ONCE, WriteError,
+    shard_client::{ShardClient, unavailable},
+};
 use crate::selection::Selection;
 
 /// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
 const PART_NAMES: usize = 256;
 /// A part ends after the carrier with which it reaches this size, so that it fits into a message.
 const PART_BYTES: usize = 512 << 10;
-/// The shards that are read or written at the same time.
-const SHARDS_AT_ONCE: usize = 16;
 /// Roughly what a carrier's records take beside its log.
 const CARRIER_BYTES: u64 = 1 << 10;
 /// One command has carriers with at most this many bytes, unless it has only one. It has fewer while scores arrive.
@@ -42,12 +46,13 @@ pub struct Unwritten {
     pub taken: Vec<String>,
 }
 
-impl Campaigns {
-    /// The number of shards.
-    pub fn shard_count(&self) -> u32 {
-        self.topology.shards.count() as u32
-    }
+/// Reads and writes the campaigns that carry opt-ins.
+pub struct Carriers {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+}
 
+impl Carriers {
     /// An owner's selection. Each shard's part is linearizable.
     pub async fn selection(&self, owner: &str, now_ms: u64, deadline: Instant) -> Result<Selection, ReadError> {
         let read = Mutex::new((Vec::new(), 0));
@@ -77,7 +82,7 @@ impl Campaigns {
             }
             Ok(())
         };
-        stream::iter(0..self.shard_count()).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect().await
+        ShardClient::fan_out(0..self.shards.shard_count(), SHARDS_AT_ONCE, read).try_collect().await
     }
 
     /// One part of a shard's carriers.
@@ -85,7 +90,7 @@ impl Campaigns {
         let (shard, read) = (ShardId(query.shard), Read::Carriers(query.clone()));
         let remote = |response: ReadCampaignsResponse| Some(response.carriers);
         // Without a reply from another node, the local replica has been confirmed.
-        let part = match Box::pin(self.read_one(shard, &read, deadline, || None, remote)).await? {
+        let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
             Some(remote) => remote,
             None => self.carriers_here(query).await,
         };
@@ -142,8 +147,8 @@ impl Campaigns {
     pub async fn fence_opt_in(&self, owner: &str, stamp: &mut u64, deadline: Instant) -> Result<bool, WriteError> {
         let fence = OptInFence { owner: owner_key(owner), stamp: *stamp };
         // A write with an id is retried while its result is unknown. The retry is refused if the first try was applied.
-        let raise = |shard| self.propose(ShardId(shard), Kind::FenceOptIn(fence), "fence", deadline);
-        for reply in join_all((0..self.shard_count()).map(raise)).await {
+        let raise = |shard| self.shards.propose(ShardId(shard), Kind::FenceOptIn(fence), "fence", deadline);
+        for reply in join_all((0..self.shards.shard_count()).map(raise)).await {
             let reply = reply?;
             match reply.refusal() {
                 Refusal::Fenced => *stamp = reply.fence.saturating_add(1).max(*stamp),
@@ -166,7 +171,7 @@ impl Campaigns {
         let mut by_shard: BTreeMap<ShardId, Vec<Update>> = BTreeMap::new();
         for write in writes {
             checkpoint().await;
-            by_shard.entry(self.shard_of(&name(&write))).or_default().push(write);
+            by_shard.entry(self.shards.shard_of(&name(&write))).or_default().push(write);
         }
         let (fence, unwritten) =
             (Some(OptInFence { owner: owner_key(owner), stamp }), Mutex::new(Unwritten::default()));
@@ -183,7 +188,7 @@ impl Campaigns {
                         author: author.cloned(),
                         now_ms: self.topology.clock.agreed_ms().max(not_before_ms),
                     };
-                    let reply = self.propose(shard, Kind::SetCarriers(set), "carriers", deadline).await?;
+                    let reply = self.shards.propose(shard, Kind::SetCarriers(set), "carriers", deadline).await?;
                     if reply.refusal() == Refusal::Fenced {
                         unwritten.lock().is_overtaken = true;
                         break;
@@ -203,7 +208,7 @@ impl Campaigns {
         };
         // One shard's failure does not keep a withdrawal from the others.
         let results: Vec<Result<(), WriteError>> =
-            stream::iter(by_shard).map(write_shard).buffer_unordered(SHARDS_AT_ONCE).collect().await;
+            ShardClient::fan_out(by_shard, SHARDS_AT_ONCE, write_shard).collect().await;
         results.into_iter().collect::<Result<(), _>>().map(|()| unwritten.into_inner())
     }
 }

@@ -11,7 +11,7 @@ use andante_campaign::{
 };
 use andante_files::value::percent;
 
-use super::{Campaigns, explanation::why_blocked, scan::phase};
+use super::{Diagnoses, explanation::why_blocked, scan::phase};
 
 const MORE_TRAFFIC: &str = "Add tracks, markets or surfaces, choose a longer flight, or lower the budget.";
 const ASK_SERVICE: &str = "Ask the service to look into it.";
@@ -88,7 +88,7 @@ pub(super) fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u6
     live.or_newer(campaign.control.as_deref())?.main(from_ms, now_ms)
 }
 
-impl Campaigns {
+impl Diagnoses {
     /// Why a campaign is over without having delivered its budget.
     pub(super) fn shortfall(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<v1::Shortfall> {
         let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
@@ -101,7 +101,7 @@ impl Campaigns {
         let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), stopped_ms);
         let plain = |condition, text: &str, advice| (condition, text.to_owned(), advice);
         let (condition, cause, advice) = if is_short(planned_micros) {
-            let blocked = why_blocked(spec, &campaign.bars, &self.topology.blocked);
+            let blocked = why_blocked(spec, &campaign.bars, &self.blocked);
             match main_hindrance(campaign, shard, stopped_ms) {
                 Some(LostReason::NoTraffic) | None if blocked.is_some() => {
                     (Condition::TracksAllowed, format!("The cause is that {}.", blocked.unwrap_or_default()), "")

@@ -10,6 +10,7 @@ use andante_actor::{
     shard::Role,
 };
 use andante_api::v1::{self, CampaignPhase, CheckResult};
+use andante_base::{blocked::Blocked, settings::SettingsInForce, work::Workload};
 use andante_campaign::{
     book::CampaignState,
     explain::{NO_TRAFFIC_MS, projection::Delivery},
@@ -18,16 +19,16 @@ use andante_campaign::{
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
-use andante_router::peer;
+use andante_router::{peer, topology::Topology};
 use checks::Facts;
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::{
-    Campaigns, Read, ReadError,
+    Campaigns, Forecasts, Read, ReadError, Register,
     explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
     projection,
-    reads::part_of,
+    shard_client::{ShardClient, part_of},
 };
 
 /// An actor publishes its status once a second, so a status of this age is as fresh as can be expected.
@@ -38,10 +39,22 @@ const POLL: Duration = Duration::from_millis(50);
 /// The longest wait for the forecast that a projection uses.
 const FORECAST_WAIT: Duration = Duration::from_secs(1);
 
-impl Campaigns {
+/// Explains how campaigns deliver, and flags those that need attention.
+pub struct Diagnoses {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+    pub(super) cluster_settings: SettingsInForce,
+    pub(super) workload: Arc<Workload>,
+    pub(super) blocked: Arc<Blocked>,
+    pub(super) campaigns: Arc<Campaigns>,
+    pub(super) register: Arc<Register>,
+    pub(super) forecasts: Arc<Forecasts>,
+}
+
+impl Diagnoses {
     /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
     pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
-        let blocked = &self.topology.blocked;
+        let blocked = &self.blocked;
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
         checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
     }
@@ -62,7 +75,13 @@ impl Campaigns {
             Some((checklist, response.recent_delivery.map(projection::from_wire)))
         };
         let read = Read::Checklist(name.to_owned());
-        let found = Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote));
+        let found = Box::pin(self.shards.read_one(
+            self.shards.shard_of(name),
+            &read,
+            deadline,
+            || self.checklist_here(name),
+            remote,
+        ));
         let Some((mut checklist, delivery)) = found.await? else { return Ok(None) };
         if let Some(delivery) = delivery.filter(Delivery::needs_forecast) {
             // The checklist must not fail or be late for the sake of the forecast.
@@ -76,7 +95,7 @@ impl Campaigns {
 
     /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
     pub(super) async fn refresh_status(&self, name: &str, deadline: Instant) {
-        let shard = self.topology.shards.get(self.shard_of(name)).filter(|shard| shard.hosts_actors());
+        let shard = self.topology.shards.get(self.shards.shard_of(name)).filter(|shard| shard.hosts_actors());
         let Some(cell) = shard.and_then(|shard| shard.cell(campaign_key(name))) else { return };
         let (asked_ms, until) = (self.topology.clock.now_ms(), part_of(deadline).min(Instant::now() + WAIT_MAX));
         while cell.state() == HolderState::Running
@@ -91,8 +110,8 @@ impl Campaigns {
     /// The checklist from the local replica. Only the leader knows the campaign's traffic. A scheduled or running
     /// campaign also has the delivery from which it is projected.
     pub(super) fn checklist_here(&self, name: &str) -> Option<(v1::ExplainCampaignResponse, Option<Delivery>)> {
-        let pacing = self.pacing_here(name)?;
-        let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shard_of(name))?);
+        let pacing = self.campaigns.pacing_here(name)?;
+        let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shards.shard_of(name))?);
         let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
         let (cell, is_leader) = (shard.cell(campaign.key)?, shard.role() == Role::Leading);
         let (status, settings) = (cell.status(), self.cluster_settings.get());

@@ -14,19 +14,21 @@ use andante_router::peer::v1::{Days, ReadReport};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::{CampaignView, Campaigns, ListFilter, ListQuery, ReadError, ReportError, WriteError, reads::unavailable};
+use super::{
+    CampaignView, ListFilter, ListQuery, Management, ReadError, ReportError, WriteError, shard_client::unavailable,
+};
 
 /// The campaigns that are read at once.
 const PAGE_CAMPAIGNS: usize = 1_000;
 /// A campaign's date can be one day ahead of UTC, and another node's clock may be ahead too.
 const DAYS_AHEAD: u32 = 2;
 
-impl Campaigns {
+impl Management {
     /// Raises the fence of every shard. Returns the highest fence that a shard has afterwards.
     pub async fn raise_fences(&self, stamp: u64, deadline: Instant) -> Result<u64, WriteError> {
         let shards = (0..self.topology.shards.count() as u32).map(ShardId);
         // A fence is idempotent, and a write with an id is retried while its result is unknown.
-        let raise = |shard| self.write(shard, Kind::Fence(Fence { stamp }), "fence", deadline);
+        let raise = |shard| self.shards.write(shard, Kind::Fence(Fence { stamp }), "fence", deadline);
         Ok(try_join_all(shards.map(raise)).await?.iter().map(|reply| reply.fence).fold(stamp, u64::max))
     }
 
@@ -45,7 +47,7 @@ impl Campaigns {
         let filter = ListFilter { owners, any_spelling: true, ..ListFilter::default() };
         let mut query = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
         loop {
-            let page = self.list(&query, deadline).await?;
+            let page = self.campaigns.list(&query, deadline).await?;
             page.views.iter().for_each(&mut visit);
             let Some(last) = page.next else { return Ok(()) };
             query.after = last;
@@ -74,7 +76,8 @@ impl Campaigns {
         let first = record.first_recent_day(today);
         let last = first.max((now_ms / DAY_MS) as u32) + DAYS_AHEAD;
         let (days, detail) = (Some(Days { first, last }), ReportDimension::Day.into());
-        let report = self.report(ReadReport { owners, days, detail, now_ms, ..ReadReport::default() }, deadline).await;
+        let report =
+            self.reports.report(ReadReport { owners, days, detail, now_ms, ..ReadReport::default() }, deadline).await;
         let report = report.map_err(|error| match error {
             ReportError::Read(error) => error,
             other => unavailable(other.to_string()),

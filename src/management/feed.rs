@@ -2,6 +2,8 @@
 
 mod rows;
 
+use std::sync::Arc;
+
 use andante_api::v1;
 use andante_base::surface_list;
 use andante_campaign::{
@@ -9,19 +11,22 @@ use andante_campaign::{
     proto::{self, FeedCommand, Refusal},
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
-use andante_router::peer::v1::{FeedPart, ReadCampaignsResponse, ReadFeed, TakeDecisions};
+use andante_router::{
+    decision_log::DecisionLog,
+    peer::v1::{FeedPart, ReadCampaignsResponse, ReadFeed, TakeDecisions},
+    topology::Topology,
+};
+use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{
-    Campaigns, Read, ReadError, WriteError,
-    reads::{RETRY, pause, unavailable},
+    Read, ReadError, WriteError,
+    shard_client::{RETRY, RETRY_AFTER_MS, ShardClient, pause, unavailable},
 };
 
 /// The size of the stored rows of one part. In the form of the API, they are about twice as large.
 const PART_BYTES: usize = 48 << 10;
-/// Clients may retry after this time if a shard has no leader.
-const RETRY_AFTER_MS: u64 = 200;
 
 /// A part of one shard's feed.
 pub struct FeedShard {
@@ -57,12 +62,20 @@ pub fn reader_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
-impl Campaigns {
+/// Reads the feed and the decision log, and applies the commands of their readers.
+pub struct Feed {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+    pub(super) decision_log: Arc<DecisionLog>,
+}
+
+impl Feed {
     /// Reads a part of a shard's feed, as of a moment after the call began.
+    #[boxed]
     pub async fn feed(&self, query: &ReadFeed, deadline: Instant) -> Result<FeedShard, ReadError> {
         let (shard, read) = (ShardId(query.shard), Read::Feed(query.clone()));
         let remote = |response: ReadCampaignsResponse| FeedShard::from_wire(response.feed?);
-        let part = Box::pin(self.read_one(shard, &read, deadline, || self.feed_here(query), remote)).await?;
+        let part = Box::pin(self.shards.read_one(shard, &read, deadline, || self.feed_here(query), remote)).await?;
         part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
     }
 
@@ -99,7 +112,7 @@ impl Campaigns {
         command: FeedCommand,
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
-        let splits_owners = self.feature_level() >= andante_base::feature::KEPT_TERMS;
+        let splits_owners = self.shards.feature_level() >= andante_base::feature::KEPT_TERMS;
         let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, ..command };
         let command =
             bytes::Bytes::from(proto::Command { kind: Some(proto::command::Kind::Feed(command)) }.encode_to_vec());
@@ -132,6 +145,7 @@ impl Campaigns {
 
     /// Takes the decisions that a node has recorded for a reader. The result is `None` if the node does not answer, or
     /// already records for too many readers.
+    #[boxed]
     pub async fn decisions(
         &self,
         node: NodeId,
@@ -139,7 +153,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Option<v1::WatchDecisionsResponse> {
         if node == self.topology.me {
-            return self.topology.decisions.take(take);
+            return self.decision_log.take(take);
         }
         let response = self.topology.links.read(node, Read::Decisions(take.clone()).to_wire(), deadline).await.ok()?;
         v1::WatchDecisionsResponse::decode(&response.decisions?[..]).ok()

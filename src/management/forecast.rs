@@ -6,7 +6,7 @@ use std::{
 };
 
 use andante_actor::cell::Cell;
-use andante_base::{owners, work::checkpoint};
+use andante_base::{blocked::Blocked, owners, settings::SettingsInForce, work::checkpoint};
 use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Interval, Market, Question, market_code, predict},
     goal::GoalKind,
@@ -16,7 +16,11 @@ use andante_campaign::{
     traffic::Shape,
 };
 use andante_cluster::NodeId;
-use andante_router::{peer::v1::ReadCounts, topology::Entry};
+use andante_router::{
+    counters::Counters,
+    peer::v1::ReadCounts,
+    topology::{Entry, Topology},
+};
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use tokio::{
@@ -26,7 +30,7 @@ use tokio::{
 
 use super::{
     Campaigns, Read, ReadError,
-    reads::{part_of, unavailable},
+    shard_client::{part_of, unavailable},
 };
 
 /// The candidates of the sampled slates that a booking replays, from all nodes together. Other forecasts need half.
@@ -101,7 +105,17 @@ pub struct Basis {
     pub markets: BTreeSet<u16>,
 }
 
-impl Campaigns {
+/// Collects the counts of all nodes, and runs the model of forecasts.
+pub struct Forecasts {
+    pub(super) topology: Arc<Topology>,
+    pub(super) cluster_settings: SettingsInForce,
+    pub(super) blocked: Arc<Blocked>,
+    pub(super) counters: Arc<Counters>,
+    pub(super) campaigns: Arc<Campaigns>,
+    pub(super) models: Models,
+}
+
+impl Forecasts {
     /// The further plays that each of these campaigns could get if its budget had no end. An entry is `None` with too
     /// little traffic. All are if more than a tenth of the nodes do not answer.
     pub(super) async fn outlooks(
@@ -129,7 +143,7 @@ impl Campaigns {
     /// A campaign with these settings, which replace those of `booked` if it exists. It may promote the tracks that are
     /// neither blocked nor `excluded`.
     pub fn planned(&self, spec: &Spec, booked: Option<&proto::Campaign>, excluded: &BTreeSet<String>) -> Campaign {
-        let (blocked, now_ms) = (&self.topology.blocked, self.topology.clock.agreed_ms());
+        let (blocked, now_ms) = (&self.blocked, self.topology.clock.agreed_ms());
         let (for_all, of_owners) = (blocked.hashes(), blocked.of_owners());
         let allowed = |id: &str| {
             let track = track_key(id);
@@ -180,7 +194,8 @@ impl Campaigns {
         let mut rivals = if question == Question::Booking { booked.to_vec() } else { Vec::new() };
         campaigns.extend(rivals.iter().map(|old| Campaign { is_replaced: true, ..self.as_booked(old) }));
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let found = Box::pin(self.find_all(&names, part_of(deadline).min(Instant::now() + RIVALS_WAIT))).await;
+        let found =
+            Box::pin(self.campaigns.find_all(&names, part_of(deadline).min(Instant::now() + RIVALS_WAIT))).await;
         for view in found.into_iter().filter_map(|named| named.ok()?.campaign) {
             checkpoint().await;
             let mut rival = self.as_booked(&view.campaign);
@@ -224,7 +239,7 @@ impl Campaigns {
         let busy = || unavailable("the node is busy with other forecasts".into());
         let places = if tracks.len() > SMALL_TRACKS_MAX { &self.models.large } else { &self.models.small };
         let place = timeout_at(deadline, places.clone().acquire_owned()).await.map_err(|_| busy())?;
-        let model = self.topology.counters.blocking.call_in_background(move || {
+        let model = self.counters.blocking.call_in_background(move || {
             let answer = predict(&evidence, &market);
             drop(place);
             market.campaigns.truncate(asked_count);
@@ -273,7 +288,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Option<(NodeId, Vec<CountedRows>)> {
         if node == self.topology.me {
-            return Some((node, vec![self.topology.counters.read(tracks, candidates).await?]));
+            return Some((node, vec![self.counters.read(tracks, candidates).await?]));
         }
         let (mut parts, mut may_repeat) = (Vec::<CountedRows>::new(), true);
         while parts.is_empty() || parts.len() * TRACKS_PER_CALL < tracks.len() {
@@ -352,7 +367,7 @@ impl Campaigns {
 
     /// Visits the cells that pass a filter and may promote each of these tracks.
     fn for_cells(&self, tracks: &[u64], passes: impl Fn(&Cell) -> bool, mut visit: impl FnMut(u64, &Cell)) {
-        let (catalog, blocked) = (self.topology.catalog.pin(), &self.topology.blocked);
+        let (catalog, blocked) = (self.topology.catalog.pin(), &self.blocked);
         let for_all = blocked.hashes();
         for &track in tracks.iter().filter(|track| !for_all.contains(*track)) {
             let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);

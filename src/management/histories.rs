@@ -3,20 +3,27 @@
 //! A shard answers in parts of a few hundred campaigns, so that no read holds up other work for long. Each campaign is
 //! read as of one moment after the call began.
 
-use std::future::ready;
+use std::{future::ready, sync::Arc};
 
 use andante_api::v1::{GetReportResponse, ReportDimension};
 use andante_base::{register::Lookup, work::checkpoint};
 use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
-use andante_router::peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use andante_router::{
+    peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
+    topology::Topology,
+};
+use futures::TryStreamExt as _;
 use tokio::{
     sync::Mutex,
     time::{Duration, Instant},
 };
 
-use super::{Campaigns, Read, ReadError, reads::unavailable, report::Report};
+use super::{
+    Read, ReadError, Register, SCANS_AT_ONCE,
+    report::Report,
+    shard_client::{ShardClient, unavailable},
+};
 
 /// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
 const PART_NAMES: usize = 256;
@@ -24,8 +31,6 @@ const PART_NAMES: usize = 256;
 const PART_ROWS: usize = 2_500;
 /// The campaigns of one name whose change logs are read.
 const LOGS_MAX: usize = 10;
-/// The shards that are read at the same time.
-const SHARDS_AT_ONCE: usize = 4;
 /// The most rows of a report. A spreadsheet holds about as many.
 const ROWS_MAX: usize = 1_000_000;
 /// How long one part waits for the register. A report by track can do without it, and one by artist cannot.
@@ -43,17 +48,30 @@ pub enum ReportError {
     Read(#[from] ReadError),
 }
 
-impl Campaigns {
+/// Reads change logs, reports and lift.
+pub struct Reports {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+    pub(super) register: Arc<Register>,
+}
+
+impl Reports {
     /// The latest campaigns with this name that the caller may see, oldest first, each with its changes.
     pub async fn changes(&self, name: &str, caller: &Caller, deadline: Instant) -> Result<Vec<ChangesPart>, ReadError> {
         let query = ReadChanges { name: name.to_owned(), owners: caller.owners.clone() };
         let (read, remote) = (Read::Changes(query.clone()), |response: ReadCampaignsResponse| Some(response.changes));
-        let logs = self.read_one(self.shard_of(name), &read, deadline, || Some(self.changes_here(&query)), remote);
+        let logs = self.shards.read_one(
+            self.shards.shard_of(name),
+            &read,
+            deadline,
+            || Some(self.changes_here(&query)),
+            remote,
+        );
         Ok(Box::pin(logs).await?.unwrap_or_default())
     }
 
     pub(super) fn changes_here(&self, query: &ReadChanges) -> Vec<ChangesPart> {
-        let Some(shard) = self.topology.shards.get(self.shard_of(&query.name)) else { return Vec::new() };
+        let Some(shard) = self.topology.shards.get(self.shards.shard_of(&query.name)) else { return Vec::new() };
         let histories = shard.book().histories_of(&query.name);
         let histories = histories.iter().rev().map(|stored| stored.read().0);
         let histories = histories.filter(|history| is_owned_by(history, &query.owners));
@@ -98,11 +116,11 @@ impl Campaigns {
     ) -> Result<(), E> {
         let shards: Vec<u32> = match &*query.campaign {
             "" => (0..self.topology.shards.count() as u32).collect(),
-            name => vec![self.shard_of(name).0],
+            name => vec![self.shards.shard_of(name).0],
         };
         let read =
             |shard| self.read_shard_parts(ReadReport { shard, after: String::new(), ..query.clone() }, take, deadline);
-        stream::iter(shards).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect().await
+        ShardClient::fan_out(shards, SCANS_AT_ONCE, read).try_collect().await
     }
 
     async fn read_shard_parts<E: From<ReadError>, Taken: Future<Output = Result<(), E>>>(
@@ -115,7 +133,7 @@ impl Campaigns {
         loop {
             let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| Some(response.report));
             // Without a reply from another node, the local replica has been confirmed.
-            let part = match Box::pin(self.read_one(shard, &read, deadline, || None, remote)).await? {
+            let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
                 Some(remote) => remote,
                 None => self.report_here(&query).await,
             };
@@ -178,11 +196,11 @@ impl Campaigns {
 
     /// What the register has for the tracks of one part. A report waits only briefly unless it needs the answer.
     async fn registered(&self, ids: &[&str], is_needed: bool) -> Result<Lookup, ReadError> {
-        if ids.is_empty() || !self.may_have_register() {
+        if ids.is_empty() || !self.register.may_have_register() {
             return Ok(Lookup::default());
         }
         let wait = if is_needed { ARTISTS_WAIT } else { TITLES_WAIT };
-        Box::pin(self.look_up_ids(ids, Instant::now() + wait)).await
+        Box::pin(self.register.look_up_ids(ids, Instant::now() + wait)).await
     }
 }
 

@@ -1,4 +1,7 @@
-//! Reads and writes of campaigns. Any node accepts them and passes them to the leader of the campaign's shard.
+//! Manages campaigns. Any node accepts a request, and passes it to the leaders of the shards that it concerns.
+//!
+//! [`requests`] decides what each call of the API does. It uses the subjects below, which [`Management`] joins. They
+//! reach the shards through the `shard_client`, and `for_peers` answers on the other side.
 //!
 //! - `writes` creates and changes campaigns through the log.
 //! - `reads` answers linearizable reads. It adds an `explanation` to each campaign.
@@ -23,72 +26,54 @@ mod counts;
 mod daily_cap;
 mod explanation;
 mod feed;
+mod for_peers;
 mod forecast;
 mod histories;
 mod list;
+mod management;
 mod projection;
 mod reads;
 mod register;
 mod report;
+pub mod requests;
 mod scan;
 pub mod selection;
+mod shard_client;
 mod writes;
 
 use std::sync::Arc;
 
 use andante_api::v1::{Attention, CampaignPhase};
 use andante_base::{
+    blocked::Blocked,
     settings::{Settings, SettingsInForce},
-    work::Workload,
 };
 use andante_campaign::proto;
 use andante_router::topology::Topology;
 
+use self::shard_client::ShardClient;
 pub use self::{
-    backup::ShardParts,
+    backup::{Backups, ShardParts},
+    carriers::Carriers,
+    checklist::Diagnoses,
+    feed::{Feed, FeedShard, reader_id},
+    forecast::{Basis, Forecast, Forecasts, Inquiry},
+    histories::{ReportError, Reports},
     list::{ListPage, ListQuery, Position},
-    register::TrackPage,
-};
-pub use self::{
-    feed::{FeedShard, reader_id},
-    forecast::{Basis, Forecast, Inquiry},
-    histories::ReportError,
+    management::Management,
     reads::{Named, Read},
-    register::OPTIONAL_WAIT,
+    register::{OPTIONAL_WAIT, Register, TrackPage},
+    shard_client::{SCANS_AT_ONCE, SHARDS_AT_ONCE},
 };
 
-/// One node's access to the campaigns of the whole cluster.
+/// Reads and writes single campaigns, and lists them.
 pub struct Campaigns {
     topology: Arc<Topology>,
+    shards: ShardClient,
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
-    workload: Arc<Workload>,
-    models: forecast::Models,
+    blocked: Arc<Blocked>,
     flags: attention::Flags,
-}
-
-impl Campaigns {
-    /// The tracks that no campaign may promote.
-    pub fn blocked(&self) -> &andante_base::blocked::Blocked {
-        &self.topology.blocked
-    }
-
-    /// Joins the parts of a node that the management of campaigns needs.
-    pub fn new(
-        topology: Arc<Topology>,
-        settings: Arc<Settings>,
-        cluster_settings: SettingsInForce,
-        workload: Arc<Workload>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            topology,
-            settings,
-            cluster_settings,
-            workload,
-            models: forecast::Models::default(),
-            flags: attention::Flags::default(),
-        })
-    }
 }
 
 /// A campaign, as of one consistent read.

@@ -14,8 +14,9 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     CampaignView, Campaigns, ListFilter, Read, ReadError,
-    reads::{RETRY, part_of, pause, unavailable, view_from_wire},
+    reads::view_from_wire,
     scan::{self, Scan, rank},
+    shard_client::{RETRY, part_of, pause, unavailable},
 };
 
 /// Bytes of the campaigns in one page of a list: gRPC clients refuse answers above 4 MiB by default.
@@ -178,7 +179,7 @@ impl Campaigns {
 
     /// A part of a list from the local replicas that pass a ReadIndex.
     async fn list_where_confirmed(&self, list: List, until: Instant) -> Part {
-        let confirmed = join_all(list.shards.iter().map(|shard| self.confirmed(*shard, until))).await;
+        let confirmed = join_all(list.shards.iter().map(|shard| self.shards.confirmed(*shard, until))).await;
         let answered = list.shards.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok());
         self.list_here(answered.map(|(shard, _)| *shard).collect(), &list.query).await
     }

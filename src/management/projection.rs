@@ -19,7 +19,7 @@ use andante_campaign::{
 use andante_router::peer::v1::RecentDelivery;
 use tokio::time::Instant;
 
-use super::{Campaigns, daily_cap::LowCap, explanation::why_blocked, reads::part_of};
+use super::{Diagnoses, daily_cap::LowCap, explanation::why_blocked, shard_client::part_of};
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];
@@ -70,7 +70,7 @@ pub(super) fn most_plays(campaign: &CampaignState, shard: &Shard, now_ms: u64) -
     plays(campaign, settled_micros) + low_cap.map_or(left, |cap| cap.allowed as f64)
 }
 
-impl Campaigns {
+impl Diagnoses {
     /// What a scheduled or running campaign has delivered, from the local replica.
     pub(super) fn delivery(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Delivery {
         let (spec, week) = (&campaign.spec, shard.week(&campaign.spec.markets));
@@ -104,7 +104,7 @@ impl Campaigns {
             elapsed_ms: week.mass(from_ms, now_ms),
             left_ms: week.mass(now_ms.max(spec.start_ms), spec.end_ms),
             is_limited: !is_free,
-            is_stopped: why_blocked(spec, &campaign.bars, &self.topology.blocked).is_some(),
+            is_stopped: why_blocked(spec, &campaign.bars, &self.blocked).is_some(),
         }
     }
 
@@ -122,10 +122,10 @@ impl Campaigns {
         }
         let specs: Vec<&proto::Spec> = campaigns.iter().flat_map(|campaign| &campaign.spec).collect();
         let ids: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();
-        let Ok(lookup) = Box::pin(self.look_up_ids(&ids, part_of(deadline))).await else {
+        let Ok(lookup) = Box::pin(self.register.look_up_ids(&ids, part_of(deadline))).await else {
             return vec![None; campaigns.len()];
         };
-        let mut offered = Box::pin(self.outlooks(campaigns, deadline)).await;
+        let mut offered = Box::pin(self.forecasts.outlooks(campaigns, deadline)).await;
         if !lookup.has_register {
             return offered;
         }

@@ -7,30 +7,16 @@ use std::{
 };
 
 use andante_actor::{cell::HolderState, shard::Shard};
-use andante_base::{
-    rpc::Pool,
-    work::{Refused, checkpoint},
-};
+use andante_base::{rpc::Pool, work::checkpoint};
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
-use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
-use andante_machine::mutant;
-use andante_router::peer::{CallError, v1};
-use futures::{
-    StreamExt as _,
-    future::{BoxFuture, join_all},
-    stream,
-};
+use andante_cluster::ShardId;
+use andante_router::peer::v1;
+use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message as _;
-use tokio::time::{Duration, Instant};
+use tokio::time::Instant;
 
-use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List, projection};
+use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List, shard_client::part_of};
 
-/// Between two tries: an election takes about a second.
-pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
-/// One try may take the time left divided by this: if a leader hangs, there is time for another one.
-const TRY_PART: u32 = 2;
-/// Clients may retry after this time if there was no leader.
-const RETRY_AFTER_MS: u64 = 200;
 /// Campaigns read one by one at the same time.
 const READS_AT_ONCE: usize = 64;
 
@@ -147,14 +133,14 @@ impl Campaigns {
 
     /// The campaigns of these names, in their order. See [`Campaigns::find`].
     pub async fn find_all(&self, names: &[&str], deadline: Instant) -> Vec<Result<Named, ReadError>> {
-        let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shard_of(name)).collect();
+        let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shards.shard_of(name)).collect();
         let here = shards.into_iter().filter(|shard| self.topology.host.has_replica(*shard));
         // One confirmation serves all of a shard.
         let confirmed =
-            here.map(|shard| async move { (shard, self.confirmed(shard, part_of(deadline)).await.is_ok()) });
+            here.map(|shard| async move { (shard, self.shards.confirmed(shard, part_of(deadline)).await.is_ok()) });
         let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
         let read = |name: &&str| {
-            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
+            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shards.shard_of(name)) == Some(&true));
             async move {
                 checkpoint().await;
                 if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await }
@@ -175,7 +161,7 @@ impl Campaigns {
             Some(named)
         };
         let read = Read::Campaign(name.to_owned());
-        let named = self.read_one(self.shard_of(name), &read, deadline, local, remote).await?;
+        let named = self.shards.read_one(self.shards.shard_of(name), &read, deadline, local, remote).await?;
         Ok(named.unwrap_or_default())
     }
 
@@ -192,176 +178,20 @@ impl Campaigns {
             let claimed_share = claimed_share.unwrap_or(1.0);
             Some(PacingView { view, now_ms, planned_micros, mu, billable_share, claimed_share, stranded_micros })
         };
-        self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
+        self.shards.read_one(self.shards.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
     }
 
     /// The budget below which a cut of this campaign would surely be refused now, if it exists. It needs feature level 5.
     pub async fn lowest_budget_micros(&self, name: &str, deadline: Instant) -> Result<Option<u64>, ReadError> {
         let (read, local) = (Read::LowestBudget(name.to_owned()), || self.lowest_budget_here(name));
-        self.read_one(self.shard_of(name), &read, deadline, local, |response| response.lowest_budget_micros).await
+        self.shards
+            .read_one(self.shards.shard_of(name), &read, deadline, local, |response| response.lowest_budget_micros)
+            .await
     }
 
-    fn lowest_budget_here(&self, name: &str) -> Option<u64> {
-        let book = self.topology.shards.get(self.shard_of(name))?.book();
+    pub(super) fn lowest_budget_here(&self, name: &str) -> Option<u64> {
+        let book = self.topology.shards.get(self.shards.shard_of(name))?.book();
         Some(book.lowest_budget_micros(&book.stored(campaign_key(name))?.state(), self.topology.clock.now_ms()))
-    }
-
-    /// Reads at the leader, or else from the local replica; retries until the deadline.
-    pub(super) async fn read_one<T>(
-        &self,
-        shard: ShardId,
-        read: &Read,
-        deadline: Instant,
-        local: impl Fn() -> Option<T>,
-        remote: impl Fn(v1::ReadCampaignsResponse) -> Option<T>,
-    ) -> Result<Option<T>, ReadError> {
-        if mutant!(ReadWithoutReadIndex) && self.topology.host.has_replica(shard) {
-            return Ok(local());
-        }
-        let mut backoff = RETRY;
-        let mut why = String::from("no leader is known");
-        let mut named_leader = None;
-        loop {
-            let leader = named_leader.take().or_else(|| self.topology.shards.leader(shard));
-            let until = part_of(deadline);
-            match leader {
-                Some(leader) if leader == self.topology.me => match self.confirmed(shard, until).await {
-                    Ok(()) => return Ok(local()),
-                    Err(error) => why = error.to_string(),
-                },
-                Some(leader) => match self.topology.links.read(leader, read.to_wire(), until).await {
-                    Ok(response) => match response.silent.first() {
-                        None => return Ok(remote(response)),
-                        Some(unanswered) => {
-                            named_leader = Some(unanswered.leader).filter(|next| *next != 0 && *next != leader);
-                            why = match &*unanswered.reason {
-                                "" => format!("node {leader} is not the shard's leader"),
-                                reason => format!("node {leader}: {reason}"),
-                            };
-                        }
-                    },
-                    Err(CallError::Overloaded) => {
-                        let after_ms = Refused::Full(read.pool()).retry_after().as_millis() as u64;
-                        return Err(ReadError::Overloaded { retry_after_ms: after_ms.max(RETRY_AFTER_MS) });
-                    }
-                    Err(error) => why = format!("node {leader}: {error}"),
-                },
-                None => {}
-            }
-            let confirmable =
-                named_leader.is_none() && leader != Some(self.topology.me) && self.topology.host.has_replica(shard);
-            if confirmable && self.confirmed(shard, part_of(deadline)).await.is_ok() {
-                return Ok(local());
-            }
-            if !pause(&mut backoff, deadline).await {
-                return Err(unavailable(format!("shard {}: {why}", shard.0)));
-            }
-        }
-    }
-
-    /// Another node's read, from the shards that this node leads.
-    pub async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
-        let mut response = v1::ReadCampaignsResponse::default();
-        let shards = match read {
-            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) | Read::LowestBudget(name) => {
-                &[self.shard_of(name)][..]
-            }
-            Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
-            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
-            Read::Report(report) => &[ShardId(report.shard)][..],
-            Read::Feed(feed) => &[ShardId(feed.shard)][..],
-            Read::Register(tracks) => &[ShardId(tracks.shard)][..],
-            Read::Decisions(take) => {
-                response.decisions = self.topology.decisions.take(take).map(|taken| taken.encode_to_vec());
-                return response;
-            }
-            Read::Counts(asked) => {
-                let counts = Box::pin(self.topology.counters.read(&asked.tracks, asked.candidates as usize)).await;
-                response.counts = counts.map(|counts| counts.encode_to_vec());
-                return response;
-            }
-            Read::List(list) => &list.shards,
-        };
-        let mut confirmed = Vec::new();
-        for (shard, result) in shards.iter().zip(join_all(shards.iter().map(|s| self.confirm(*s, deadline))).await) {
-            match result {
-                Ok(()) => confirmed.push(*shard),
-                Err(unanswered) => response.silent.push(unanswered),
-            }
-        }
-        let views = match read {
-            _ if confirmed.is_empty() => Vec::new(),
-            Read::Campaign(name) => self.deleted_here(name).into_iter().chain(self.campaign_here(name)).collect(),
-            Read::Pacing(name) => {
-                let pacing = self.pacing_here(name);
-                response.pacing = pacing.as_ref().map(|pacing| v1::Pacing {
-                    now_ms: pacing.now_ms,
-                    planned_micros: pacing.planned_micros,
-                    mu: pacing.mu,
-                    billable_share: pacing.billable_share,
-                    claimed_share: Some(pacing.claimed_share),
-                    stranded_micros: pacing.stranded_micros,
-                });
-                pacing.into_iter().map(|pacing| pacing.view).collect()
-            }
-            Read::Checklist(name) => {
-                self.refresh_status(name, deadline).await;
-                if let Some((checklist, delivery)) = self.checklist_here(name) {
-                    response.checklist = Some(checklist.encode_to_vec());
-                    response.recent_delivery = delivery.map(projection::to_wire);
-                }
-                Vec::new()
-            }
-            Read::LowestBudget(name) => {
-                response.lowest_budget_micros = self.lowest_budget_here(name);
-                Vec::new()
-            }
-            Read::Carriers(carriers) => {
-                response.carriers = self.carriers_here(carriers).await;
-                Vec::new()
-            }
-            Read::Changes(changes) => {
-                response.changes = self.changes_here(changes);
-                Vec::new()
-            }
-            Read::Report(report) => {
-                response.report = self.report_here(report).await;
-                Vec::new()
-            }
-            Read::Feed(feed) => {
-                response.feed = self.feed_here(feed).map(super::FeedShard::into_wire);
-                Vec::new()
-            }
-            Read::Register(tracks) => {
-                response.register = self.register_here(tracks).await;
-                Vec::new()
-            }
-            Read::Decisions(_) | Read::Counts(_) => Vec::new(),
-            Read::List(list) => {
-                let part = self.list_here(confirmed.clone(), &list.query).await;
-                let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
-                response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
-                (response.total, response.totals) = (part.total, part.totals.encode_to_vec());
-                response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
-                part.entries.into_iter().map(|entry| entry.view).collect()
-            }
-        };
-        response.campaigns = views.into_iter().map(view_to_wire).collect();
-        response
-    }
-
-    /// Resolves when the local replica has applied everything that was acknowledged before. Boxed, because the futures
-    /// of reads nest deep.
-    pub(super) fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
-        Box::pin(self.topology.host.read_index(shard, deadline))
-    }
-
-    /// Checks that this node leads a shard, and that a quorum confirms it.
-    async fn confirm(&self, shard: ShardId, deadline: Instant) -> Result<(), v1::SilentShard> {
-        if self.topology.shards.leader(shard) != Some(self.topology.me) {
-            return Err(self.topology.unanswered(shard, String::new()));
-        }
-        self.confirmed(shard, deadline).await.map_err(|error| self.topology.unanswered(shard, error.to_string()))
     }
 
     /// A campaign from the local replica, which may be behind. Replies to clients need [`Campaigns::campaign`].
@@ -377,8 +207,8 @@ impl Campaigns {
         Named { campaign: self.campaign_here(name), deleted: self.deleted_here(name) }
     }
 
-    fn deleted_here(&self, name: &str) -> Option<CampaignView> {
-        let shard = self.topology.shards.get(self.shard_of(name))?;
+    pub(super) fn deleted_here(&self, name: &str) -> Option<CampaignView> {
+        let shard = self.topology.shards.get(self.shards.shard_of(name))?;
         let campaign = shard.book().deleted_campaign(name).cloned()?;
         Some(CampaignView {
             campaign,
@@ -415,10 +245,6 @@ impl Campaigns {
         })
     }
 
-    pub(super) fn shard_of(&self, name: &str) -> ShardId {
-        self.topology.host.shard_of(campaign_key(name))
-    }
-
     /// Adds the number of open allowances, the plan and the explanation to a campaign's record.
     pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
         let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
@@ -427,7 +253,7 @@ impl Campaigns {
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let shard = shard.map(|shard| &**shard);
         let blocked = campaign.spec.as_ref();
-        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.topology.blocked));
+        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.blocked));
         let carrier = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn);
         let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
         let attention = shard.filter(|_| campaign.state() == proto::State::Active).and_then(|shard| {
@@ -444,26 +270,7 @@ impl Campaigns {
     }
 }
 
-/// Waits before the next try; `false` if the deadline comes first.
-pub(super) async fn pause(backoff: &mut Backoff, deadline: Instant) -> bool {
-    let in_time = backoff.ends_before(deadline);
-    if in_time {
-        backoff.sleep().await;
-    }
-    in_time
-}
-
-/// The deadline of one try.
-pub(super) fn part_of(deadline: Instant) -> Instant {
-    let now = Instant::now();
-    now + deadline.saturating_duration_since(now) / TRY_PART
-}
-
-pub(super) fn unavailable(reason: String) -> ReadError {
-    ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }
-}
-
-fn view_to_wire(view: CampaignView) -> v1::CampaignView {
+pub(super) fn view_to_wire(view: CampaignView) -> v1::CampaignView {
     let CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
     let attention = attention.map(|attention| attention.encode_to_vec());
     let campaign = Arc::unwrap_or_clone(campaign);

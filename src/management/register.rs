@@ -1,12 +1,15 @@
 //! Reads and writes the track register, which is spread over all shards by the hashes of the ids. Each shard's part of a
 //! read is linearizable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use andante_base::{
     directory_setting, feature,
     register::{self, ISRC_TRACKS_MAX, Lookup, READ_MAX, TrackFilter},
-    work::{self, checkpoint},
+    work::{self, Workload, checkpoint},
 };
 use andante_campaign::{
     proto::{RegisterChange, Track, TrackChange, TrackResult, command::Kind},
@@ -14,19 +17,20 @@ use andante_campaign::{
 };
 use andante_cluster::{ShardId, host::SettingError};
 use andante_files::value;
-use andante_router::peer::v1::{ListTracks, ReadCampaignsResponse, ReadRegister, RegisterPart};
+use andante_router::{
+    peer::v1::{ListTracks, ReadCampaignsResponse, ReadRegister, RegisterPart},
+    topology::Topology,
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Duration, Instant};
 
 use super::{
-    Campaigns, Read, ReadError, WriteError,
-    reads::{part_of, unavailable},
+    Read, ReadError, SHARDS_AT_ONCE, WriteError,
+    shard_client::{ShardClient, part_of, unavailable},
 };
 
 /// The directory has this setting once tracks have been put. Without it, no read needs to ask the shards.
 const SETTING: &str = "register";
-/// The reads and the writes that one call has in flight.
-const AT_ONCE: usize = 16;
 /// The names that are looked up in one piece, under the lock of the book.
 const NAMES_AT_ONCE: usize = 16;
 /// The pages that one part of a list reads at most.
@@ -48,15 +52,22 @@ pub struct TrackPage {
     pub registered: u64,
 }
 
-impl Campaigns {
+/// Reads and writes the track register.
+pub struct Register {
+    pub(super) topology: Arc<Topology>,
+    pub(super) shards: ShardClient,
+    pub(super) workload: Arc<Workload>,
+}
+
+impl Register {
     /// Whether tracks have ever been put, as far as this node knows. It sends no message.
     pub fn may_have_register(&self) -> bool {
         self.topology.host.directory().borrow().settings.contains_key(SETTING)
     }
 
-    /// Like [`Campaigns::may_have_register`], but it also knows of a put that another node has just answered.
+    /// Like [`Self::may_have_register`], but it also knows of a put that another node has just answered.
     async fn may_have_register_now(&self, deadline: Instant) -> bool {
-        if self.feature_level() < feature::REGISTER {
+        if self.shards.feature_level() < feature::REGISTER {
             return false;
         }
         let until = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
@@ -110,7 +121,7 @@ impl Campaigns {
         }
         // Every shard is asked for every ISRC, and has about its share of the tracks.
         let isrcs = Vec::from_iter(isrcs);
-        for isrcs in isrcs.chunks(READ_MAX * self.topology.shards.count().min(AT_ONCE)) {
+        for isrcs in isrcs.chunks(READ_MAX * self.topology.shards.count().min(SHARDS_AT_ONCE)) {
             let read = ReadRegister { isrcs: isrcs.join(" "), ..ReadRegister::default() };
             let mut parts = self.read_all(self.on_all_shards(&read), deadline);
             while let Some(part) = parts.try_next().await? {
@@ -221,7 +232,7 @@ impl Campaigns {
             shards.entry(self.shard_of_track(&change.id)).or_default().push((position, change));
         }
         let writes = shards.into_iter().map(|(shard, changes)| self.change_tracks_of(shard, changes, deadline));
-        let written: Vec<_> = stream::iter(Vec::from_iter(writes)).buffer_unordered(AT_ONCE).collect().await;
+        let written: Vec<_> = ShardClient::fan_out(writes, SHARDS_AT_ONCE, |write| write).collect().await;
         let error = written.iter().find_map(|(_, error)| error.clone());
         let is_untouched = |(done, error): &(Vec<_>, _)| done.is_empty() && !matches!(error, Some(WriteError::Unknown));
         match error {
@@ -247,7 +258,7 @@ impl Campaigns {
             let (positions, changes): (Vec<usize>, _) = rest.by_ref().take(count).unzip();
             let command = Kind::Register(RegisterChange { changes, tracks_max });
             // The command is idempotent, and a write with an id is retried while its result is unknown.
-            match self.write(shard, command, "tracks", deadline).await {
+            match self.shards.write(shard, command, "tracks", deadline).await {
                 Ok(reply) => done.extend(positions.into_iter().zip(reply.track_results())),
                 Err(error) => return (done, Some(error)),
             }
@@ -282,7 +293,7 @@ impl Campaigns {
         reads: Vec<ReadRegister>,
         deadline: Instant,
     ) -> stream::BoxStream<'_, Result<RegisterPart, ReadError>> {
-        stream::iter(reads).map(move |read| self.read_register(read, deadline)).buffer_unordered(AT_ONCE).boxed()
+        ShardClient::fan_out(reads, SHARDS_AT_ONCE, move |read| self.read_register(read, deadline)).boxed()
     }
 
     pub(super) async fn read_register(
@@ -293,7 +304,7 @@ impl Campaigns {
         let (shard, read) = (ShardId(query.shard), Read::Register(query.clone()));
         let remote = |response: ReadCampaignsResponse| Some(response.register);
         // Without a reply from another node, the local replica has been confirmed.
-        let part = match Box::pin(self.read_one(shard, &read, deadline, || None, remote)).await? {
+        let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
             Some(remote) => remote,
             None => self.register_here(&query).await,
         };

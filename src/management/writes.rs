@@ -12,17 +12,12 @@ use andante_campaign::{
     request::Asked,
     version::Version,
 };
-use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
-use andante_machine::mutant;
-use bytes::Bytes;
+use andante_cluster::{ShardId, env::Backoff};
 use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message;
 use tokio::time::{Duration, Instant};
 
-use super::{
-    CampaignView, Campaigns, WriteError,
-    reads::{RETRY, pause},
-};
+use super::{CampaignView, Campaigns, WriteError, shard_client::pause};
 
 /// Campaigns created one by one at the same time.
 const WRITES_AT_ONCE: usize = 64;
@@ -33,11 +28,6 @@ const COMMAND_BYTES: usize = 256 << 10;
 /// cost as much as those of a larger one.
 const YIELDING_COMMAND_BYTES: usize = 2 << 10;
 const CREATION_BYTES_MIN: usize = 256;
-/// Roughly the CPU time that the log, `apply` and the state store need for a command, and for each of its bytes.
-const COMMAND_COST: Duration = Duration::from_micros(150);
-const BYTE_COST: Duration = Duration::from_nanos(300);
-/// Clients may retry after this time: there may be a leader again, or a shorter queue.
-const RETRY_AFTER_MS: u64 = 200;
 /// The pause between two attempts of a budget cut that waits for recalled tokens.
 const RECALL_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(400));
 
@@ -61,7 +51,7 @@ impl Campaigns {
                 Ok(None) | Err(_) => return Err(full),
             }
         }
-        let shard = self.shard_of(&spec.name);
+        let shard = self.shards.shard_of(&spec.name);
         let create =
             proto::Create { request_id: asked.id.into(), spec: Some(spec), now_ms: self.topology.clock.now_ms() };
         let reply = self.write_for_owner(shard, asked, Kind::Create(create), deadline).await?;
@@ -77,7 +67,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Vec<Result<(), WriteError>> {
         let needs_higher_level = campaigns.iter().any(|(_, spec)| self.check_level(spec).is_err());
-        if self.feature_level() < feature::CREATE_MANY
+        if self.shards.feature_level() < feature::CREATE_MANY
             || needs_higher_level
             || self.admit_new_campaigns(campaigns.len()).is_err()
         {
@@ -96,7 +86,7 @@ impl Campaigns {
         let mut commands: Vec<(ShardId, usize, Vec<usize>)> = Vec::new();
         let mut latest: BTreeMap<ShardId, usize> = BTreeMap::new();
         for (position, (_, spec)) in campaigns.iter().enumerate() {
-            let (shard, bytes) = (self.shard_of(&spec.name), spec.encoded_len().max(bytes_min));
+            let (shard, bytes) = (self.shards.shard_of(&spec.name), spec.encoded_len().max(bytes_min));
             match latest.get(&shard).map(|at| &mut commands[*at]) {
                 Some((_, sum, positions)) if *sum + bytes <= bytes_max => {
                     *sum += bytes;
@@ -117,10 +107,10 @@ impl Campaigns {
             };
             let many = proto::CreateMany {
                 campaigns: positions.iter().map(create).collect(),
-                caller: feature::caller(self.feature_level(), caller),
+                caller: feature::caller(self.shards.feature_level(), caller),
             };
             // Retried while the result is unknown: each of them has an id.
-            let written = self.write(shard, Kind::CreateMany(many), "create", deadline).await;
+            let written = self.shards.write(shard, Kind::CreateMany(many), "create", deadline).await;
             (positions, written)
         });
         for (positions, written) in join_all(written).await {
@@ -161,7 +151,7 @@ impl Campaigns {
     ) -> Result<(CampaignView, bool), WriteError> {
         let asked = request.into();
         self.check_level(&spec)?;
-        let (shard, budget_micros) = (self.shard_of(&spec.name), spec.budget_micros);
+        let (shard, budget_micros) = (self.shards.shard_of(&spec.name), spec.budget_micros);
         let (mut backoff, mut recall_until) = (RECALL_RETRY, None);
         let reply = loop {
             let update = proto::Update {
@@ -172,7 +162,7 @@ impl Campaigns {
                 expected_incarnation: expected.incarnation,
                 ..Default::default()
             };
-            let change = feature::settings_change(self.feature_level(), update);
+            let change = feature::settings_change(self.shards.feature_level(), update);
             let written = self.write_for_owner(shard, asked, change, deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::BudgetTooLow, campaign: Some(campaign), .. }) = &written
             else {
@@ -193,7 +183,7 @@ impl Campaigns {
 
     /// Refuses settings that older nodes would drop from their books.
     fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
-        let Some(setting) = feature::needed_by(spec, self.feature_level()) else { return Ok(()) };
+        let Some(setting) = feature::needed_by(spec, self.shards.feature_level()) else { return Ok(()) };
         let detail = format!("{} needs feature level {}. {}", setting.title(), setting.level, feature::FINISH_UPGRADE);
         Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
     }
@@ -201,14 +191,14 @@ impl Campaigns {
     /// Recalls a campaign's unissued tokens. Returns until when to wait for them, or `None` if the recall has failed.
     /// A quarter of the time is left, so that the caller gets a refusal and not an unknown result.
     async fn recall(&self, shard: ShardId, campaign: &proto::Campaign, deadline: Instant) -> Option<Instant> {
-        if self.feature_level() < feature::RECALLS {
+        if self.shards.feature_level() < feature::RECALLS {
             return None;
         }
         let now = Instant::now();
         let until = now + (deadline.saturating_duration_since(now) * 3 / 4).min(Duration::from_millis(RECALL_MS));
         let (incarnation, now_ms) = (campaign.incarnation, self.topology.clock.now_ms());
         let recall = proto::Recall { campaign: campaign.key, incarnation, now_ms };
-        self.write(shard, Kind::Recall(recall), "", until).await.ok().map(|_| until)
+        self.shards.write(shard, Kind::Recall(recall), "", until).await.ok().map(|_| until)
     }
 
     /// Pauses, resumes, ends or deletes a campaign of the `expected` version. `None`: it was deleted and removed.
@@ -233,8 +223,8 @@ impl Campaigns {
             expected_incarnation: expected.incarnation,
             ..Default::default()
         };
-        let change = feature::state_change(self.feature_level(), set);
-        match self.write_for_owner(self.shard_of(name), asked, change, deadline).await?.campaign {
+        let change = feature::state_change(self.shards.feature_level(), set);
+        match self.write_for_owner(self.shards.shard_of(name), asked, change, deadline).await?.campaign {
             Some(campaign) => Ok(Some(self.view_after(campaign, deadline).await)),
             None if state == proto::State::Deleting => Ok(None),
             None => Err(WriteError::Gone),
@@ -251,7 +241,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<(proto::Adjustment, bool), WriteError> {
         let (shard, id) = (self.topology.host.shard_of(adjustment.key()), adjustment.id.clone());
-        let reply = self.write(shard, Kind::Adjust(adjustment), &id, deadline).await?;
+        let reply = self.shards.write(shard, Kind::Adjust(adjustment), &id, deadline).await?;
         Ok((reply.adjustment.ok_or(WriteError::Unknown)?, reply.repeated))
     }
 
@@ -264,13 +254,8 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let content = asked.content.map(|content| Content { asked_ms: self.topology.clock.now_ms(), ..content });
-        let command = feature::owner_command(self.feature_level(), content, asked.caller, command);
-        self.write(shard, command, asked.id, deadline).await
-    }
-
-    /// The cluster's feature level: commands of higher levels must not be proposed.
-    pub(super) fn feature_level(&self) -> u32 {
-        feature::level(&self.topology.host.directory().borrow())
+        let command = feature::owner_command(self.shards.feature_level(), content, asked.caller, command);
+        self.shards.write(shard, command, asked.id, deadline).await
     }
 
     /// The view of a campaign after a write. Its leader knows more than the reply to the write contains; if it does not
@@ -301,58 +286,6 @@ impl Campaigns {
             return Err(WriteError::Full { reason });
         }
         Ok(())
-    }
-
-    /// Proposes a write, and returns the reply unless it is a refusal. One with an id is retried until its result is
-    /// known: the book applies it once, and what an earlier try did does not count as repeated.
-    pub(super) async fn write(
-        &self,
-        shard: ShardId,
-        kind: Kind,
-        request_id: &str,
-        deadline: Instant,
-    ) -> Result<proto::Reply, WriteError> {
-        WriteError::unless_applied(self.propose(shard, kind, request_id, deadline).await?)
-    }
-
-    /// Like [`Campaigns::write`], but it also returns a reply that is a refusal.
-    pub(super) async fn propose(
-        &self,
-        shard: ShardId,
-        kind: Kind,
-        request_id: &str,
-        deadline: Instant,
-    ) -> Result<proto::Reply, WriteError> {
-        let command = Bytes::from(proto::Command { kind: Some(kind) }.encode_to_vec());
-        work::charge(COMMAND_COST + BYTE_COST * command.len() as u32);
-        let mut backoff = RETRY;
-        let mut maybe_applied = false;
-        let applied = loop {
-            match Box::pin(self.topology.host.submit(shard, command.clone(), deadline)).await {
-                Ok(applied) => break applied,
-                Err(ProposeError::Unknown(_)) if !request_id.is_empty() && pause(&mut backoff, deadline).await => {
-                    maybe_applied = true;
-                }
-                Err(ProposeError::Unknown(_)) if mutant!(UnknownSaidFailed) => {
-                    return Err(WriteError::Unavailable { reason: "not done".into(), retry_after_ms: RETRY_AFTER_MS });
-                }
-                Err(ProposeError::Unknown(_)) => return Err(WriteError::Unknown),
-                Err(_) if maybe_applied => return Err(WriteError::Unknown),
-                Err(ProposeError::Overloaded) => {
-                    return Err(WriteError::Overloaded { retry_after_ms: RETRY_AFTER_MS });
-                }
-                Err(other) => {
-                    return Err(WriteError::Unavailable { reason: other.to_string(), retry_after_ms: RETRY_AFTER_MS });
-                }
-            }
-        };
-        let mut reply = proto::Reply::decode(applied.reply).map_err(|error| {
-            // From another build: the result is unknown.
-            tracing::error!(%shard, %error, "a reply can't be decoded");
-            WriteError::Unknown
-        })?;
-        reply.repeated &= !maybe_applied;
-        Ok(reply)
     }
 }
 

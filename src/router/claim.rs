@@ -133,11 +133,11 @@ impl Router {
         }
         for (position, surface) in surfaces {
             let is_placed = results[position].placement.is_some() && !request.hold_out;
-            self.topology.counters.note(surface, Fate::Claimed, usize::from(is_placed));
+            self.counters.note(surface, Fate::Claimed, usize::from(is_placed));
         }
         for (quote, position) in first_positions {
             self.topology.metrics.claim(results[position].status());
-            if self.topology.decisions.is_read() {
+            if self.decision_log.is_read() {
                 self.log_claim(quote, request, &results[position]);
             }
         }
@@ -195,7 +195,7 @@ impl Router {
         let shard =
             self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
         let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
-        if self.topology.blocked.hashes().contains(&track) {
+        if self.blocked.hashes().contains(&track) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }
         // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
@@ -205,13 +205,7 @@ impl Router {
             let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
         };
-        if self
-            .topology
-            .blocked
-            .of_owners()
-            .as_ref()
-            .is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
-        {
+        if self.blocked.of_owners().as_ref().is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track)) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }
         let awaits_allowance = || {

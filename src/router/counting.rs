@@ -13,7 +13,7 @@ impl Router {
         if query.intent == Intent::Preview || request.dry_run {
             return;
         }
-        let counters = &self.topology.counters;
+        let counters = &self.counters;
         counters.note(surface.number, Fate::Offered, offers);
         counters.note(surface.number, Fate::PlacedInSlot, placements);
         counters.count(&Request {
@@ -44,6 +44,6 @@ impl Router {
             (OutcomeStatus::Recorded, OutcomeKind::Skip | OutcomeKind::Stream) if !is_long => Fate::Skipped,
             _ => return,
         };
-        self.topology.counters.note(surface, fate, 1);
+        self.counters.note(surface, fate, 1);
     }
 }

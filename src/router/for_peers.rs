@@ -63,7 +63,7 @@ impl Router {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);
             for entry in entries.iter().filter(|entry| served.has(entry.shard())) {
                 let cell = &entry.cell;
-                if self.topology.blocked.stops(&cell.view().settings.owner, *track) {
+                if self.blocked.stops(&cell.view().settings.owner, *track) {
                     continue;
                 }
                 let bid = match terms {

@@ -54,7 +54,7 @@ use std::sync::{
 
 use andante_actor::shard::{Proposer, Spacing};
 use andante_api::v1;
-use andante_base::{feature, settings::SettingsInForce, work::Workload};
+use andante_base::{blocked::Blocked, feature, settings::SettingsInForce, work::Workload};
 use andante_campaign::{
     merge::chance,
     score::Intent,
@@ -72,11 +72,19 @@ use self::{
     sources::Sources,
     surfaces::Surfaces,
 };
-use crate::topology::Topology;
+use crate::{counters::Counters, decision_log::DecisionLog, listener_cost::ListenerCosts, topology::Topology};
 
 /// Answers the score requests, claims and outcome reports of one node.
 pub struct Router {
     topology: Arc<Topology>,
+    /// The tracks and owners that may not be promoted.
+    pub blocked: Arc<Blocked>,
+    /// The sampled decisions that wait for their readers.
+    pub decision_log: Arc<DecisionLog>,
+    /// The meter of each surface.
+    pub listener_costs: ListenerCosts,
+    /// The counts for forecasts.
+    pub counters: Arc<Counters>,
     cluster_id: [u8; 16],
     keys: ArcSwap<TokenKeys>,
     /// The highest feature level of the cluster that the router has seen.
@@ -95,6 +103,7 @@ impl Router {
     /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
     pub fn start(
         topology: Arc<Topology>,
+        counters: Arc<Counters>,
         keys: TokenKeys,
         settings: SettingsInForce,
         workload: &Arc<Workload>,
@@ -108,6 +117,10 @@ impl Router {
         let identity = host.identity();
         let seed_salt = xxh3_64_with_seed(&identity.cluster_id, chance(identity.node_id, identity.boot_id));
         let router = Arc::new(Self {
+            blocked: Arc::new(Blocked::start(host.clone())),
+            decision_log: Arc::new(DecisionLog::new(metrics.clone())),
+            listener_costs: ListenerCosts::default(),
+            counters,
             cluster_id: identity.cluster_id,
             keys: ArcSwap::from_pointee(keys),
             level: AtomicU32::new(0),

@@ -27,7 +27,7 @@ impl Router {
         let mut decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
         let omitted = cut_to_fit(&mut decided, scoring);
         let is_logged =
-            scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener);
+            scoring.explains && !scoring.request.dry_run && self.decision_log.samples(scoring.query.listener);
         let odds = is_logged.then(|| odds(scoring, &placing, &decided));
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let (paid_offers, mut slate) = (offers.len(), Vec::new());

@@ -66,13 +66,12 @@ impl Router {
             bids: decided.iter().zip(odds).map(bid).collect(),
             bids_omitted,
         };
-        self.topology.decisions.add(query.listener, Record::Decision(record));
+        self.decision_log.add(query.listener, Record::Decision(record));
     }
 
     /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record.
     pub(super) fn log_claim(&self, signed: &[u8], request: &v1::ClaimRequest, result: &v1::ClaimResult) {
-        let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.topology.decisions.samples(quote.listener))
-        else {
+        let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.decision_log.samples(quote.listener)) else {
             return;
         };
         let (allowance, sequence) = self.token_numbers(result.placement.as_ref());
@@ -91,7 +90,7 @@ impl Router {
             measures_lift: measures_lift(request),
             hold_out_share: request.hold_out_share,
         };
-        self.topology.decisions.add(quote.listener, Record::Claim(record));
+        self.decision_log.add(quote.listener, Record::Claim(record));
     }
 
     /// The allowance and the sequence number of a placement's token, or zeros.

@@ -204,7 +204,7 @@ impl Router {
         let organic = slate::organic(request, &candidates.relevances);
         let (auction, opt_ins) = if organic.has_slate() {
             let limit = settings.cost_limit(&request.surface);
-            let (ceiling, opt_ins) = self.topology.listener_costs.ceilings((surface.hash, &request.surface), limit);
+            let (ceiling, opt_ins) = self.listener_costs.ceilings((surface.hash, &request.surface), limit);
             (Some(Auction::new(&organic, ceiling, settings.protect_rivals)), opt_ins.into())
         } else {
             (None, OptInAccess::NoSlate)
@@ -220,7 +220,7 @@ impl Router {
             seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
-        let explains = request.explain || self.topology.decisions.samples(listener);
+        let explains = request.explain || self.decision_log.samples(listener);
         let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
         for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
@@ -228,7 +228,7 @@ impl Router {
         }
         let mut lists = catalog.entries_of_each(candidates.tracks);
         candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
-        let (blocked_tracks, mut blocked) = (self.topology.blocked.hashes(), Vec::new());
+        let (blocked_tracks, mut blocked) = (self.blocked.hashes(), Vec::new());
         if !blocked_tracks.is_empty() {
             for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
                 let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| explains);
@@ -251,7 +251,7 @@ impl Router {
             lists,
             needs_preload: self.topology.catalog.campaigns() > CACHED_CAMPAIGNS,
             blocked,
-            owner_blocks: self.topology.blocked.of_owners().clone(),
+            owner_blocks: self.blocked.of_owners().clone(),
             coverage,
             refusals: Vec::new(),
         };

@@ -36,7 +36,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         if self.query.intent != Intent::Preview {
             let slate = auction.cost(awarded, &self.candidates.relevances, played);
             let surface = (self.surface.hash, self.request.surface.as_str());
-            router.topology.listener_costs.observe(surface, slate, self.query.monotonic_ms);
+            router.listener_costs.observe(surface, slate, self.query.monotonic_ms);
         }
     }
 

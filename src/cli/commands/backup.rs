@@ -6,11 +6,11 @@ use std::{
     process::ExitCode,
 };
 
-use andante_backup::{self as backup, BackupError, LaterSpend, Manifest, ReadShard, Restored};
+use andante_backup::{self as backup, LaterSpend, Manifest, ReadShard, Restored};
 use andante_cluster::env::Env;
 use andante_frontend::{
     connect::Common,
-    failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE},
+    failure::{FAILED, Failure},
     look::{bar, counted, money},
     output::Output,
     time, typed,

@@ -2,17 +2,15 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use andante_backup::{
-    self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, TargetError, end_schedule,
-};
+use andante_backup::{self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, end_schedule};
 use andante_frontend::{
     connect::Common,
-    failure::{FAILED, Failure, NOT_FOUND, REFUSED, STANDING_BY, UNAVAILABLE, USAGE},
+    failure::{Failure, STANDING_BY},
     look::{bar, counted, table},
     output::Output,
     time, typed,
 };
-use andante_store::{BucketOptions, StoreError, Target};
+use andante_store::{BucketOptions, Target};
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 
@@ -288,6 +286,12 @@ fn describe(stored: &[StoredBackup]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use andante_backup::TargetError;
+    use andante_frontend::failure::NOT_FOUND;
+    use andante_frontend::failure::REFUSED;
+    use andante_frontend::failure::UNAVAILABLE;
+    use andante_frontend::failure::USAGE;
+    use andante_store::StoreError;
     use clap::Parser as _;
 
     use super::*;

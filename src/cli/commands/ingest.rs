@@ -16,11 +16,11 @@ use std::{
 use andante_frontend::{
     connect::Common,
     exit_code::PARTLY_DONE,
-    failure::{Failure, INTERRUPTED, REFUSED, UNAVAILABLE},
+    failure::{Failure, INTERRUPTED, UNAVAILABLE},
     output::Output,
     time, typed,
 };
-use andante_ingest::{IngestError, IngestOptions, ScanOptions, Source, ingest};
+use andante_ingest::{IngestOptions, ScanOptions, Source, ingest};
 use tokio_util::sync::CancellationToken;
 
 use self::{mapping::MappingArgs, view::View};

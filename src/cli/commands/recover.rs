@@ -3,12 +3,9 @@
 use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
 
 use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
-use andante_cluster::{
-    env::Env,
-    host::offline::{self, OfflineError},
-};
+use andante_cluster::{env::Env, host::offline};
 use andante_frontend::{
-    failure::{FAILED, Failure, NOT_FOUND, REFUSED},
+    failure::{Failure, REFUSED},
     look::{bar, counted, money, table},
     output::Output,
     time,

@@ -17,7 +17,7 @@ mod watch;
 use std::{collections::BTreeMap, sync::Arc};
 
 use andante_actor::{cell::LocalShard, shard::Shard};
-use andante_base::{blocked::Blocked, clock::NodeClock, metrics::Metrics, records::CatalogLag};
+use andante_base::{clock::NodeClock, metrics::Metrics, records::CatalogLag};
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -30,12 +30,7 @@ pub use self::{
     catalog::{Catalog, Entry},
     follow::start as follow,
 };
-use crate::{
-    counters::Counters,
-    decision_log::DecisionLog,
-    listener_cost::ListenerCosts,
-    peer::{Links, v1::SilentShard},
-};
+use crate::peer::{Links, v1::SilentShard};
 
 /// This node's view of the cluster, and its connections to the other nodes.
 pub struct Topology {
@@ -47,14 +42,6 @@ pub struct Topology {
     pub shards: Shards,
     /// The index from tracks to cells.
     pub catalog: Arc<Catalog>,
-    /// The tracks and owners that may not be promoted.
-    pub blocked: Blocked,
-    /// The sampled decisions that wait for their readers.
-    pub decisions: DecisionLog,
-    /// The meter of each surface.
-    pub listener_costs: ListenerCosts,
-    /// The counts for forecasts.
-    pub counters: Arc<Counters>,
     /// The clients for calls to other nodes.
     pub links: Links,
     /// The node's time.
@@ -75,7 +62,6 @@ impl Topology {
         clock: Arc<NodeClock>,
         source: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
-        counters: Arc<Counters>,
     ) -> Arc<Self> {
         shards.iter().for_each(|shard| catalog.set_stale(shard.id));
         let dial = {
@@ -85,22 +71,7 @@ impl Topology {
         let links = Links::new(dial, source, metrics.clone());
         let (me, shards, ready) =
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
-        let (blocked, decisions) = (Blocked::start(host.clone()), DecisionLog::new(metrics.clone()));
-        let listener_costs = ListenerCosts::default();
-        Arc::new(Self {
-            me,
-            host,
-            shards,
-            catalog,
-            blocked,
-            decisions,
-            listener_costs,
-            counters,
-            links,
-            clock,
-            metrics,
-            ready,
-        })
+        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, ready })
     }
 
     /// The state that a shard's cells share on this node.

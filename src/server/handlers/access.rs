@@ -4,23 +4,19 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::{
-    access::{AccessError, Grant, NewToken, Role, Roles, TokenInfo},
+    access::{Grant, NewToken, Role, Roles, TokenInfo},
     owners,
     rpc::Method,
 };
 use andante_campaign::proto;
-use andante_cluster::{
-    host::{ProposeError, SettingError},
-    security::{ReplacementStep, SecurityError},
-};
-use andante_management::WriteError;
-use tonic::{Request, Response, Status};
-
-use super::{
+use andante_cluster::security::ReplacementStep;
+use andante_management::requests::{
     admission::{record, terms_of},
-    call::Api,
     error::ApiError,
 };
+use tonic::{Request, Response, Status};
+
+use super::call::Api;
 use crate::node::RotateError;
 
 pub(crate) struct AccessHandler(pub(crate) Arc<Api>);
@@ -166,7 +162,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
 /// A warning if a token can book campaigns for an owner that has no terms.
 fn without_terms(api: &Api, token: &TokenInfo) -> Vec<String> {
     let mut owners = token.owners.iter().filter(|_| token.roles.has(Role::Campaign));
-    Vec::from_iter(owners.find(|owner| terms_of(api, &record(api, owner)).is_none()).map(|owner| {
+    Vec::from_iter(owners.find(|owner| terms_of(api.management(), &record(api.management(), owner)).is_none()).map(|owner| {
         format!(
             "the owner {owner:?} has no terms, so this token can choose any price and promote for free. To set terms \
              for all owners, run `andante owner set-terms --default`"
@@ -207,65 +203,6 @@ pub(super) fn book_caller(extensions: &tonic::Extensions) -> proto::Caller {
     let author = token.map(|token| proto::Author { name: token.name.clone(), token_id: token.id, imports: false });
     let owners = token.iter().flat_map(|token| &token.owners).flat_map(|owner| owners::spellings(owner)).collect();
     proto::Caller { author: Some(author.unwrap_or_default()), owners, ..Default::default() }
-}
-
-impl From<SettingError> for ApiError {
-    fn from(error: SettingError) -> Self {
-        match error {
-            SettingError::Propose(error) => error.into(),
-            SettingError::Mismatch { .. } => {
-                let reason = "too many other calls are changing the same setting".to_owned();
-                WriteError::Unavailable { reason, retry_after_ms: CONFLICT_RETRY_MS }.into()
-            }
-            SettingError::Refused(why) => {
-                tracing::error!(why, "the directory refused a setting");
-                ApiError::Internal
-            }
-        }
-    }
-}
-
-/// Time before a retry after a conflict, and without a leader of the directory: a write takes milliseconds, an election
-/// a second.
-const CONFLICT_RETRY_MS: u64 = 50;
-const LEADER_RETRY_MS: u64 = 200;
-
-impl From<ProposeError> for ApiError {
-    fn from(error: ProposeError) -> Self {
-        let text = error.to_string();
-        match error {
-            ProposeError::Unknown(_) => WriteError::Unknown.into(),
-            ProposeError::Overloaded => WriteError::Overloaded { retry_after_ms: CONFLICT_RETRY_MS }.into(),
-            ProposeError::Stopping => ApiError::Draining,
-            ProposeError::NotLeader { .. } | ProposeError::Unavailable(_) => {
-                WriteError::Unavailable { reason: text, retry_after_ms: LEADER_RETRY_MS }.into()
-            }
-            ProposeError::TooLarge { .. } => ApiError::Internal,
-        }
-    }
-}
-
-impl From<AccessError> for ApiError {
-    fn from(error: AccessError) -> Self {
-        match error {
-            AccessError::Invalid { field, reason } => ApiError::invalid(field, reason),
-            AccessError::Setting(error) => error.into(),
-            AccessError::Undecodable(error) => {
-                tracing::error!(%error, "the access tokens in the directory can't be decoded");
-                ApiError::Internal
-            }
-            AccessError::Security(SecurityError::Refused(why)) => ApiError::TooMany(why),
-            AccessError::Security(error) => {
-                tracing::error!(%error, "the cluster's certificate authority or its join secrets can't be loaded");
-                ApiError::Internal
-            }
-            AccessError::NoAuthority => ApiError::NoAuthority,
-            AccessError::WrongStep(why) => ApiError::Impossible(why),
-            AccessError::NotFound => ApiError::NoSuchToken,
-            AccessError::Full | AccessError::FirstPartFull => ApiError::TooMany(error.to_string()),
-            AccessError::LastOperator => ApiError::LastOperator(error.to_string()),
-        }
-    }
 }
 
 impl From<RotateError> for ApiError {

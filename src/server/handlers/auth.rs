@@ -12,6 +12,7 @@ use andante_base::{
     feature,
     rpc::Method,
 };
+use andante_management::requests::error::ApiError;
 use futures::{
     Stream, StreamExt as _,
     future::{Either, Ready, pending, ready},
@@ -22,7 +23,7 @@ use tokio::time::sleep;
 use tonic::{Extensions, Status, metadata::MetadataMap};
 use tower::{Layer, Service};
 
-use super::{call::require_level, contract, error::ApiError, incoming::Arrival};
+use super::{call::require_level, contract, incoming::Arrival};
 use crate::node::Node;
 
 /// Health checks need no token: load balancers and kubelets have none, and the answer reveals nothing.

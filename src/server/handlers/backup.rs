@@ -9,7 +9,7 @@ use andante_base::{
 };
 use andante_campaign::backup::LedgersDigest;
 use andante_cluster::{ShardId, directory::Directory};
-use andante_management::WriteError;
+use andante_management::{WriteError, requests::error::ApiError};
 use andante_router::peer;
 use futures::{
     StreamExt as _,
@@ -18,7 +18,7 @@ use futures::{
 use tokio::time::{Duration, Instant};
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::{access::caller, auth::Credential, call::Api, error::ApiError, server::hexadecimal};
+use super::{access::caller, auth::Credential, call::Api, server::hexadecimal};
 use crate::node::{BackedUp, BackupReport, RestoreError};
 
 pub(crate) struct BackupHandler(pub(crate) Arc<Api>);
@@ -66,7 +66,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             };
             let records = stream::iter(entries)
                 .map(|entry| Ok(v1::ReadShardResponse { final_ledgers: vec![entry], ..Default::default() }));
-            let parts = api.node.campaigns().back_up(ShardId(shard), false, deadline).await?;
+            let parts = api.node.management().backups.back_up(ShardId(shard), false, deadline).await?;
             Ok(credential.guard(records.chain(parts.map(|part| part.map(shown)))))
         })
         .await

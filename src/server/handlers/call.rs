@@ -9,7 +9,6 @@ use std::{
 };
 
 use andante_base::{
-    owners,
     rpc::{Method, Pool},
     settings::Settings,
     telemetry::CallSpan,
@@ -17,16 +16,16 @@ use andante_base::{
 };
 use andante_campaign::proto::Caller;
 use andante_cluster::{env::Clock, peer::grpc_timeout};
+use andante_management::{Management, requests::error::ApiError};
 use futures::{FutureExt as _, TryFutureExt as _};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
-    sync::{Mutex, watch},
+    sync::watch,
     time::{Instant, timeout_at},
 };
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
-use super::error::ApiError;
 use crate::node::Node;
 
 /// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
@@ -53,9 +52,6 @@ pub(crate) struct Api {
     pub(crate) node: Arc<Node>,
     /// For durations; times of the domain come from the node.
     clock: Arc<dyn Clock>,
-    /// One lock for each part of the owners' records. Bookings take turns, so that those of one node neither conflict
-    /// in the directory nor fence each other.
-    pub(super) bookings: [Mutex<()>; owners::PARTS],
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
 }
@@ -75,24 +71,20 @@ impl Drop for Events<'_> {
 
 /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
 pub(super) fn require_level(node: &Node, needed: u32, what: &str) -> Result<(), ApiError> {
-    let level = node.router().feature_level();
-    if level >= needed {
-        return Ok(());
-    }
-    let text = format!(
-        "{what} need feature level {needed}, but the cluster uses level {level}. {}",
-        andante_base::feature::FINISH_UPGRADE
-    );
-    Err(ApiError::FeatureLevel { level, text })
+    ApiError::unless_level(node.router().feature_level(), needed, what)
 }
 
 impl Api {
+    pub(super) fn management(&self) -> &Management {
+        self.node.management()
+    }
+
     pub(super) fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
         require_level(&self.node, needed, what)
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
-        Self { node, clock, bookings: std::array::from_fn(|_| Mutex::new(())), draining }
+        Self { node, clock, draining }
     }
 
     /// Admits `count` outcome events or refuses them at once.

@@ -1,45 +1,37 @@
-//! `CampaignService`. Imports, watches, change logs, reports and blocked tracks have files of their own.
-//!
-//! Every handler hides the campaigns that the caller's token is not bound to. The book checks that again for each
-//! write.
+//! `CampaignService`.
 
-mod content;
-
-use std::{pin::Pin, sync::Arc};
-
-use andante_api::{settings, v1};
-use andante_base::{feature, owners, rpc::Method, work::checkpoint};
-use andante_campaign::{
-    book::carriers::NOT_ONE_BY_ONE,
-    goal::Goal,
-    proto::{self, Caller, Content},
-    request::Asked,
-    spec::{validate_new, validate_update},
-    version::Version,
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
-use andante_management::{CampaignView, ListFilter, ListQuery, WriteError};
-use futures::Stream;
+
+use andante_api::v1;
+use andante_base::{
+    access::{Denied, Grant, Role},
+    feature,
+    rpc::Method,
+    work,
+};
+use andante_campaign::proto::{self, Caller};
+use andante_management::requests::{
+    accounts, blocked, campaign, changes, error::ApiError, import, lift, report, validate,
+};
+use futures::{
+    Stream, StreamExt as _,
+    stream::{self, BoxStream},
+};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     access::book_caller,
-    accounts,
-    admission::Admission,
     auth::Credential,
-    blocked,
     call::{Api, work_for},
-    changes,
-    error::ApiError,
-    import, mask, page, report, spec, validate,
-    warnings::{update_warnings, warnings},
     watch,
 };
-
-/// Tries of an update without an etag while other changes interfere.
-const UPDATE_TRIES: u32 = 5;
-/// The owners of a token that an error names.
-const OWNERS_NAMED: usize = 3;
 
 pub(crate) struct CampaignHandler(pub(crate) Arc<Api>);
 
@@ -55,40 +47,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         let (request, caller) = (&request, &book_caller(&extensions));
-        api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
-            let wire = validate::create(request).map_err(ApiError::Invalid)?;
-            let admission = Admission::new(api, caller);
-            let (spec, tracks) = Box::pin(admission.new_spec_with_tracks(wire, api.node.agreed_ms(), deadline)).await?;
-            let spec = &spec;
-            let mut warnings = [warnings(spec), blocked_tracks(api, spec, caller)].concat();
-            warnings.extend(tracks.warning(&spec.tracks));
-            let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
-            let create = |stamp| async move {
-                let caller = Caller { stamp, ..caller.clone() };
-                api.node.campaigns().create(Asked { caller: Some(&caller), ..asked }, spec.clone(), deadline).await
-            };
-            let admitted = match admission.check(None, spec).and_then(|()| tracks.check(spec)) {
-                Ok(()) => match admission.book(admission.booking(None, spec), deadline, create).await {
-                    Err(error @ WriteError::Limited { .. }) => Err(error.into()),
-                    created => Ok(created?),
-                },
-                Err(refusal) => Err(refusal),
-            };
-            let view = match admitted {
-                Ok(view) => view,
-                // This request may have been applied when it still fitted. A write with the stamp 0 only finds that out.
-                Err(refusal) => {
-                    let found = api.node.campaigns().find(&spec.name, deadline).await?.seen_by(caller);
-                    if found.campaign.is_none() && found.deleted.is_none() {
-                        return Err(refusal);
-                    }
-                    match create(Some(0)).await {
-                        Err(WriteError::Refused { refusal: proto::Refusal::Fenced, .. }) => return Err(refusal),
-                        answered => answered?,
-                    }
-                }
-            };
-            Ok(v1::CreateCampaignResponse { campaign: Some(shown(api, &view)), warnings })
+        api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| {
+            campaign::create(api.management(), request, caller, deadline)
         })
         .await
     }
@@ -99,16 +59,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::GetCampaignResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let v1::GetCampaignRequest { name, deleted } = &request;
-        api.answer(Method::GetCampaign, &metadata, "", |deadline| async move {
-            validate::name(name).map_err(ApiError::Invalid)?;
-            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&book_caller(&extensions));
-            let view = if *deleted {
-                found.deleted.ok_or_else(|| ApiError::NoSuchSubject(format!("deleted campaign {name:?}")))?
-            } else {
-                found.campaign.ok_or_else(|| missing(name, found.deleted.as_ref()))?
-            };
-            Ok(v1::GetCampaignResponse { campaign: Some(shown(api, &view)) })
+        let caller = &book_caller(&extensions);
+        api.answer(Method::GetCampaign, &metadata, "", |deadline| {
+            campaign::get(api.management(), &request, caller, deadline)
         })
         .await
     }
@@ -121,50 +74,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (metadata, extensions, request) = request.into_parts();
         let (request, caller) = (&request, book_caller(&extensions));
         work_for(&request.owner, &caller);
-        api.answer(Method::ListCampaigns, &metadata, "", |deadline| async move {
-            let limit = validate::list(request).map_err(ApiError::Invalid)?;
-            if !request.track_id.is_empty() {
-                api.require_level(feature::HISTORY, "lists by track")?;
-            }
-            if !request.search.is_empty() {
-                api.require_level(feature::HISTORY, "searches for campaigns")?;
-            }
-            if request.needs_attention {
-                api.require_level(feature::ATTENTION, "lists of campaigns that need attention")?;
-            }
-            let (level, now_ms) = (api.node.router().feature_level(), api.node.agreed_ms());
-            let can_sort = level >= feature::ATTENTION;
-            let order = match request.order() {
-                v1::CampaignOrder::Behind if level >= feature::HISTORY => v1::CampaignOrder::Behind,
-                order if can_sort && order != v1::CampaignOrder::Unspecified => order,
-                _ => v1::CampaignOrder::Name,
-            };
-            let (descending, with_totals) = (can_sort && request.descending, can_sort && request.with_totals);
-            let is_ranked = order != v1::CampaignOrder::Name || descending;
-            let (after, ranked_ms) = page::start(request, is_ranked.then_some(now_ms))?;
-            // A list that began by name stays by name.
-            let (order, descending) = ranked_ms.map_or((v1::CampaignOrder::Name, false), |_| (order, descending));
-            let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
-            let ranked_at_ms = ranked_ms.or(with_totals.then_some(now_ms));
-            let query =
-                ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, may_miss_shards };
-            let listed = api.node.campaigns().list(&query, deadline).await?;
-            let mut campaigns = Vec::with_capacity(listed.views.len());
-            for view in listed.views {
-                checkpoint().await;
-                // Nodes before feature level 4 ignore the phase.
-                let is_wanted = |shown: &v1::Campaign| query.filter.phase.is_none_or(|want| want == shown.phase());
-                campaigns.extend(Some(shown(api, &view)).filter(is_wanted));
-            }
-            Ok(v1::ListCampaignsResponse {
-                campaigns,
-                next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, ranked_ms)),
-                order: order.into(),
-                total: ranked_at_ms.map(|_| listed.total),
-                missing_shards: listed.missing.iter().map(|shard| shard.0).collect(),
-                totals: with_totals.then_some(listed.totals),
-                descending,
-            })
+        api.answer(Method::ListCampaigns, &metadata, "", |deadline| {
+            campaign::list(api.management(), request, caller, deadline)
         })
         .await
     }
@@ -177,8 +88,13 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (metadata, extensions, request) = request.into_parts();
         let (request, extensions) = (&request, &extensions);
         api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| async move {
-            update(api, request, accounts::forcing_caller(api, extensions, request.accepted_loss_micros)?, deadline)
-                .await
+            campaign::update(
+                api.management(),
+                request,
+                forcing_caller(api, extensions, request.accepted_loss_micros)?,
+                deadline,
+            )
+            .await
         })
         .await
     }
@@ -232,7 +148,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (metadata, extensions, requests) = request.into_parts();
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::ImportCampaigns, &metadata, "", |deadline| {
-            import::run(api, requests, credential, book_caller(&extensions), deadline)
+            run_import(api, requests, credential, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -244,7 +160,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::CheckImport, &metadata, "", |deadline| {
-            import::check(api, request, book_caller(&extensions), deadline)
+            import::check(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -254,29 +170,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::ExplainCampaignRequest>,
     ) -> Result<Response<v1::ExplainCampaignResponse>, Status> {
         let (api, name, caller) = (&*self.0, &request.get_ref().name, book_caller(request.extensions()));
-        api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| async move {
-            validate::name(name).map_err(ApiError::Invalid)?;
-            api.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
-            // The owner is checked first, so that no checklist is computed for another owner's campaign.
-            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
-            let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
-            let checklist = match &found.campaign {
-                Some(view) => api.node.campaigns().checklist(&view.campaign, deadline).await?,
-                None => None,
-            };
-            // The campaign may have been deleted or given to another owner meanwhile.
-            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
-            let current = found.campaign.filter(|view| Some(view.campaign.incarnation) == version);
-            let spec = current.as_ref().and_then(|view| view.campaign.spec.as_ref());
-            let (mut checklist, spec) = checklist.zip(spec).ok_or_else(|| missing(name, found.deleted.as_ref()))?;
-            if !caller.owners.is_empty() {
-                // The leader's finding has the operator's reason for a block.
-                let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
-                let own = api.node.campaigns().check_blocks(spec, bars, false);
-                let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
-                blocks.into_iter().for_each(|check| check.finding.clone_from(&own.finding));
-            }
-            Ok(checklist)
+        api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| {
+            campaign::explain(api.management(), name, caller, deadline)
         })
         .await
     }
@@ -301,7 +196,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::ListCampaignChangesResponse>, Status> {
         let (api, name, caller) = (&*self.0, &request.get_ref().name, &book_caller(request.extensions()));
         api.answer(Method::ListCampaignChanges, request.metadata(), "", |deadline| {
-            changes::list(api, name, caller, deadline)
+            changes::list(api.management(), name, caller, deadline)
         })
         .await
     }
@@ -316,7 +211,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let caller = book_caller(&extensions);
         work_for(&request.owner, &caller);
         api.answer_in(report::pool(&request.campaign), Method::GetReport, &metadata, "", |deadline| async move {
-            Ok(credential.guard(report::run(api, &request, &caller, deadline).await?))
+            Ok(credential.guard(report::run(api.management(), &request, &caller, deadline).await?))
         })
         .await
     }
@@ -327,7 +222,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::BookAdjustmentResponse>, Status> {
         let (api, asked, caller) = (&*self.0, request.get_ref(), book_caller(request.extensions()));
         api.answer(Method::BookAdjustment, request.metadata(), &asked.id, |deadline| {
-            accounts::adjust(api, asked, caller, deadline)
+            accounts::adjust(api.management(), asked, caller, deadline)
         })
         .await
     }
@@ -338,7 +233,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let caller = book_caller(&extensions);
         work_for(&request.owner, &caller);
         api.answer_in(report::pool(&request.campaign), Method::GetLift, &metadata, "", |deadline| {
-            super::lift::get(api, request, caller, deadline)
+            lift::get(api.management(), request, caller, deadline)
         })
         .await
     }
@@ -349,7 +244,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::BlockTrackResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         let caller = book_caller(&extensions);
-        api.answer(Method::BlockTrack, &metadata, "", |deadline| blocked::block(api, request, caller, deadline)).await
+        api.answer(Method::BlockTrack, &metadata, "", |deadline| {
+            blocked::block(api.management(), request, caller, deadline)
+        })
+        .await
     }
 
     async fn unblock_track(
@@ -358,8 +256,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::UnblockTrackResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         let caller = book_caller(&extensions);
-        api.answer(Method::UnblockTrack, &metadata, "", |deadline| blocked::unblock(api, request, caller, deadline))
-            .await
+        api.answer(Method::UnblockTrack, &metadata, "", |deadline| {
+            blocked::unblock(api.management(), request, caller, deadline)
+        })
+        .await
     }
 
     async fn list_blocked_tracks(
@@ -368,167 +268,11 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::ListBlockedTracksResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         let caller = book_caller(&extensions);
-        api.answer(Method::ListBlockedTracks, &metadata, "", |deadline| blocked::list(api, request, caller, deadline))
-            .await
+        api.answer(Method::ListBlockedTracks, &metadata, "", |deadline| {
+            blocked::list(api.management(), request, caller, deadline)
+        })
+        .await
     }
-}
-
-/// Refuses an owner that the caller's token is not bound to. The answer is the same whether or not that owner exists.
-pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(), ApiError> {
-    if caller.covers(owner) {
-        return Ok(());
-    }
-    let owners: Vec<String> = caller.owners.iter().take(OWNERS_NAMED).map(|owner| format!("{owner:?}")).collect();
-    Err(ApiError::invalid(
-        field,
-        format!("must be an owner that the access token is bound to, such as {}", owners.join(" or ")),
-    ))
-}
-
-/// A warning if a campaign contains a blocked track.
-fn blocked_tracks(api: &Api, spec: &proto::Spec, caller: &Caller) -> Vec<String> {
-    let block = spec.tracks.iter().find_map(|track| api.node.campaigns().blocked().get(&spec.owner, track));
-    Vec::from_iter(block.map(|block| andante_base::blocked::describe(&block, caller.owners.is_empty())))
-}
-
-/// A campaign as it stands now.
-fn shown(api: &Api, view: &CampaignView) -> v1::Campaign {
-    spec::campaign(view, api.node.agreed_ms())
-}
-
-/// Complete, valid settings of a new campaign.
-pub(super) fn new_spec(wire: &v1::CampaignSpec, now_ms: u64, default_window_ms: u64) -> Result<proto::Spec, ApiError> {
-    let spec = spec::from_wire(wire, now_ms).map_err(ApiError::Invalid)?;
-    let spec = proto::Spec { late_window_ms: wire.late_window_ms.unwrap_or(default_window_ms), ..spec };
-    validate_new(&spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-    Ok(spec)
-}
-
-/// The error where there is no campaign of this name, but maybe one that was `deleted`.
-pub(super) fn missing(name: &str, deleted: Option<&CampaignView>) -> ApiError {
-    match deleted {
-        Some(view) => ApiError::Deleted(name.to_owned(), view.campaign.deleted_ms),
-        None => ApiError::NotFound(name.to_owned()),
-    }
-}
-
-fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
-    let label = match request.label.split_once('=') {
-        Some((key, value)) => Some((key.to_owned(), Some(value.to_owned()))),
-        None if request.label.is_empty() => None,
-        None => Some((request.label.clone(), None)),
-    };
-    let mut spellings = owners::spellings(&request.owner);
-    spellings.retain(|owner| caller.covers(owner));
-    let (owner, owners) = match &spellings[..] {
-        [] => (request.owner.clone(), caller.owners),
-        [only] => (only.clone(), caller.owners),
-        _ => (String::new(), spellings),
-    };
-    ListFilter {
-        owner: Some(owner).filter(|owner| !owner.is_empty()),
-        label,
-        state: spec::state_from_wire(request.state()),
-        owners,
-        any_spelling: false,
-        with_opt_ins: request.with_opt_ins,
-        needs_attention: request.needs_attention,
-        track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
-        search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
-        phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
-    }
-}
-
-/// Reads, merges and writes. Without an etag the update applies to whatever version there is, so that a concurrent
-/// change only means another try.
-async fn update(
-    api: &Api,
-    request: &v1::UpdateCampaignRequest,
-    caller: Caller,
-    deadline: Instant,
-) -> Result<v1::UpdateCampaignResponse, ApiError> {
-    let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
-    let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
-    let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
-    let (admission, mut tries) = (Admission::new(api, &caller), 0);
-    loop {
-        tries += 1;
-        let found = api.node.campaigns().find(&new.name, deadline).await?.seen_by(&caller);
-        if found.campaign.is_some() {
-            changes::check_not_deleted(request.base.as_ref(), &found, &caller)?;
-        }
-        let Some(view) = found.campaign else {
-            if request.request_id.is_empty() {
-                return Err(missing(&new.name, found.deleted.as_ref()));
-            }
-            // The book knows whether it applied this request before the campaign was deleted. It refuses settings
-            // without a billable kind, so that this question changes nothing.
-            let nothing = proto::Spec { name: new.name.clone(), ..proto::Spec::default() };
-            match api.node.campaigns().update(asked, nothing, expected, deadline).await {
-                Err(WriteError::Refused { refusal: proto::Refusal::Invalid, .. }) if tries < UPDATE_TRIES => continue,
-                answered => return Ok(repeated(api, &answered?.0)),
-            }
-        };
-        // Every campaign in the book has settings.
-        let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-        if old.goal() == Goal::OptIn {
-            return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE));
-        }
-        let now_ms = api.node.agreed_ms();
-        let old_wire = spec::to_wire(old);
-        let given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
-        let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline)).await?;
-        let mut given = tracks.resolved(given);
-        given.late_window_ms.get_or_insert(api.node.cluster_settings().late_window_ms);
-        let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
-        let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
-        let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
-        validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-        check_owner("spec.owner", &spec.owner, &caller)?;
-        let mut warnings =
-            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec, &caller)]
-                .concat();
-        warnings.extend(super::warnings::postponed(old, &spec, now_ms));
-        warnings.extend(tracks.warning(&spec.tracks));
-        warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
-            let title = settings::named(&kept.field)?.title();
-            Some(format!("the {title} changed after the file was exported, and the newer value stays"))
-        }));
-        let changes = mask::changes(&old_wire, &merged);
-        let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };
-        let read = Version::of(&view.campaign);
-        let mut same_id = view.campaign.requests.iter().filter(|applied| applied.id == request.request_id);
-        let is_retry =
-            same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
-        let (from, booking) = if expected.admits(read) && !is_retry {
-            admission.check(Some(old), &spec)?;
-            tracks.check(&spec)?;
-            (read, admission.booking(Some(&view.campaign), &spec))
-        } else {
-            // Nothing was admitted, so the book may only answer that the request is repeated or stale.
-            (Version { revision: u64::MAX, ..read }, None)
-        };
-        let (caller, spec) = (&caller, &spec);
-        let update = |stamp| async move {
-            let caller = Caller { stamp, ..caller.clone() };
-            api.node.campaigns().update(Asked { caller: Some(&caller), ..asked }, spec.clone(), from, deadline).await
-        };
-        match admission.book(booking, deadline, update).await {
-            Ok((view, true)) => return Ok(repeated(api, &view)),
-            Ok((view, false)) => {
-                return Ok(v1::UpdateCampaignResponse { campaign: Some(shown(api, &view)), warnings, changes });
-            }
-            Err(WriteError::Refused { refusal: proto::Refusal::StaleRevision, .. })
-                if expected == Version::ANY && tries < UPDATE_TRIES => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
-/// The answer to an update that was applied before.
-fn repeated(api: &Api, view: &CampaignView) -> v1::UpdateCampaignResponse {
-    let warning = "a request with this id was already applied, so nothing was changed this time";
-    v1::UpdateCampaignResponse { campaign: Some(shown(api, view)), warnings: vec![warning.into()], changes: Vec::new() }
 }
 
 /// Pause, resume, end or delete.
@@ -552,61 +296,55 @@ impl Change {
         let Change { method, state, name, etag, request_id } = self;
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
-            let mut caller = accounts::forcing_caller(api, extensions, accepted_loss_micros)?;
-            if matches!(state, proto::State::Active | proto::State::Deleting) {
-                let admission = Admission::new(api, &caller);
-                if *state == proto::State::Active {
-                    Box::pin(admission.check_resume(name, deadline)).await?;
-                }
-                let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
-                caller.owners_under_terms = under_terms.cloned().collect();
-            }
-            // Apart from the state, requests differ only in whether they are forced.
-            let content = Content { hash: accepted_loss_micros.is_some().into(), ..Content::default() };
-            let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
-            let view = api.node.campaigns().set_state(asked, name, *state, expected, deadline).await?;
-            Ok(view.as_ref().map(|view| shown(api, view)))
+            let caller = forcing_caller(api, extensions, accepted_loss_micros)?;
+            campaign::set_state(api.management(), name, *state, expected, request_id, caller, deadline).await
         })
         .await
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
-        super::filter(request, Caller::default())
-    }
-
-    #[test]
-    fn an_empty_filter_lists_all() {
-        let all = filter(&v1::ListCampaignsRequest::default());
-        assert!(all.owner.is_none() && all.label.is_none() && all.state.is_none());
-    }
-
-    #[test]
-    fn filters_are_read() {
-        let request = |label: &str| v1::ListCampaignsRequest {
-            owner: "o".into(),
-            label: label.into(),
-            state: v1::CampaignState::Ended as i32,
-            ..Default::default()
-        };
-        let key = filter(&request("genre"));
-        assert_eq!((key.owner.as_deref(), key.state), (Some("o"), Some(proto::State::Ended)));
-        assert_eq!(key.label, Some(("genre".into(), None)));
-        assert_eq!(filter(&request("genre=jazz")).label, Some(("genre".into(), Some("jazz".into()))));
-        assert_eq!(filter(&request("genre=")).label, Some(("genre".into(), Some(String::new()))));
-    }
-
-    #[test]
-    fn new_settings_are_complete_or_every_bad_field_is_named() {
-        let wire = v1::CampaignSpec { name: "A".into(), end_ms: 5, budget_micros: 1, ..Default::default() };
-        let Err(ApiError::Invalid(bad)) = new_spec(&wire, 10, 0) else { panic!("accepted") };
-        let fields: Vec<&str> = bad.iter().map(|v| v.field.as_str()).collect();
-        for field in ["spec.name", "spec.owner", "spec.track_ids", "spec.end_ms", "spec.price_micros"] {
-            assert!(fields.contains(&field), "{field} in {fields:?}");
+/// The caller of a change that an operator can force by accepting a loss.
+fn forcing_caller(
+    api: &Api,
+    extensions: &tonic::Extensions,
+    accepted_loss_micros: Option<u64>,
+) -> Result<Caller, ApiError> {
+    if accepted_loss_micros.is_some() {
+        if extensions.get::<Grant>().is_some_and(|grant| !grant.0.roles.allow(Role::Operator)) {
+            return Err(ApiError::Denied(Denied::Role(Role::Operator)));
         }
+        api.require_level(feature::KEPT_TERMS, "forced changes")?;
     }
+    Ok(Caller { accepted_loss_micros, ..book_caller(extensions) })
+}
+
+/// Passes the records of a stream to the import, as long as they keep coming and the token is valid.
+async fn run_import(
+    api: &Api,
+    requests: Streaming<v1::ImportCampaignsRequest>,
+    credential: Credential,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::ImportCampaignsResponse, ApiError> {
+    let (call, has_stalled) = (work::Job::current().ok_or(ApiError::Internal)?, AtomicBool::new(false));
+    let requests = until_stalled(&call, credential.clone().guard(requests), &has_stalled);
+    let answer = import::run(api.management(), requests, caller, deadline).await;
+    if has_stalled.into_inner() {
+        return Err(ApiError::Stalled { writes: true });
+    }
+    // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
+    answer.map_err(|error| credential.check().err().unwrap_or(error))
+}
+
+/// The same stream, which ends early if it stalls.
+fn until_stalled<'a, T: Send + 'a>(
+    call: &'a work::Job,
+    requests: BoxStream<'a, T>,
+    has_stalled: &'a AtomicBool,
+) -> BoxStream<'a, T> {
+    Box::pin(stream::unfold(requests, move |mut requests| async move {
+        let next = call.unless_stalled(requests.next()).await;
+        has_stalled.store(next.is_err(), Ordering::Relaxed);
+        Some((next.ok()??, requests))
+    }))
 }

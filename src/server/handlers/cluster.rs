@@ -8,17 +8,16 @@ use andante_base::{
     rpc::Method,
     settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
+use andante_management::requests::{
+    error::ApiError,
+    mask,
+    validate::{self, Violations},
+};
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 use tonic_types::FieldViolation;
 
-use super::{
-    access::caller,
-    call::Api,
-    error::ApiError,
-    mask, operation,
-    validate::{self, Violations},
-};
+use super::{access::caller, call::Api, operation};
 use crate::node::SettingsChangeError;
 
 /// Largest answer with all steps of its operations.
@@ -94,8 +93,13 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             };
             let mut wanted = api.node.cluster_settings();
             change(&mut wanted);
-            Box::pin(super::accounts::check_currency(api, wanted.currency, request.corrects_currency, deadline))
-                .await?;
+            Box::pin(andante_management::requests::accounts::check_currency(
+                api.management(),
+                wanted.currency,
+                request.corrects_currency,
+                deadline,
+            ))
+            .await?;
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);

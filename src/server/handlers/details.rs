@@ -6,11 +6,10 @@ use std::{
     task::{Context, Poll},
 };
 
+use andante_management::requests::error;
 use http::Response;
 use tonic::Status;
 use tower::{Layer, Service};
-
-use super::error;
 
 /// Makes sure that each error status has details.
 #[derive(Debug, Clone, Copy)]

@@ -9,11 +9,12 @@ use std::{
     task::{Context, Poll},
 };
 
+use andante_management::requests::error;
 use http::{HeaderValue, Request, Response};
 use tonic::Status;
 use tower::{Layer, Service};
 
-use super::{error, server::hexadecimal};
+use super::server::hexadecimal;
 
 /// In answers the cluster's id, in requests at least its first digits, or nothing.
 const CLUSTER: &str = "andante-cluster";

@@ -13,6 +13,7 @@ use andante_base::{
     rpc::{Class, Method, Pool},
     work::{Job, Tenant, Workload},
 };
+use andante_management::requests::error::ApiError;
 use bytes::Bytes;
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -26,7 +27,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, body::Body};
 use tower::{Layer, Service};
 
-use super::{error::ApiError, incoming::Arrival};
+use super::incoming::Arrival;
 
 /// Stands behind authorization, and behind the layer that answers scores and claims.
 #[derive(Clone)]

@@ -2,17 +2,11 @@
 
 use andante_api::v1::{self, OperationKind};
 use andante_campaign::limits::REQUEST_ID_BYTES_MAX;
-use andante_cluster::{
-    directory::{BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, REPLICATION_FACTORS, STEP_TIMEOUT_MS},
-    host::{OperationError, ProposeError},
+use andante_cluster::directory::{
+    BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, REPLICATION_FACTORS, STEP_TIMEOUT_MS,
 };
-use andante_management::{ReadError, WriteError};
+use andante_management::requests::validate::Violations;
 use tonic_types::FieldViolation;
-
-use super::{error::ApiError, validate::Violations};
-
-/// Time before a retry when the directory does not answer.
-const RETRY_AFTER_MS: u64 = 200;
 
 /// Checks the specification of an operation.
 pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpec, Vec<FieldViolation>> {
@@ -108,7 +102,7 @@ pub(super) fn start(request: &v1::StartOperationRequest) -> Result<(), Vec<Field
 pub(super) fn update(request: &v1::UpdateOperationRequest) -> Result<u64, Vec<FieldViolation>> {
     use v1::OperationState::{Cancelling, Paused, Running, Unspecified};
     let mut bad = Violations::default();
-    let revision = super::validate::check_etag(&mut bad, &request.etag);
+    let revision = andante_management::requests::validate::check_etag(&mut bad, &request.etag);
     bad.check(
         matches!(request.state(), Running | Paused | Cancelling | Unspecified),
         || "state".into(),
@@ -127,22 +121,6 @@ pub(super) fn update(request: &v1::UpdateOperationRequest) -> Result<u64, Vec<Fi
     check_reason(&mut bad, "reason", &request.reason);
     bad.finish()?;
     Ok(revision)
-}
-
-impl From<OperationError> for ApiError {
-    fn from(error: OperationError) -> Self {
-        match error {
-            OperationError::Refused(why) => ApiError::Impossible(why),
-            OperationError::Stale(_) => ApiError::StalePlan(error.to_string()),
-            OperationError::Unknown(id) => ApiError::NoSuchOperation(id),
-            OperationError::Absent(what) => ApiError::NoSuchSubject(what),
-            OperationError::Directory(ProposeError::Unknown(_)) => WriteError::Unknown.into(),
-            OperationError::Directory(error) => {
-                let reason = format!("the directory does not answer: {error}");
-                ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }.into()
-            }
-        }
-    }
 }
 
 #[cfg(test)]

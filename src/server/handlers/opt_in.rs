@@ -1,30 +1,20 @@
-//! `OptInService`. `request` checks a change and finds its tracks, `change` makes it, `lists` shows a selection, and
-//! `export` says what was opted in when.
-
-mod change;
-mod export;
-mod lists;
-mod request;
+//! `OptInService`.
 
 use std::sync::Arc;
 
 use andante_api::v1::{self, SelectionAction};
-use andante_base::{feature, owners, rpc::Method, work::Job};
-use andante_campaign::proto::Caller;
-use andante_management::selection::Selection;
+use andante_base::{rpc::Method, work::Job};
+use andante_management::requests::{
+    error::ApiError,
+    opt_in::{self, change, export, lists},
+};
 use futures::StreamExt as _;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(super) use self::change::pass_on_terms;
 use super::{
     access::book_caller,
     auth::Credential,
-    blocked::read_directory,
     call::{Api, work_for},
-    campaign::check_owner,
-    error::ApiError,
-    owner,
 };
 
 /// The entries of one change. A list may name a track more than once.
@@ -48,7 +38,7 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
             let (asked, tracks) = receive(requests).await?;
             // The token may have been revoked while the tracks arrived.
             credential.check()?;
-            let difference = Box::pin(change::run(api, &caller, asked, tracks, deadline)).await?;
+            let difference = change::run(api.management(), &caller, asked, tracks, deadline).await?;
             Ok(v1::ChangeSelectionResponse { difference: Some(difference) })
         })
         .await
@@ -67,7 +57,7 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
             }
             let asked = v1::SelectionChange { owner, action: SelectionAction::Remove.into(), ..Default::default() };
             let tracks = tracks.into_iter().map(|track| v1::OptInTrack { track, artist: String::new() }).collect();
-            let difference = Box::pin(change::run(api, &book_caller(&extensions), asked, tracks, deadline)).await?;
+            let difference = change::run(api.management(), &book_caller(&extensions), asked, tracks, deadline).await?;
             Ok(v1::WithdrawTracksResponse { difference: Some(difference) })
         })
         .await
@@ -80,8 +70,8 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let (api, owner, caller) = (&*self.0, &request.get_ref().owner, &book_caller(request.extensions()));
         work_for(owner, caller);
         api.answer(Method::GetSelection, request.metadata(), "", |deadline| async move {
-            let selection = Box::pin(read(api, owner, caller, deadline)).await?;
-            Ok(v1::GetSelectionResponse { selection: Some(lists::summary(api, caller, &selection).await) })
+            let selection = opt_in::read(api.management(), owner, caller, deadline).await?;
+            Ok(v1::GetSelectionResponse { selection: Some(lists::summary(api.management(), caller, &selection).await) })
         })
         .await
     }
@@ -93,7 +83,7 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedArtists, request.metadata(), "", |deadline| async move {
-            lists::artists(&Box::pin(read(api, &asked.owner, caller, deadline)).await?, asked).await
+            lists::artists(&opt_in::read(api.management(), &asked.owner, caller, deadline).await?, asked).await
         })
         .await
     }
@@ -105,8 +95,8 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedTracks, request.metadata(), "", |deadline| async move {
-            let selection = Box::pin(read(api, &asked.owner, caller, deadline)).await?;
-            Box::pin(lists::tracks(api, caller, &selection, asked, deadline)).await
+            let selection = opt_in::read(api.management(), &asked.owner, caller, deadline).await?;
+            lists::tracks(api.management(), caller, &selection, asked, deadline).await
         })
         .await
     }
@@ -118,7 +108,7 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
         work_for(&asked.owner, caller);
         api.answer(Method::ExportOptIns, request.metadata(), "", |deadline| {
-            Box::pin(export::page(api, asked, caller, deadline))
+            export::page(api.management(), asked, caller, deadline)
         })
         .await
     }
@@ -152,23 +142,4 @@ async fn receive(
         }
         _ => Ok((asked, tracks)),
     }
-}
-
-/// The owner that a call concerns, in its normal form. It also checks the feature level.
-fn owner_of(api: &Api, given: &str, caller: &Caller) -> Result<String, ApiError> {
-    api.require_level(feature::OPT_INS, "opt-ins")?;
-    let mut bound = caller.owners.iter().map(|owner| owners::normal(owner));
-    let only = bound.next().filter(|only| bound.all(|other| other == *only));
-    let name = match only {
-        _ if !given.is_empty() => owner::name(given)?,
-        Some(only) => owner::name(&only)?,
-        None => return Err(ApiError::invalid("owner", "is required. Name whose tracks are opted in")),
-    };
-    check_owner("owner", &name, caller).map(|()| name)
-}
-
-async fn read(api: &Api, owner: &str, caller: &Caller, deadline: Instant) -> Result<Selection, ApiError> {
-    let owner = owner_of(api, owner, caller)?;
-    read_directory(api, deadline).await?;
-    Ok(api.node.campaigns().selection(&owner, api.node.agreed_ms(), deadline).await?)
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
 use andante_base::{feature, rpc::Method};
 use andante_campaign::spec::is_text;
+use andante_management::requests::error::ApiError;
 use tonic::{Request, Response, Status};
 
-use super::{access::book_caller, call::Api, error::ApiError, validate};
+use super::{access::book_caller, call::Api, validate_scores};
 
 pub(crate) struct OutcomeHandler(pub(crate) Arc<Api>);
 
@@ -19,7 +20,7 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
         let request = &request;
         api.answer(Method::Report, &metadata, "", |deadline| async move {
             // Limits come first: a request with too many events could never be admitted.
-            validate::report(request).map_err(ApiError::Invalid)?;
+            validate_scores::report(request).map_err(ApiError::Invalid)?;
             let _admitted = api.admit_events(request.events.len())?;
             Ok(v1::ReportResponse { results: api.node.router().report(request, deadline).await })
         })

@@ -1,50 +1,16 @@
 //! `OwnerService`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
-use andante_api::v1::{self, BlockedTrack, CampaignPhase};
-use andante_base::{
-    blocked::{BlockError, SUSPENSION, suspensions_of},
-    feature,
-    owners::{self, DEFAULTS, RecordError, terms},
-    records::{OwnerRecord, Payment},
-    register::{self, Lookup},
-    rpc::{Method, Pool},
-    words,
-    work::checkpoint,
-};
-use andante_campaign::{
-    limits::{MICROS_MAX, OWNER_BYTES_MAX},
-    proto::Spec,
-    spec::is_text,
-};
-use andante_management::{ListFilter, ListQuery, WriteError};
-use prost::Message as _;
-use tokio::time::Instant;
+use andante_api::v1;
+use andante_base::rpc::{Method, Pool};
+use andante_management::requests::owner;
 use tonic::{Request, Response, Status};
-use tonic_types::FieldViolation;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     access::{book_caller, caller},
-    admission::{self, record, terms_of},
-    blocked::{check_reason, read_directory, refusal},
     call::Api,
-    campaign::check_owner,
-    error::ApiError,
-    opt_in,
-    spec::to_wire,
 };
-
-/// The campaigns that a response lists as not fitting. The others are only counted.
-const MISFITS_LISTED: usize = 1_000;
-/// The campaigns that are compared with new terms at once.
-const PAGE_CAMPAIGNS: usize = 500;
-/// The payments of an owner that are recognised when they are repeated.
-const PAYMENTS_REMEMBERED: usize = 16;
 
 pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
 
@@ -53,20 +19,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     async fn get_owner(&self, request: Request<v1::GetOwnerRequest>) -> Result<Response<v1::GetOwnerResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         let pool = if request.with_usage { Pool::Queries } else { Method::GetOwner.pool() };
-        api.answer_in(pool, Method::GetOwner, &metadata, "", |deadline| async move {
-            let (name, caller) = (name(&request.owner)?, book_caller(&extensions));
-            check_owner("owner", &name, &caller)?;
-            begin(api, deadline).await?;
-            let mut owner = shown(api, &name);
-            if !caller.owners.is_empty() {
-                owner.suspension_reason.clear();
-            }
-            let mut response = v1::GetOwnerResponse { owner: Some(owner), usage: None };
-            if request.with_usage {
-                let usage = admission::usage(api, &record(api, &name), deadline).await?;
-                response.usage = Some(v1::OwnerUsage { campaigns: usage.campaigns, booked_micros: usage.micros });
-            }
-            Ok(response)
+        api.answer_in(pool, Method::GetOwner, &metadata, "", |deadline| {
+            owner::get(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -76,42 +30,13 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         request: Request<v1::ListOwnersRequest>,
     ) -> Result<Response<v1::ListOwnersResponse>, Status> {
         let api = &*self.0;
-        api.answer(Method::ListOwners, request.metadata(), "", |deadline| async move {
-            begin(api, deadline).await?;
-            let directory = api.node.host().directory().borrow().clone();
-            let is_set = |record: &OwnerRecord| record.terms.is_some() || record.credit_limit_micros.is_some();
-            let names = owners::records(&directory).filter(is_set).map(|record| record.name);
-            let mut names: BTreeSet<String> =
-                names.chain(suspensions_of(&directory).into_iter().map(|block| block.owner)).collect();
-            names.remove(DEFAULTS);
-            let mut owners = Vec::new();
-            for name in names {
-                owners.push(shown(api, &name));
-                checkpoint().await;
-            }
-            Ok(v1::ListOwnersResponse { defaults: Some(shown(api, DEFAULTS)), owners })
-        })
-        .await
+        api.answer(Method::ListOwners, request.metadata(), "", |deadline| owner::list(api.management(), deadline)).await
     }
 
     async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::SetTermsResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::SetTerms, &metadata, "", |deadline| async move {
-            let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
-            begin(api, deadline).await?;
-            let response = review_terms(api, &name, request.terms, deadline).await?;
-            if !request.dry_run {
-                let set = |record: &mut OwnerRecord| {
-                    record.terms = request.terms.map(|terms| terms.encode_to_vec());
-                    Ok::<_, ApiError>(())
-                };
-                owners::change(api.node.host(), &name, deadline, set).await?;
-                tracing::info!(owner = name, terms = ?request.terms, by = caller(&extensions), "terms set");
-                // The terms are set, so a failure must not say that nothing changed.
-                let passed = Box::pin(opt_in::pass_on_terms(api, &name, &book_caller(&extensions), deadline)).await;
-                passed.map_err(|_| WriteError::Unknown)?;
-            }
-            Ok(response)
+        api.answer(Method::SetTerms, &metadata, "", |deadline| {
+            owner::set_terms(api.management(), request, book_caller(&extensions), caller(&extensions), deadline)
         })
         .await
     }
@@ -121,27 +46,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         request: Request<v1::SetCreditLimitRequest>,
     ) -> Result<Response<v1::SetCreditLimitResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::SetCreditLimit, &metadata, "", |deadline| async move {
-            let (name, limit_micros) = (name(&request.owner)?, request.credit_limit_micros);
-            if limit_micros > Some(MICROS_MAX) {
-                let rule = format!("must be at most {}", words::amount(MICROS_MAX));
-                return Err(ApiError::invalid("credit_limit_micros", rule));
-            }
-            begin(api, deadline).await?;
-            let set = |record: &mut OwnerRecord| {
-                if record.credit_limit_micros.is_some() != limit_micros.is_some() {
-                    record.count = None;
-                }
-                record.credit_limit_micros = limit_micros;
-                Ok::<_, ApiError>(())
-            };
-            owners::change(api.node.host(), &name, deadline, set).await?;
-            tracing::info!(owner = name, limit_micros, by = caller(&extensions), "credit limit set");
-            if limit_micros.is_some() {
-                // Spend counts from the first count on. The limit is set, so a failure must not say that nothing changed.
-                admission::recount(api, &name, deadline).await.map_err(|_| WriteError::Unknown)?;
-            }
-            Ok(v1::SetCreditLimitResponse { owner: Some(shown(api, &name)) })
+        api.answer(Method::SetCreditLimit, &metadata, "", |deadline| {
+            owner::set_credit_limit(api.management(), request, caller(&extensions), deadline)
         })
         .await
     }
@@ -151,14 +57,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         request: Request<v1::RecordPaymentRequest>,
     ) -> Result<Response<v1::RecordPaymentResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::RecordPayment, &metadata, "", |deadline| async move {
-            let (name, reference, micros) = (name(&request.owner)?, &request.reference, request.amount_micros);
-            check_reason("reference", reference)?;
-            begin(api, deadline).await?;
-            let payment = Payment { reference: xxh3_64(reference.as_bytes()), micros };
-            let repeated = owners::change(api.node.host(), &name, deadline, |record| pay(record, payment)).await?;
-            tracing::info!(owner = name, reference, micros, repeated, by = caller(&extensions), "payment recorded");
-            Ok(v1::RecordPaymentResponse { owner: Some(shown(api, &name)), repeated })
+        api.answer(Method::RecordPayment, &metadata, "", |deadline| {
+            owner::record_payment(api.management(), request, caller(&extensions), deadline)
         })
         .await
     }
@@ -168,164 +68,9 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         request: Request<v1::SetSuspensionRequest>,
     ) -> Result<Response<v1::SetSuspensionResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::SetSuspension, &metadata, "", |deadline| async move {
-            let (name, v1::SetSuspensionRequest { suspended, reason, .. }) = (name(&request.owner)?, request);
-            begin(api, deadline).await?;
-            let (blocked, author) = (api.node.campaigns().blocked(), book_caller(&extensions).author);
-            let changed = if suspended {
-                check_reason("reason", &reason)?;
-                let (author, blocked_ms) = (author.unwrap_or_default().name, api.node.agreed_ms());
-                let block =
-                    BlockedTrack { track_id: SUSPENSION.into(), reason, author, blocked_ms, owner: name.clone() };
-                blocked.block(&[block], deadline).await
-            } else {
-                blocked.unblock(&name, SUSPENSION, deadline).await.map(drop)
-            };
-            match changed {
-                Ok(()) | Err(BlockError::NotBlocked) => {}
-                Err(error) => return Err(refusal(error, SUSPENSION)),
-            }
-            tracing::info!(owner = name, suspended, by = caller(&extensions), "suspension set");
-            Ok(v1::SetSuspensionResponse { owner: Some(shown(api, &name)) })
+        api.answer(Method::SetSuspension, &metadata, "", |deadline| {
+            owner::set_suspension(api.management(), request, book_caller(&extensions), caller(&extensions), deadline)
         })
         .await
     }
-}
-
-impl From<RecordError> for ApiError {
-    fn from(error: RecordError) -> Self {
-        match error {
-            RecordError::Full => ApiError::TooMany(error.to_string()),
-            RecordError::Damaged => ApiError::Internal,
-            RecordError::Setting(error) => error.into(),
-        }
-    }
-}
-
-/// The normal form of the name in a request's field `owner`.
-pub(super) fn name(given: &str) -> Result<String, ApiError> {
-    let rule =
-        || ApiError::invalid("owner", format!("must have 1 to {OWNER_BYTES_MAX} bytes and no control characters"));
-    Some(owners::normal(given).into_owned()).filter(|name| is_text(name, OWNER_BYTES_MAX)).ok_or_else(rule)
-}
-
-/// Checks the feature level, and brings this node's copy of the directory up to date.
-async fn begin(api: &Api, deadline: Instant) -> Result<(), ApiError> {
-    api.require_level(feature::OWNER_TERMS, "the terms and the credit of owners")?;
-    read_directory(api, deadline).await
-}
-
-fn shown(api: &Api, name: &str) -> v1::Owner {
-    let (record, suspension) = (record(api, name), api.node.campaigns().blocked().suspension(name));
-    v1::Owner {
-        terms: terms_of(api, &record),
-        own_terms: record.own_terms(),
-        credit_limit_micros: record.credit_limit_micros,
-        suspended: suspension.is_some(),
-        suspension_reason: suspension.unwrap_or_default().reason,
-        name: record.name,
-    }
-}
-
-/// Checks the `new` terms of an owner or the new default terms, and finds the campaigns that would not fit them.
-async fn review_terms(
-    api: &Api,
-    name: &str,
-    new: Option<v1::OwnerTerms>,
-    deadline: Instant,
-) -> Result<v1::SetTermsResponse, ApiError> {
-    let (directory, window_ms) =
-        (api.node.host().directory().borrow().clone(), api.node.cluster_settings().late_window_ms);
-    let mut own: BTreeMap<String, Option<v1::OwnerTerms>> =
-        owners::records(&directory).map(|record| (record.name.clone(), record.own_terms())).collect();
-    own.insert(name.to_owned(), new);
-    let own_terms = |owner: &str| own.get(&*owners::normal(owner)).copied().flatten();
-    let in_force = |owner: &str| terms::in_force(own_terms(owner), own_terms(DEFAULTS), window_ms);
-    // New default terms must also suit every owner that inherits a part of them.
-    for owner in own.keys().filter(|owner| name == DEFAULTS || *owner == name) {
-        let mut faults = in_force(owner).as_ref().map(terms::faults).unwrap_or_default();
-        if owner != name {
-            faults.iter_mut().for_each(|fault| fault.description += &format!(", in the terms of {owner:?}"));
-        }
-        if !faults.is_empty() {
-            return Err(ApiError::Invalid(faults));
-        }
-    }
-    let concerned: BTreeSet<String> = match name {
-        DEFAULTS => {
-            let bound = api.node.access().list().into_iter().flat_map(|token| token.owners.clone());
-            bound.map(|owner| owners::normal(&owner).into_owned()).collect()
-        }
-        name => [name.to_owned()].into(),
-    };
-    let owner = Some(v1::Owner { terms: in_force(name), own_terms: new, ..shown(api, name) });
-    let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, api.node.agreed_ms());
-    // This one term also binds the owners that have no token.
-    let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
-    let owners = concerned.iter().filter(|_| !concerns_all).cloned().collect();
-    let filter = ListFilter { owners, any_spelling: !concerns_all, ..ListFilter::default() };
-    let first = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
-    let mut next = (concerns_all || !concerned.is_empty()).then_some(first);
-    while let Some(query) = next {
-        use CampaignPhase::{Deleting, Ended, Finished};
-        let page = api.node.campaigns().list(&query, deadline).await?;
-        let open = page.views.iter().filter(|view| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
-        let specs = open.filter_map(|view| view.campaign.spec.as_ref());
-        let specs: Vec<_> = specs.filter_map(|spec| Some((spec, in_force(&spec.owner)?))).collect();
-        let restricted = specs.iter().filter(|(_, terms)| terms.own_tracks_only());
-        let ids: Vec<&str> = restricted.flat_map(|(spec, _)| &spec.tracks).map(String::as_str).collect();
-        let lookup =
-            if ids.is_empty() { Lookup::default() } else { api.node.campaigns().look_up_ids(&ids, deadline).await? };
-        for (spec, terms) in specs {
-            checkpoint().await;
-            let mut violations = terms::violations(&terms, &to_wire(spec), None);
-            violations.retain(|_| concerned.contains(&*owners::normal(&spec.owner)));
-            violations.extend(barred_tracks(&terms, spec, &lookup));
-            response.misfit_count += u64::from(!violations.is_empty());
-            if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
-                let field = |one: FieldViolation| v1::InvalidField { field: one.field, description: one.description };
-                let (name, owner, violations) =
-                    (spec.name.clone(), spec.owner.clone(), violations.into_iter().map(field));
-                response.misfits.push(v1::MisfitCampaign { name, owner, violations: violations.collect() });
-            }
-        }
-        next = page.next.map(|after| ListQuery { after, ..query });
-    }
-    Ok(response)
-}
-
-/// Says how many tracks of a campaign these terms would bar.
-fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
-    let mut bars =
-        spec.tracks.iter().filter_map(|id| register::forbids(Some(terms), &spec.owner, id, lookup.track(id)));
-    let (first, count) = (bars.next()?, 1 + bars.count());
-    let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
-    Some(FieldViolation::new(
-        "spec.track_ids",
-        format!("must be the owner's own eligible tracks, so the terms bar {barred}"),
-    ))
-}
-
-/// Raises the credit limit by a payment. Returns whether the payment had been recorded before.
-fn pay(record: &mut OwnerRecord, payment: Payment) -> Result<bool, ApiError> {
-    match record.payments.iter().find(|earlier| earlier.reference == payment.reference) {
-        Some(earlier) if *earlier == payment => return Ok(true),
-        Some(earlier) => {
-            let why = format!("belongs to an earlier payment of {}", words::amount(earlier.micros));
-            return Err(ApiError::invalid("reference", why));
-        }
-        None => {}
-    }
-    let no_limit =
-        || ApiError::invalid("owner", "has no credit limit. Set one first, such as 0 for payment in advance");
-    let limit_micros = record.credit_limit_micros.ok_or_else(no_limit)?;
-    let most_micros = MICROS_MAX.saturating_sub(limit_micros);
-    if !(1..=most_micros).contains(&payment.micros) {
-        let rule = format!("must be above 0 and at most {}", words::amount(most_micros));
-        return Err(ApiError::invalid("amount_micros", rule));
-    }
-    record.credit_limit_micros = Some(limit_micros + payment.micros);
-    record.payments.push(payment);
-    record.payments.drain(..record.payments.len().saturating_sub(PAYMENTS_REMEMBERED));
-    Ok(false)
 }

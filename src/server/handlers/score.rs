@@ -11,6 +11,7 @@ use andante_base::{
     rpc::{Method, Pool},
     work::Refused,
 };
+use andante_management::requests::error::ApiError;
 use andante_router::ScoreCall;
 use futures::future::{BoxFuture, Either};
 use http::HeaderMap;
@@ -21,8 +22,7 @@ use tower::{Layer, Service, service_fn};
 use super::{
     call::{self, Api},
     codec::{decode, grpc},
-    error::ApiError,
-    validate,
+    validate_scores,
 };
 
 /// The headers that refuse a score request and a claim under overload. Encoding them each time would cost too much.
@@ -115,7 +115,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
     api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
         // Admission comes first: under overload even validation costs too much.
         let _place = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate::score(call).map_err(ApiError::Invalid)?;
+        validate_scores::score(call).map_err(ApiError::Invalid)?;
         if call.fields.offers {
             require_offers(api)?;
         }
@@ -128,7 +128,7 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
     let claim = request.get_ref();
     api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
         let _place = api.node.workload().admit_counted(Pool::Claims, 1)?;
-        validate::claim(claim).map_err(ApiError::Invalid)?;
+        validate_scores::claim(claim).map_err(ApiError::Invalid)?;
         require_offers(api)?;
         Ok(v1::ClaimResponse { results: api.node.router().claim(claim, deadline).await })
     })

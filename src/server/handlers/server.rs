@@ -10,10 +10,10 @@ use andante_base::{
     surface_list,
 };
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
-use andante_management::WriteError;
+use andante_management::{WriteError, requests::error::ApiError};
 use tonic::{Request, Response, Status};
 
-use super::{call::Api, error::ApiError};
+use super::call::Api;
 use crate::node::ConfirmClockError;
 
 pub(crate) struct ServerHandler(pub(crate) Arc<Api>);

@@ -1,31 +1,16 @@
 //! `TrackService`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use andante_api::v1::{self, TrackFailure};
-use andante_base::{
-    feature,
-    register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter},
-    rpc::Method,
-    work::checkpoint,
-};
-use andante_campaign::{
-    proto::{Caller, Track, TrackChange, TrackResult},
-    spec::wrong_track,
-};
-use tokio::time::Instant;
+use andante_api::v1;
+use andante_base::rpc::Method;
+use andante_management::requests::track;
 use tonic::{Request, Response, Status};
 
 use super::{
     access::book_caller,
-    admission::Admission,
     call::{Api, work_for},
-    campaign::check_owner,
-    error::ApiError,
-    owner,
 };
-
-const PAGE_SIZE_DEFAULT: usize = 100;
 
 pub(crate) struct TrackHandler(pub(crate) Arc<Api>);
 
@@ -36,7 +21,7 @@ impl v1::track_service_server::TrackService for TrackHandler {
         request: Request<v1::PutTracksRequest>,
     ) -> Result<Response<v1::PutTracksResponse>, Status> {
         let (api, (metadata, _, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::PutTracks, &metadata, "", |deadline| put(api, request, deadline)).await
+        api.answer(Method::PutTracks, &metadata, "", |deadline| track::put(api.management(), request, deadline)).await
     }
 
     async fn remove_tracks(
@@ -44,17 +29,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         request: Request<v1::RemoveTracksRequest>,
     ) -> Result<Response<v1::RemoveTracksResponse>, Status> {
         let (api, ids) = (&*self.0, &request.get_ref().track_ids);
-        api.answer(Method::RemoveTracks, request.metadata(), "", |deadline| async move {
-            api.require_level(feature::REGISTER, "the tracks of a register")?;
-            check_count("track_ids", ids.len(), CHANGES_MAX)?;
-            if let Some((at, why)) = ids.iter().enumerate().find_map(|(at, id)| Some((at, wrong_track(id)?))) {
-                return Err(ApiError::invalid(format!("track_ids[{at}]"), why));
-            }
-            let changes = ids.iter().map(|id| TrackChange { id: id.clone(), removes: true, ..Default::default() });
-            let results = api.node.campaigns().change_tracks(changes.collect(), deadline).await?;
-            let unknown = ids.iter().zip(results).filter(|(_, result)| *result != TrackResult::Removed);
-            let unknown: Vec<String> = unknown.map(|(id, _)| id.clone()).collect();
-            Ok(v1::RemoveTracksResponse { removed: (ids.len() - unknown.len()) as u64, unknown })
+        api.answer(Method::RemoveTracks, request.metadata(), "", |deadline| {
+            track::remove(api.management(), ids, deadline)
         })
         .await
     }
@@ -64,19 +40,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         request: Request<v1::GetTracksRequest>,
     ) -> Result<Response<v1::GetTracksResponse>, Status> {
         let (api, names, caller) = (&*self.0, &request.get_ref().names, book_caller(request.extensions()));
-        api.answer(Method::GetTracks, request.metadata(), "", |deadline| async move {
-            check_count("names", names.len(), READ_MAX)?;
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let lookup = api.node.campaigns().look_up_tracks(&names, deadline).await?;
-            let (mut tracks, mut unknown) = (BTreeMap::new(), Vec::new());
-            for name in names {
-                let mut found = lookup.named(name);
-                found.retain(|track| register::is_visible(&caller.owners, track.borrowed()));
-                unknown.extend(found.is_empty().then(|| name.to_owned()));
-                tracks.extend(found.into_iter().map(|track| (&track.id, track)));
-            }
-            let tracks = tracks.into_values().cloned().map(register::to_wire).collect();
-            Ok(v1::GetTracksResponse { tracks, unknown, has_register: lookup.has_register })
+        api.answer(Method::GetTracks, request.metadata(), "", |deadline| {
+            track::get(api.management(), names, caller, deadline)
         })
         .await
     }
@@ -88,7 +53,10 @@ impl v1::track_service_server::TrackService for TrackHandler {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         let caller = book_caller(&extensions);
         work_for(&request.owner, &caller);
-        api.answer(Method::ListTracks, &metadata, "", |deadline| list(api, request, caller, deadline)).await
+        api.answer(Method::ListTracks, &metadata, "", |deadline| {
+            track::list(api.management(), request, caller, deadline)
+        })
+        .await
     }
 
     async fn check_tracks(
@@ -96,116 +64,10 @@ impl v1::track_service_server::TrackService for TrackHandler {
         request: Request<v1::CheckTracksRequest>,
     ) -> Result<Response<v1::CheckTracksResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        let (v1::CheckTracksRequest { owner, track_ids, kept_track_ids: kept }, caller) =
-            (request, book_caller(&extensions));
-        api.answer(Method::CheckTracks, &metadata, "", |deadline| async move {
-            check_count("track_ids", track_ids.len(), READ_MAX)?;
-            let owner = owner::name(&owner)?;
-            check_owner("owner", &owner, &caller)?;
-            let admission = Admission::new(api, &caller);
-            let tracks = admission.tracks(&owner, &track_ids, &kept, deadline).await?;
-            let track_ids = tracks.resolve(&track_ids);
-            let violations = tracks.violations(&track_ids).into_iter();
-            let violations = violations.map(|one| v1::InvalidField { field: one.field, description: one.description });
-            let (violations, warnings) = (violations.collect(), Vec::from_iter(tracks.warning(&track_ids)));
-            Ok(v1::CheckTracksResponse { track_ids, warnings, violations })
+        let caller = book_caller(&extensions);
+        api.answer(Method::CheckTracks, &metadata, "", |deadline| {
+            track::check(api.management(), request, caller, deadline)
         })
         .await
     }
-}
-
-fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError> {
-    if count <= max {
-        return Ok(());
-    }
-    Err(ApiError::invalid(field, format!("must have at most {max} entries, but has {count}")))
-}
-
-async fn put(api: &Api, request: v1::PutTracksRequest, deadline: Instant) -> Result<v1::PutTracksResponse, ApiError> {
-    api.require_level(feature::REGISTER, "the tracks of a register")?;
-    check_count("tracks", request.tracks.len(), CHANGES_MAX)?;
-    let (mut response, mut indexes, mut changes) = (v1::PutTracksResponse::default(), Vec::new(), Vec::new());
-    for (index, update) in (0..).zip(request.tracks) {
-        checkpoint().await;
-        match register::change(update) {
-            Ok(change) => {
-                indexes.push(index);
-                changes.push(change);
-            }
-            Err(failure) => response.failures.push(TrackFailure { index, ..failure }),
-        }
-    }
-    let results = if request.dry_run {
-        foresee(api, &changes, deadline).await?
-    } else {
-        api.node.campaigns().change_tracks(changes, deadline).await?
-    };
-    for (index, result) in indexes.into_iter().zip(results) {
-        match result {
-            TrackResult::Created => response.created += 1,
-            TrackResult::Updated => response.updated += 1,
-            TrackResult::Unchanged => response.unchanged += 1,
-            TrackResult::Full => {
-                let description = format!("the register is full. It holds about {TRACKS_MAX} tracks");
-                response.failures.push(TrackFailure { index, field: String::new(), description });
-            }
-            TrackResult::Invalid | TrackResult::Removed | TrackResult::Unspecified => return Err(ApiError::Internal),
-        }
-    }
-    response.failures.sort_by_key(|failure| failure.index);
-    Ok(response)
-}
-
-/// The results that these changes would have in a register with room.
-async fn foresee(api: &Api, changes: &[TrackChange], deadline: Instant) -> Result<Vec<TrackResult>, ApiError> {
-    let ids: Vec<&str> = changes.iter().map(|change| change.id.as_str()).collect();
-    let lookup = api.node.campaigns().look_up_ids(&ids, deadline).await?;
-    let (mut changed, mut results) = (BTreeMap::new(), Vec::new());
-    for change in changes {
-        checkpoint().await;
-        let track = changed.entry(&change.id).or_insert_with(|| lookup.track(&change.id).map(Track::borrowed));
-        let after = change.applied_to(*track);
-        results.push(TrackResult::of(std::mem::replace(track, after), after));
-    }
-    Ok(results)
-}
-
-async fn list(
-    api: &Api,
-    v1::ListTracksRequest { page_size, page_token, owner, artist, eligible, search }: v1::ListTracksRequest,
-    caller: Caller,
-    deadline: Instant,
-) -> Result<v1::ListTracksResponse, ApiError> {
-    if page_size as usize > READ_MAX {
-        return Err(ApiError::invalid("page_size", format!("must be at most {READ_MAX}")));
-    }
-    for (field, text) in [("artist", &artist), ("search", &search), ("page_token", &page_token)] {
-        if text.len() > NAME_BYTES_MAX {
-            return Err(ApiError::invalid(field, format!("must have at most {NAME_BYTES_MAX} bytes")));
-        }
-    }
-    let is_bound = !caller.owners.is_empty();
-    let owners = if owner.is_empty() {
-        caller.owners
-    } else {
-        let owner = owner::name(&owner)?;
-        check_owner("owner", &owner, &caller).map(|()| vec![owner])?
-    };
-    let (filter, campaigns) = (TrackFilter { owners, artist, eligible, search }, api.node.campaigns());
-    let limit = if page_size == 0 { PAGE_SIZE_DEFAULT } else { page_size as usize };
-    let mut page = campaigns.list_tracks(&filter, &page_token, limit, deadline).await?;
-    // A short page may end at the id of another owner's track, which the token must not reveal.
-    while is_bound && let Some(after) = page.next.take() {
-        if let Some(last) = page.tracks.last() {
-            page.next = Some(last.id.clone());
-            break;
-        }
-        page = campaigns.list_tracks(&filter, &after, limit, deadline).await?;
-    }
-    Ok(v1::ListTracksResponse {
-        tracks: page.tracks.into_iter().map(register::to_wire).collect(),
-        next_page_token: page.next.unwrap_or_default(),
-        registered: if is_bound { 0 } else { page.registered },
-        capacity: TRACKS_MAX,
-    })
 }

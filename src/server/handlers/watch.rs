@@ -4,17 +4,15 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_campaign::proto;
-use andante_management::PacingView;
+use andante_management::{
+    PacingView,
+    requests::{campaign, error::ApiError, spec, validate},
+};
 use futures::{Stream, stream};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tonic::{Status, metadata::MetadataMap};
 
-use super::{
-    call::{self, Api},
-    campaign,
-    error::ApiError,
-    spec, validate,
-};
+use super::call::{self, Api};
 
 struct Watch {
     api: Arc<Api>,

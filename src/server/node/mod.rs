@@ -47,9 +47,9 @@ use andante_campaign::{proto, token::campaign_key};
 use andante_cluster::{
     ShardId,
     env::{Env, Rng},
-    host::{FatalReason, Host, Leadership, SettingError, Standing},
+    host::{FatalReason, Host, Leadership, Standing},
 };
-use andante_management::Campaigns;
+use andante_management::{Campaigns, Management};
 use andante_router::{Router, exchange::Exchange, topology::Topology};
 use async_recursion::async_recursion as boxed;
 use prost::Message;
@@ -103,7 +103,7 @@ pub struct Node {
     topology: Arc<Topology>,
     router: Arc<Router>,
     exchange: Arc<Exchange>,
-    campaigns: Arc<Campaigns>,
+    management: Arc<Management>,
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
     workload: Arc<Workload>,
@@ -207,7 +207,12 @@ impl Node {
 
     /// Reads and writes of campaigns.
     pub fn campaigns(&self) -> &Arc<Campaigns> {
-        &self.campaigns
+        &self.management.campaigns
+    }
+
+    /// Everything that manages campaigns: bookings, opt-ins, forecasts, reports and the feed.
+    pub fn management(&self) -> &Management {
+        &self.management
     }
 
     /// The router, which answers score requests and outcome reports.
@@ -249,18 +254,6 @@ impl Node {
         let replaced = keys::drop_all(&self.host, &*self.rng, self.now_ms(), deadline).await?;
         keys::use_now(&self.host, &self.router);
         Ok(replaced)
-    }
-
-    /// The key that hashes listeners for the feed and the decision log. It is created if there is none.
-    pub(crate) async fn listener_key(&self, deadline: Instant) -> Result<[u8; 32], SettingError> {
-        andante_base::listener_keys::current(&self.host, &*self.rng, deadline).await
-    }
-
-    /// A random number for an id that must not repeat.
-    pub(crate) fn random_id(&self) -> u64 {
-        let mut bytes = [0; 8];
-        self.rng.fill(&mut bytes);
-        u64::from_be_bytes(bytes)
     }
 
     /// Whether it can answer all requests: it is in the cluster, and every shard has a leader. An untrusted clock does
@@ -311,9 +304,7 @@ impl Node {
 
     /// A unique id for a write that this node makes on behalf of a caller.
     pub fn new_request_id(&self) -> String {
-        let mut bytes = [0; 16];
-        self.rng.fill(&mut bytes);
-        format!("{:032x}", u128::from_be_bytes(bytes))
+        self.management.new_request_id()
     }
 
     /// Node time, UTC milliseconds.

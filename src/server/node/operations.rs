@@ -177,14 +177,15 @@ impl Node {
             Subject::Campaign(name) => {
                 // The other half of the time is for the nodes' reports.
                 let half = deadline.saturating_duration_since(Instant::now()) / 2;
-                let pacing = match self.campaigns.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
-                    Ok(view) => match view?.explanation {
-                        nothing if nothing.is_empty() => "no reason for a delay is known".to_owned(),
-                        why => why,
-                    },
-                    // The explanation of its shard says more.
-                    Err(error) => format!("the campaign can't be read now: {error}"),
-                };
+                let pacing =
+                    match self.management.campaigns.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
+                        Ok(view) => match view?.explanation {
+                            nothing if nothing.is_empty() => "no reason for a delay is known".to_owned(),
+                            why => why,
+                        },
+                        // The explanation of its shard says more.
+                        Err(error) => format!("the campaign can't be read now: {error}"),
+                    };
                 (Some(pacing), self.host.shard_of(campaign_key(name)))
             }
             Subject::Shard(shard) => (None, ShardId(*shard)),

@@ -13,7 +13,7 @@ use andante_base::{
     work::{Job, Tenant, Workload},
 };
 use andante_cluster::{ShardId, peer::grpc_timeout};
-use andante_management::{Campaigns, Read, ShardParts};
+use andante_management::{Management, Read, ShardParts};
 use andante_router::{
     Router,
     exchange::Exchange,
@@ -35,7 +35,7 @@ pub(super) struct Parts {
     pub(super) topology: Weak<Topology>,
     pub(super) router: Weak<Router>,
     pub(super) exchange: Weak<Exchange>,
-    pub(super) campaigns: Weak<Campaigns>,
+    pub(super) management: Weak<Management>,
 }
 
 /// The service for other nodes. It answers UNAVAILABLE until `parts` is set.
@@ -95,11 +95,11 @@ impl RouterService for Handler {
         let answer = async {
             let timeout = grpc_timeout(&metadata).ok().flatten().unwrap_or(READ_TIMEOUT);
             let read = Read::from_wire(request).ok_or_else(|| Status::invalid_argument("read: missing"))?;
-            let (campaigns, job) =
-                (self.part(|parts| &parts.campaigns)?, Job::of_peer(self.workload.clone(), &metadata));
+            let (management, job) =
+                (self.part(|parts| &parts.management)?, Job::of_peer(self.workload.clone(), &metadata));
             let admitted = job.admit(read.pool(), Duration::ZERO).await;
             admitted.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
-            Ok::<_, Status>(job.run(pin!(campaigns.read_for_peer(&read, Instant::now() + timeout))).await)
+            Ok::<_, Status>(job.run(pin!(management.read_for_peer(&read, Instant::now() + timeout))).await)
         };
         traced(PeerCall::Read, &metadata, answer).await
     }
@@ -120,8 +120,9 @@ impl RouterService for Handler {
     ) -> Result<Response<Self::BackUpShardStream>, Status> {
         let v1::BackUpShardRequest { shard, summary_only } = *request.get_ref();
         let answer = async {
-            let campaigns = self.part(|parts| &parts.campaigns)?;
-            let parts = campaigns.back_up_here(ShardId(shard), summary_only, Instant::now() + READ_TIMEOUT).await;
+            let management = self.part(|parts| &parts.management)?;
+            let parts =
+                management.backups.back_up_here(ShardId(shard), summary_only, Instant::now() + READ_TIMEOUT).await;
             let parts = parts.map_err(|error| Status::unavailable(error.to_string()))?;
             let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
             let in_turns = stream::unfold((job, parts), |(job, mut parts)| async move {

@@ -25,7 +25,7 @@ use andante_campaign::{
     token::{campaign_key, track_key},
 };
 use andante_cluster::{ShardId, host::SettingError};
-use andante_management::{ReadError, WriteError};
+use andante_management::{ReadError, SCANS_AT_ONCE, WriteError};
 use andante_router::peer::v1::ShardSummary;
 use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
@@ -33,9 +33,6 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{Node, SettingsChangeError};
-
-/// Shards that are read at once. A node serves as many reads for backups.
-const SHARDS_AT_ONCE: usize = 4;
 
 /// A backup, as a restore needs to know it before the first campaign.
 #[derive(Debug, Clone)]
@@ -171,15 +168,17 @@ impl Node {
             return Ok(progress == Progress::Finished);
         }
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
-        self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
+        self.management.backups.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
         self.restore_settings(&backup.settings, deadline).await?;
         self.restore_blocks(&backup.blocked_tracks, deadline).await?;
         let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
         let lost = Some(lost).filter(|lost| lost.from_ms > 0 && level >= feature::JOURNAL);
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
         let shards = (0..self.info.shards).map(ShardId);
-        try_join_all(shards.map(|shard| self.campaigns.restore(shard, &backup.backup_id, begin.clone(), deadline)))
-            .await?;
+        try_join_all(
+            shards.map(|shard| self.management.backups.restore(shard, &backup.backup_id, begin.clone(), deadline)),
+        )
+        .await?;
         tracing::info!(incarnation, campaigns = backup.campaigns, "restore begun");
         Ok(false)
     }
@@ -252,7 +251,7 @@ impl Node {
             shards.entry(self.host.shard_of(track_key(&track.id))).or_default().tracks.push(track);
         }
         if !records.tracks.is_empty() {
-            self.campaigns.announce_register(deadline).await?;
+            self.management.register.announce_register(deadline).await?;
         }
         self.restore_records(backup_id, &records, deadline).await?;
         for batch in shards.values_mut() {
@@ -260,7 +259,8 @@ impl Node {
             // Rows with an older time would belong to days that an exporter has already marked as complete.
             batch.now_ms = if level >= feature::DESCRIPTIONS { self.now_ms() } else { 0 };
         }
-        let restore = |(shard, batch)| self.campaigns.restore(shard, backup_id, Step::Campaigns(batch), deadline);
+        let restore =
+            |(shard, batch)| self.management.backups.restore(shard, backup_id, Step::Campaigns(batch), deadline);
         try_join_all(shards.into_iter().map(restore)).await?;
         Ok(())
     }
@@ -276,7 +276,7 @@ impl Node {
         if settings.is_none() && blocks.is_empty() && owners.is_empty() && listener_keys.is_empty() {
             return Ok(());
         }
-        match self.campaigns.summary(ShardId(0), deadline).await?.restoration {
+        match self.management.backups.summary(ShardId(0), deadline).await?.restoration {
             Some(there) if there.backup_id == backup_id && there.finished => return Ok(()),
             Some(there) if there.backup_id == backup_id => {}
             _ => return Err(RestoreError::NotRestorable("the restore of this backup has not been started".into())),
@@ -300,7 +300,7 @@ impl Node {
     }
 
     async fn restore_blocks(&self, blocks: &[v1::BlockedTrack], deadline: Instant) -> Result<(), RestoreError> {
-        self.campaigns.blocked().block(blocks, deadline).await.map_err(|error| match error {
+        self.router.blocked.block(blocks, deadline).await.map_err(|error| match error {
             BlockError::Setting(error) => RestoreError::Directory(error),
             other => RestoreError::NotRestorable(other.to_string()),
         })
@@ -329,7 +329,7 @@ impl Node {
         }
         try_join_all((0..).map(ShardId).zip(shards).map(|(shard, ShardSummary { campaigns, digest, .. })| {
             let step = Step::Finish(RestoreFinish { campaigns, digest });
-            self.campaigns.restore(shard, backup_id, step, deadline)
+            self.management.backups.restore(shard, backup_id, step, deadline)
         }))
         .await?;
         tracing::info!(campaigns, %digest, "backup restored");
@@ -339,7 +339,7 @@ impl Node {
     /// Summaries of all shards, in the order of their ids.
     async fn summaries(&self, deadline: Instant) -> Result<Vec<ShardSummary>, ReadError> {
         let shards = stream::iter((0..self.info.shards).map(ShardId));
-        shards.map(|shard| self.campaigns.summary(shard, deadline)).buffered(SHARDS_AT_ONCE).try_collect().await
+        shards.map(|shard| self.management.backups.summary(shard, deadline)).buffered(SCANS_AT_ONCE).try_collect().await
     }
 }
 

@@ -20,7 +20,7 @@ use andante_cluster::{
     host::{Host, Leadership, Standing},
     storage::LogStats,
 };
-use andante_router::topology::Topology;
+use andante_router::{Router, topology::Topology};
 use andante_status::{self as status, Condition, Difference, Reports};
 use tokio::{
     task::JoinHandle,
@@ -52,6 +52,7 @@ const SYNCS_MIN: f64 = 3.0;
 pub(super) struct Sampled {
     pub(super) host: Arc<Host>,
     pub(super) topology: Arc<Topology>,
+    pub(super) router: Arc<Router>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) condition: OwnCondition,
@@ -82,7 +83,7 @@ pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 6] {
 }
 
 async fn sample(sampled: Arc<Sampled>) {
-    let Sampled { host, topology, clock, metrics, condition, client_port, access, .. } = &*sampled;
+    let Sampled { host, topology, router, clock, metrics, condition, client_port, access, .. } = &*sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
@@ -118,7 +119,7 @@ async fn sample(sampled: Arc<Sampled>) {
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
-            listener_costs: topology.listener_costs.sample(clock.monotonic_ms(), metrics),
+            listener_costs: router.listener_costs.sample(clock.monotonic_ms(), metrics),
         });
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
         for (task, restarts) in host.tasks().restarts() {
@@ -146,9 +147,9 @@ async fn sample(sampled: Arc<Sampled>) {
     }
 }
 
-async fn measure_tables(Sampled { topology, access, max_campaigns, metrics, .. }: &Sampled) {
+async fn measure_tables(Sampled { topology, router, access, max_campaigns, metrics, .. }: &Sampled) {
     loop {
-        for (table, share) in tables::fills(topology, access, *max_campaigns) {
+        for (table, share) in tables::fills(topology, router, access, *max_campaigns) {
             metrics.set_table_fill(table, share);
         }
         sleep(TABLES_EVERY).await;

@@ -23,7 +23,7 @@ use andante_cluster::{
     env::{Blocking, Env},
     host::{Host, StartError},
 };
-use andante_management::Campaigns;
+use andante_management::Management;
 use andante_router::{
     Router,
     counters::Counters,
@@ -93,22 +93,29 @@ impl Node {
 
         let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
         let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
-        let topology =
-            Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone(), counters);
+        let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
         verified_time::load(&topology, &*env.blocking, &config.data_dir).await;
         let keep_time = verified_time::keep_stored(clock.clone(), env.blocking.clone(), config.data_dir.clone());
         recorder.begin(&info).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
-        let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone(), workload.clone());
-        let router = Router::start(topology.clone(), keys, cluster_settings.clone(), &workload);
+        let router = Router::start(topology.clone(), counters, keys, cluster_settings.clone(), &workload);
+        let management = Management::new(
+            topology.clone(),
+            &router,
+            access.clone(),
+            settings.clone(),
+            cluster_settings.clone(),
+            workload.clone(),
+            env.rng.clone(),
+        );
         let exchange = Exchange::new(topology.clone(), settings.tick_ms);
         // From now on the node answers other nodes.
         peer_parts.get_or_init(|| Parts {
             topology: Arc::downgrade(&topology),
             router: Arc::downgrade(&router),
             exchange: Arc::downgrade(&exchange),
-            campaigns: Arc::downgrade(&campaigns),
+            management: Arc::downgrade(&management),
         });
         let mut tasks = start_peer_tasks(&topology, &exchange);
         tasks.extend([
@@ -123,7 +130,7 @@ impl Node {
             topology,
             router,
             exchange,
-            campaigns,
+            management,
             clock,
             metrics,
             workload,
@@ -157,14 +164,14 @@ impl Node {
         let tasks = self.host.tasks();
         self.tasks.extend([
             tasks.advisory("record_weeks", self.week_recorder.clone(), WeekRecorder::keep_written),
-            tasks.advisory("store_counts", self.topology.counters.clone(), Counters::keep_saved),
-            self.campaigns.enforce_register(),
-            tasks.advisory("attention", self.campaigns.clone(), Campaigns::watch_attention),
+            tasks.advisory("store_counts", self.router.counters.clone(), Counters::keep_saved),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
         ]);
+        self.tasks.extend(self.management.start_tasks());
         self.tasks.extend(sampler::start(Sampled {
             host: self.host.clone(),
             topology: self.topology.clone(),
+            router: self.router.clone(),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
             condition: self.condition.clone(),

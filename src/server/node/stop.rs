@@ -86,7 +86,7 @@ impl Node {
         self.week_recorder.stop().await;
         self.end_tasks();
         self.recorder.stop().await;
-        self.topology.counters.save().await;
+        self.router.counters.save().await;
         self.supervisor.stop(None);
         self.host.shutdown().await.context("the node did not stop cleanly")?;
         // Only on request, since it reads all campaigns.

@@ -8,11 +8,16 @@ use andante_campaign::{
     limits::{ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
 };
 use andante_cluster::directory::MAX_NODES;
-use andante_router::topology::Topology;
+use andante_router::{Router, topology::Topology};
 
 /// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
 /// on this node counts.
-pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 14] {
+pub(super) fn fills(
+    topology: &Topology,
+    router: &Router,
+    access: &Access,
+    max_campaigns: u64,
+) -> [(&'static str, f64); 14] {
     let (directory, now_ms) = (topology.host.directory().borrow().clone(), topology.clock.agreed_ms());
     let share = |count: usize, max: usize| count as f64 / max as f64;
     let fullest = |count: fn(&Book) -> usize, max| {
@@ -27,7 +32,7 @@ pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) ->
         ("blocked_tracks", blocked_tracks),
         ("campaigns", share(topology.catalog.campaigns(), max_campaigns as usize)),
         ("feed_readers", fullest(|book| book.backlog().readers.len(), FEED_READERS_MAX)),
-        ("forecast_rows", topology.counters.fill()),
+        ("forecast_rows", router.counters.fill()),
         ("nodes", share(directory.members().count(), MAX_NODES)),
         ("operator_tokens", operator_tokens),
         ("owner_blocks", owner_blocks),

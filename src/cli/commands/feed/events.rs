@@ -1,11 +1,7 @@
 //! Shows the events and the errors of the exporter and of a compaction.
 
 use andante_feed::{ExportError, ExportEvent, Gap};
-use andante_frontend::{
-    failure::{FAILED, Failure, REFUSED, UNAVAILABLE},
-    look::counted,
-    output::Output,
-};
+use andante_frontend::{failure::Failure, look::counted, output::Output};
 use serde_json::{Value, json};
 
 use super::{read, values};

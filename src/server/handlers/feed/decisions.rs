@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{self, WatchDecisionsResponse};
 use andante_campaign::limits::FEED_READERS_MAX;
+use andante_management::requests::{error::ApiError, feed::check_name};
 use andante_router::peer::v1::TakeDecisions;
 use futures::{Stream, future::join_all};
 use tokio::time::{Duration, Instant, sleep_until};
 use tonic::Status;
 
-use super::{Sender, check_name, spawn_stream};
-use crate::handlers::{call::Api, error::ApiError};
+use super::{Sender, spawn_stream};
+use crate::handlers::call::Api;
 
 /// The time between two polls of all nodes. Each poll fetches up to 1 MiB of records from each node.
 const POLL: Duration = Duration::from_millis(200);
@@ -25,8 +26,9 @@ pub(super) async fn start(
     if !(sample_share > 0.0 && sample_share <= 1.0) {
         return Err(ApiError::invalid("sample_share", format!("must be above 0 and at most 1, but is {sample_share}")));
     }
-    check_name(api, "reader", &reader)?;
-    let take = TakeDecisions { reader, sample_share, listener_key: api.node.listener_key(deadline).await?.to_vec() };
+    check_name(api.management(), "reader", &reader)?;
+    let take =
+        TakeDecisions { reader, sample_share, listener_key: api.management().listener_key(deadline).await?.to_vec() };
     let owned = Arc::clone(api);
     Ok(spawn_stream(api, |sender| watch(owned, take, sender)))
 }
@@ -38,7 +40,7 @@ async fn watch(api: Arc<Api>, take: TakeDecisions, sender: Sender<WatchDecisions
         let nodes: Vec<u64> = api.node.host().directory().borrow().members().map(|(node, _)| *node).collect();
         unreachable.retain(|node| nodes.contains(node));
         let calls: Vec<_> =
-            nodes.iter().map(|node| api.node.campaigns().decisions(*node, &take, begun + TIMEOUT)).collect();
+            nodes.iter().map(|node| api.node.management().feed.decisions(*node, &take, begun + TIMEOUT)).collect();
         let mut messages = Vec::from_iter(greeting.take());
         for (taken, node_id) in join_all(calls).await.into_iter().zip(nodes) {
             match taken {

@@ -3,9 +3,10 @@
 use andante_api::{LOOK_UP_LISTENERS_MAX, v1};
 use andante_base::{feature, listener_keys};
 use andante_campaign::token::{listener_hash, pseudonym};
+use andante_management::requests::error::ApiError;
 use tokio::time::Instant;
 
-use crate::handlers::{call::Api, error::ApiError, validate::LISTENER_BYTES_MAX};
+use crate::handlers::{call::Api, validate_scores::LISTENER_BYTES_MAX};
 
 pub(super) async fn look_up(
     api: &Api,
@@ -22,7 +23,7 @@ pub(super) async fn look_up(
     }
     api.require_level(feature::PRIVACY, "look-ups of listeners")?;
     // This node's copy of the directory may lack a key that was just created.
-    let current = api.node.listener_key(deadline).await?;
+    let current = api.management().listener_key(deadline).await?;
     let mut keys = listener_keys::all(&api.node.host().directory().borrow());
     keys.retain(|key| *key != current);
     keys.insert(0, current);

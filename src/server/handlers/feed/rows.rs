@@ -3,7 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1;
-use andante_management::{FeedShard, reader_id};
+use andante_management::{
+    FeedShard, SHARDS_AT_ONCE, reader_id,
+    requests::{
+        error::ApiError,
+        feed::{by_shard, check_name, check_shard, no_reader, wrong_cursor},
+    },
+};
 use andante_router::peer::v1::ReadFeed;
 use futures::{Stream, future::try_join_all};
 use prost::Message as _;
@@ -13,8 +19,8 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{SHARDS_AT_ONCE, Sender, by_shard, check_name, check_shard, no_reader, spawn_stream, wrong_cursor};
-use crate::handlers::{call::Api, codec::Encoded, error::ApiError};
+use super::{Sender, spawn_stream};
+use crate::handlers::{call::Api, codec::Encoded};
 
 /// The pause after a shard has had no further rows.
 const POLL: Duration = Duration::from_millis(250);
@@ -29,12 +35,12 @@ pub(super) async fn start(
     deadline: Instant,
 ) -> Result<impl Stream<Item = Result<Encoded, Status>> + Send + use<>, ApiError> {
     let v1::ReadFeedRequest { reader, cursors, follow, shards } = request;
-    check_name(api, "reader", &reader)?;
-    let cursors = by_shard(api, "cursors", &cursors)?;
-    shards.iter().try_for_each(|shard| check_shard(api, "shards", *shard))?;
+    check_name(api.management(), "reader", &reader)?;
+    let cursors = by_shard(api.management(), "cursors", &cursors)?;
+    shards.iter().try_for_each(|shard| check_shard(api.management(), "shards", *shard))?;
     let shards: BTreeSet<u32> =
         if shards.is_empty() { (0..api.node.info().shards).collect() } else { shards.into_iter().collect() };
-    let listener_key = api.node.listener_key(deadline).await?.to_vec();
+    let listener_key = api.management().listener_key(deadline).await?.to_vec();
     let owned = Arc::clone(api);
     Ok(spawn_stream(api, |sender| async move {
         let reading = Reading { api: owned, sender, follow, reads: Semaphore::new(SHARDS_AT_ONCE) };
@@ -88,7 +94,7 @@ impl Reading {
         let mut tries = 1;
         loop {
             let permit = self.reads.acquire().await;
-            match self.api.node.campaigns().feed(query, Instant::now() + READ_TIMEOUT).await {
+            match self.api.node.management().feed.feed(query, Instant::now() + READ_TIMEOUT).await {
                 Err(_) if tries < TRIES => tries += 1,
                 result => return Ok(result?),
             }

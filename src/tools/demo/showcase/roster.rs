@@ -1,7 +1,6 @@
 //! The labels, acts, tracks and campaigns of the showcase. All of them are invented.
 
 use andante_api::v1::CampaignSpec;
-use andante_campaign::goal::Goal;
 
 use super::{DAY_MS, HOUR_MS};
 

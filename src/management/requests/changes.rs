@@ -7,20 +7,23 @@ use andante_campaign::{
     proto::{self, Author, Caller, Change},
     version::Version,
 };
-use andante_management::Named;
+use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{call::Api, error::ApiError, mask, spec, validate};
+use super::{error::ApiError, mask, spec, validate};
+use crate::{Management, Named};
 
-pub(super) async fn list(
-    api: &Api,
+/// Reads the change log of a campaign.
+#[boxed]
+pub async fn list(
+    management: &Management,
     name: &str,
     caller: &Caller,
     deadline: Instant,
 ) -> Result<v1::ListCampaignChangesResponse, ApiError> {
     validate::name(name).map_err(ApiError::Invalid)?;
-    api.require_level(feature::HISTORY, "change logs")?;
-    let logs = api.node.campaigns().changes(name, caller, deadline).await?;
+    management.require_level(feature::HISTORY, "change logs")?;
+    let logs = management.reports.changes(name, caller, deadline).await?;
     let logs = logs.into_iter().map(|log| shown(log.campaign.unwrap_or_default(), log.changes, caller));
     let joined = logs.reduce(|mut all, later| {
         all.changes.extend(later.changes);
@@ -71,7 +74,7 @@ pub(super) fn check_not_deleted(base: Option<&BaseVersion>, named: &Named, calle
 /// # Errors
 /// [`ApiError::Conflict`] if both have changed the same setting.
 pub(super) async fn rebase(
-    api: &Api,
+    management: &Management,
     base: Option<&BaseVersion>,
     current: &proto::Campaign,
     new: &CampaignSpec,
@@ -81,11 +84,11 @@ pub(super) async fn rebase(
     let version = Version::parse(&base.etag).ok_or_else(|| ApiError::invalid("base.etag", "is not a valid etag"))?;
     let old = spec::to_wire(old);
     let is_stale = base.created_ms == current.created_ms && version.revision < current.revision;
-    if !is_stale || old == *new || api.node.router().feature_level() < feature::HISTORY {
+    if !is_stale || old == *new || management.shards.feature_level() < feature::HISTORY {
         return Ok(new.clone());
     }
     let log =
-        api.node.campaigns().changes(&old.name, &Caller::default(), deadline).await?.pop().unwrap_or_default().changes;
+        management.reports.changes(&old.name, &Caller::default(), deadline).await?.pop().unwrap_or_default().changes;
     let since = log.iter().filter(|change| (version.revision + 1..=current.revision).contains(&change.revision));
     let since: Vec<&Change> = since.collect();
     let is_complete = since.len() as u64 == current.revision - version.revision;

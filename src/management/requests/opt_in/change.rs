@@ -12,11 +12,8 @@ use andante_campaign::{
     proto::{Caller, Spec},
 };
 use andante_files::value::fold;
-use andante_management::{
-    WriteError,
-    selection::{self, Change, Plan, Room, Selection},
-};
 use andante_router::peer::v1::CarriersPart;
+use async_recursion::async_recursion as boxed;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -25,7 +22,11 @@ use super::{
     owner_of,
     request::{self, Resolved, Resolver},
 };
-use crate::handlers::{admission, blocked::read_directory, call::Api, error::ApiError};
+use crate::{
+    Management, WriteError,
+    requests::{admission, blocked::read_directory, error::ApiError},
+    selection::{self, Change, Plan, Room, Selection},
+};
 
 /// The attempts of one change. A raised fence, a round of writes and each interference take one.
 const ROUNDS_MAX: u32 = 12;
@@ -42,25 +43,28 @@ const RECORDED_ARTIST_BYTES: u64 = 20 << 10;
 /// The names that a warning lists.
 const NAMED_MAX: usize = 5;
 
-pub(super) async fn run(
-    api: &Api,
+/// Changes an owner's selection, or tells what that would do.
+#[boxed]
+pub async fn run(
+    management: &Management,
     caller: &Caller,
     asked: SelectionChange,
     tracks: Vec<OptInTrack>,
     deadline: Instant,
 ) -> Result<SelectionDifference, ApiError> {
-    let owner = &owner_of(api, &asked.owner, caller)?;
+    let owner = &owner_of(management, &asked.owner, caller)?;
     request::check(&asked, &tracks)?;
-    read_directory(api, deadline).await?;
-    let terms = terms_in_force(api, owner);
-    let resolved = Resolver { api, caller, owner, terms: terms.as_ref(), deadline }.resolve(&asked, &tracks).await?;
+    read_directory(management, deadline).await?;
+    let terms = terms_in_force(management, owner);
+    let resolved =
+        Resolver { management, caller, owner, terms: terms.as_ref(), deadline }.resolve(&asked, &tracks).await?;
     drop(tracks);
-    let job = Job { api, caller, owner, change: &resolved.change, etag: &asked.etag, deadline };
+    let job = Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, deadline };
     let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
     let mut difference = selection::difference(&before, &plan.after).await;
-    difference.before = Some(lists::summary(api, caller, &before).await);
-    difference.after = Some(lists::summary(api, caller, &plan.after).await);
-    difference.warnings = warnings(api, &resolved, &before, &plan).await;
+    difference.before = Some(lists::summary(management, caller, &before).await);
+    difference.after = Some(lists::summary(management, caller, &plan.after).await);
+    difference.warnings = warnings(management, &resolved, &before, &plan).await;
     if !asked.dry_run && !difference.is_unchanged {
         let by = caller.author.as_ref().map_or("", |author| &author.name);
         tracing::info!(owner, changed_tracks = difference.changed_count, by, "selection changed");
@@ -69,8 +73,8 @@ pub(super) async fn run(
 }
 
 /// Gives an owner's carriers its present terms, or those of all owners for an empty name.
-pub(in crate::handlers) async fn pass_on_terms(
-    api: &Api,
+pub(in crate::requests) async fn pass_on_terms(
+    management: &Management,
     owner: &str,
     caller: &Caller,
     deadline: Instant,
@@ -79,10 +83,10 @@ pub(in crate::handlers) async fn pass_on_terms(
     let take = |part: CarriersPart| {
         owners.lock().extend(part.carriers.into_iter().filter_map(|view| Some(view.campaign?.spec?.owner)));
     };
-    api.node.campaigns().for_each_part_of_carriers(owner, &take, deadline).await?;
+    management.carriers.for_each_part_of_carriers(owner, &take, deadline).await?;
     let change = &Change { action: SelectionAction::Add, ..Change::default() };
     for owner in &owners.into_inner() {
-        let job = Job { api, caller, owner, change, etag: "", deadline };
+        let job = Job { management, caller, owner, change, etag: "", deadline };
         if !job.plan(&job.room(0), false).await?.1.writes.is_empty() {
             job.make().await?;
         }
@@ -90,19 +94,19 @@ pub(in crate::handlers) async fn pass_on_terms(
     Ok(())
 }
 
-fn terms_in_force(api: &Api, owner: &str) -> Option<OwnerTerms> {
-    admission::terms_of(api, &admission::record(api, owner))
+fn terms_in_force(management: &Management, owner: &str) -> Option<OwnerTerms> {
+    admission::terms_of(management, &admission::record(management, owner))
 }
 
 /// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
-pub(super) fn max_tracks(api: &Api, caller: &Caller, owner: &str) -> u64 {
-    let terms = terms_in_force(api, owner).filter(|_| !caller.owners.is_empty());
+pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
+    let terms = terms_in_force(management, owner).filter(|_| !caller.owners.is_empty());
     terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
 }
 
 #[derive(Clone, Copy)]
 struct Job<'a> {
-    api: &'a Api,
+    management: &'a Management,
     caller: &'a Caller,
     owner: &'a str,
     change: &'a Change,
@@ -127,12 +131,13 @@ impl Job<'_> {
     }
 
     async fn rounds(&self, has_written: &mut bool) -> Result<(Selection, Plan), ApiError> {
-        let (campaigns, Self { owner, deadline, .. }) = (self.api.node.campaigns(), *self);
-        let (mut stamp, mut is_fenced, mut is_admitted) = (self.api.node.agreed_ms(), false, false);
+        let Self { management, owner, deadline, .. } = *self;
+        let (mut stamp, mut is_fenced, mut is_admitted) = (self.management.agreed_ms(), false, false);
         let (mut found, mut taken) = (None, BTreeSet::new());
         for _ in 0..ROUNDS_MAX {
             if !is_fenced {
-                (is_fenced, is_admitted) = (campaigns.fence_opt_in(owner, &mut stamp, deadline).await?, false);
+                (is_fenced, is_admitted) =
+                    (management.carriers.fence_opt_in(owner, &mut stamp, deadline).await?, false);
                 continue;
             }
             // Tracks that the first half has released must not be refused as new ones.
@@ -142,9 +147,10 @@ impl Job<'_> {
             let (found_first, writes) = (found.take().unwrap_or(before), std::mem::take(&mut plan.writes));
             is_admitted = true;
             *has_written |= !writes.is_empty();
-            let unwritten = campaigns.set_carriers(owner, order, writes, self.caller.author.as_ref(), deadline).await?;
+            let unwritten =
+                management.carriers.set_carriers(owner, order, writes, self.caller.author.as_ref(), deadline).await?;
             // New terms can have missed the carriers that were created meanwhile.
-            read_directory(self.api, deadline).await?;
+            read_directory(self.management, deadline).await?;
             let is_done = !unwritten.is_overtaken && !unwritten.is_stale && unwritten.taken.is_empty();
             if is_done && !plan.is_first_half && self.room(stamp).terms == room.terms {
                 return Ok((found_first, plan));
@@ -152,7 +158,7 @@ impl Job<'_> {
             found = Some(found_first);
             taken.extend(unwritten.taken);
             if unwritten.is_overtaken {
-                (is_fenced, stamp) = (false, self.api.node.agreed_ms().max(stamp + 1));
+                (is_fenced, stamp) = (false, self.management.agreed_ms().max(stamp + 1));
             }
         }
         let reason = "other changes of the selection kept interfering".to_owned();
@@ -161,8 +167,8 @@ impl Job<'_> {
 
     /// Reads the selection and plans the change.
     async fn plan(&self, room: &Room, admits: bool) -> Result<(Selection, Plan), ApiError> {
-        let node = &self.api.node;
-        let before = Box::pin(node.campaigns().selection(self.owner, node.agreed_ms(), self.deadline)).await?;
+        let management = self.management;
+        let before = Box::pin(management.carriers.selection(self.owner, management.agreed_ms(), self.deadline)).await?;
         if admits && !self.etag.is_empty() && before.etag(self.change.request_hash).await != self.etag {
             let why = "the selection has changed, or a new month has begun, since the difference was shown. Look at the \
                        difference again";
@@ -177,26 +183,26 @@ impl Job<'_> {
 
     /// What the owner's terms and the node's limits leave for the carriers.
     fn room(&self, stamp: u64) -> Room {
-        let (node, free) = (&self.api.node, CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() });
-        let mut spec = match terms_in_force(self.api, self.owner) {
+        let (management, free) = (self.management, CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() });
+        let mut spec = match terms_in_force(self.management, self.owner) {
             Some(terms) => terms::complete(&terms, &free, None),
             None => free,
         };
-        spec.late_window_ms.get_or_insert(node.cluster_settings().late_window_ms);
+        spec.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
         let terms: Spec = selection::terms_of(&wire_spec::to_book(&spec, 0));
-        let artists_max = max_tracks(self.api, self.caller, self.owner).min(ARTISTS_MAX);
-        let artists_max = artists_max.min(node.settings().max_campaigns / ARTISTS_PART) as usize;
+        let artists_max = max_tracks(self.management, self.caller, self.owner).min(ARTISTS_MAX);
+        let artists_max = artists_max.min(management.settings.max_campaigns / ARTISTS_PART) as usize;
         Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp }
     }
 
     /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
     fn admit(&self, before: &Selection, plan: &Plan, room: &Room) -> Result<(), ApiError> {
-        let (Self { api, caller, owner, .. }, widened) = (*self, plan.widened_months(before));
+        let (Self { management, caller, owner, .. }, widened) = (*self, plan.widened_months(before));
         let Some(count) = widened.into_iter().map(|month| plan.after.len(month)).max() else { return Ok(()) };
-        let max = max_tracks(api, caller, owner);
+        let max = max_tracks(management, caller, owner);
         let recorded_max =
             RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
-        let reason = if !caller.owners.is_empty() && api.node.campaigns().blocked().is_suspended(owner) {
+        let reason = if !caller.owners.is_empty() && management.blocked.is_suspended(owner) {
             format!("the owner {owner:?} is suspended, so it can only withdraw tracks. Ask the operator")
         } else if count > OPT_IN_TRACKS_MAX {
             format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but this one would have {count}")
@@ -205,7 +211,7 @@ impl Job<'_> {
                 "the terms of {owner:?} allow {max} opted-in tracks, but the selection would have {count}. Ask the \
                  operator to raise the term max-opt-in-tracks"
             )
-        } else if !lists::has_cost_limit(api) {
+        } else if !lists::has_cost_limit(management) {
             let remedy = "An operator sets one with `andante cluster settings --set listener_cost_limit=0.01`";
             return Err(ApiError::Impossible(format!("{NO_LIMIT}. {remedy}")));
         } else if before.recorded_bytes > recorded_max {
@@ -214,13 +220,13 @@ impl Job<'_> {
                 .to_owned()
         } else {
             let new = plan.after.carriers.len() - before.carriers.len();
-            return if new > 0 { Ok(api.node.campaigns().admit_new_campaigns(new)?) } else { Ok(()) };
+            return if new > 0 { Ok(management.campaigns.admit_new_campaigns(new)?) } else { Ok(()) };
         };
         Err(WriteError::Limited { reason }.into())
     }
 }
 
-async fn warnings(api: &Api, resolved: &Resolved, before: &Selection, plan: &Plan) -> Vec<String> {
+async fn warnings(management: &Management, resolved: &Resolved, before: &Selection, plan: &Plan) -> Vec<String> {
     let (mut warnings, change) = (resolved.warnings.clone(), &resolved.change);
     if change.action == SelectionAction::Remove {
         let (homes, mut unknown) = (before.homes().await, Vec::new());
@@ -249,7 +255,7 @@ async fn warnings(api: &Api, resolved: &Resolved, before: &Selection, plan: &Pla
     if plan.after.has_mixed_targets() {
         warnings.push("a change of the markets or surfaces was interrupted. Set them again".to_owned());
     }
-    let settings = api.node.cluster_settings();
+    let settings = management.cluster_settings();
     if settings.listener_cost_limit == 0.0 && !settings.surface_cost_limits.is_empty() {
         let surfaces = settings.surface_cost_limits.keys().cloned().collect::<Vec<_>>().join(", ");
         warnings.push(format!("opt-ins are promoted only on the surfaces with a limit on listener cost: {surfaces}"));

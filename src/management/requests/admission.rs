@@ -16,16 +16,15 @@ use andante_base::{
 };
 use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
 use andante_cluster::host::SettingError;
-use andante_management::WriteError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    call::Api,
     campaign::{check_owner, new_spec},
     error::ApiError,
     spec::to_wire,
 };
+use crate::{Management, WriteError};
 
 /// The attempts to reserve for one write. A count or a fence takes one each.
 const TRIES: u32 = 6;
@@ -33,7 +32,7 @@ const TRIES: u32 = 6;
 const RETRY_AFTER_MS: u64 = 200;
 
 pub(super) struct Admission<'a> {
-    api: &'a Api,
+    management: &'a Management,
     caller: &'a Caller,
     /// The owners that this call has counted. An import does not count again for each campaign that does not fit.
     counted: Mutex<BTreeSet<String>>,
@@ -79,13 +78,13 @@ fn unchecked(why: impl std::fmt::Display) -> WriteError {
 }
 
 impl<'a> Admission<'a> {
-    pub(super) fn new(api: &'a Api, caller: &'a Caller) -> Self {
-        Self { api, caller, counted: Mutex::default(), foreseen: Default::default() }
+    pub(super) fn new(management: &'a Management, caller: &'a Caller) -> Self {
+        Self { management, caller, counted: Mutex::default(), foreseen: Default::default() }
     }
 
     /// The terms that bind the caller for this owner.
     pub(super) fn terms(&self, owner: &str) -> Option<OwnerTerms> {
-        if self.caller.owners.is_empty() { None } else { terms_of(self.api, &record(self.api, owner)) }
+        if self.caller.owners.is_empty() { None } else { terms_of(self.management, &record(self.management, owner)) }
     }
 
     /// Brings the owner's name into its normal form, and fills in the defaults of the token and of the terms.
@@ -112,7 +111,7 @@ impl<'a> Admission<'a> {
     pub(super) fn new_spec(&self, given: &CampaignSpec, now_ms: u64) -> Result<Spec, ApiError> {
         let given = self.complete(given, None);
         check_owner("spec.owner", &given.owner, self.caller)?;
-        new_spec(&given, now_ms, self.api.node.cluster_settings().late_window_ms)
+        new_spec(&given, now_ms, self.management.cluster_settings().late_window_ms)
     }
 
     /// Like [`Admission::new_spec`], with ids in place of ISRCs. The caller must still check the tracks.
@@ -133,13 +132,13 @@ impl<'a> Admission<'a> {
         if self.caller.owners.iter().all(|owner| self.check_not_suspended(owner).is_ok()) {
             return Ok(());
         }
-        let found = self.api.node.campaigns().find(name, deadline).await?.seen_by(self.caller).campaign;
+        let found = self.management.campaigns.find(name, deadline).await?.seen_by(self.caller).campaign;
         let spec = found.as_ref().and_then(|view| view.campaign.spec.as_ref());
         spec.map_or(Ok(()), |spec| self.check_not_suspended(&spec.owner))
     }
 
     fn check_not_suspended(&self, owner: &str) -> Result<(), ApiError> {
-        if !self.api.node.campaigns().blocked().is_suspended(owner) {
+        if !self.management.blocked.is_suspended(owner) {
             return Ok(());
         }
         Err(WriteError::Limited { reason: format!("the owner {owner:?} is suspended. Ask the operator") }.into())
@@ -166,7 +165,7 @@ impl<'a> Admission<'a> {
     /// The booking of a write, if a credit limit or a quota applies to it.
     pub(super) fn booking<'b>(&self, old: Option<&'b Campaign>, new: &'b Spec) -> Option<Booking<'b>> {
         let booking = Booking { old, new, quota: self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns()) };
-        booking.is_limited(&record(self.api, &new.owner)).then_some(booking)
+        booking.is_limited(&record(self.management, &new.owner)).then_some(booking)
     }
 
     /// Reserves what a write books, and then makes the write with the stamp of that reservation.
@@ -177,14 +176,14 @@ impl<'a> Admission<'a> {
         write: impl Fn(Option<u64>) -> F,
     ) -> Result<T, WriteError> {
         let Some(booking) = booking else { return write(None).await };
-        let (node, owner) = (&self.api.node, &*owners::normal(&booking.new.owner));
-        let turn = timeout_at(deadline, self.api.bookings[owners::part_of(owner)].lock()).await;
+        let (management, owner) = (self.management, &*owners::normal(&booking.new.owner));
+        let turn = timeout_at(deadline, self.management.bookings[owners::part_of(owner)].lock()).await;
         let _turn = turn.map_err(|_| unchecked("too many other writes are waiting"))?;
         let mut was_fenced = false;
         for _ in 0..TRIES {
-            let now_ms = verified_ms(self.api, deadline).await?;
+            let now_ms = verified_ms(self.management, deadline).await?;
             let reserve = |record: &mut OwnerRecord| booking.reserve(record, now_ms).map_err(Unreserved::Short);
-            match Box::pin(owners::change(node.host(), owner, deadline, reserve)).await {
+            match Box::pin(owners::change(management.host(), owner, deadline, reserve)).await {
                 Ok(stamp) => match write(Some(stamp)).await {
                     Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) if was_fenced => {}
                     // A new stamp usually passes. Otherwise a count learns how high the fences are.
@@ -199,7 +198,7 @@ impl<'a> Admission<'a> {
                 Err(Unreserved::Short(_)) if !self.counted.lock().contains(owner) => {}
                 Err(error) => return Err(error.into()),
             }
-            Box::pin(recount(self.api, owner, deadline)).await?;
+            Box::pin(recount(self.management, owner, deadline)).await?;
             self.counted.lock().insert(owner.to_owned());
         }
         Err(unchecked("other writes kept interfering"))
@@ -208,11 +207,12 @@ impl<'a> Admission<'a> {
     /// Tells whether a booking would fit after those that this call has foreseen before. It changes nothing.
     pub(super) async fn foresee(&self, booking: Option<Booking<'_>>, deadline: Instant) -> Result<(), ApiError> {
         let Some(booking) = booking else { return Ok(()) };
-        let (record, now_ms) = (record(self.api, &booking.new.owner), verified_ms(self.api, deadline).await?);
+        let (record, now_ms) =
+            (record(self.management, &booking.new.owner), verified_ms(self.management, deadline).await?);
         let mut foreseen = self.foreseen.lock().await;
         let booked = match foreseen.get(&record.name) {
             Some(booked) => *booked,
-            None => Box::pin(usage(self.api, &record, deadline)).await?,
+            None => Box::pin(usage(self.management, &record, deadline)).await?,
         };
         let after = booking.add(&record, booked, booking.increase(now_ms, now_ms));
         foreseen.insert(record.name, *after.as_ref().unwrap_or(&booked));
@@ -221,35 +221,39 @@ impl<'a> Admission<'a> {
 }
 
 /// The time by which credit returns.
-async fn verified_ms(api: &Api, deadline: Instant) -> Result<u64, WriteError> {
-    let verified = timeout_at(deadline, api.node.clock().until_verified()).await;
+async fn verified_ms(management: &Management, deadline: Instant) -> Result<u64, WriteError> {
+    let verified = timeout_at(deadline, management.topology.clock.until_verified()).await;
     verified.map_err(|_| unchecked("this node is new, and no other node has told it the time yet"))
 }
 
 /// An owner's record as this node knows it.
-pub(super) fn record(api: &Api, owner: &str) -> OwnerRecord {
-    owners::record(&api.node.host().directory().borrow(), owner)
+pub fn record(management: &Management, owner: &str) -> OwnerRecord {
+    owners::record(&management.host().directory().borrow(), owner)
 }
 
 /// The terms in force for an owner.
-pub(super) fn terms_of(api: &Api, owner: &OwnerRecord) -> Option<OwnerTerms> {
-    terms::in_force(owner.own_terms(), record(api, DEFAULTS).own_terms(), api.node.cluster_settings().late_window_ms)
+pub fn terms_of(management: &Management, owner: &OwnerRecord) -> Option<OwnerTerms> {
+    terms::in_force(
+        owner.own_terms(),
+        record(management, DEFAULTS).own_terms(),
+        management.cluster_settings().late_window_ms,
+    )
 }
 
 /// What an owner has booked in the shards, without the writes that are under way.
-pub(super) async fn usage(api: &Api, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
-    let count = OwnerCount { at_ms: verified_ms(api, deadline).await?, ..OwnerCount::default() };
-    Ok(api.node.campaigns().count(record, count, deadline).await?.0.usage())
+pub(super) async fn usage(management: &Management, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
+    let count = OwnerCount { at_ms: verified_ms(management, deadline).await?, ..OwnerCount::default() };
+    Ok(management.count(record, count, deadline).await?.0.usage())
 }
 
 /// Counts what an owner has booked, and returns the rest of its reservations.
-pub(super) async fn recount(api: &Api, owner: &str, deadline: Instant) -> Result<(), WriteError> {
-    let (host, campaigns) = (api.node.host(), api.node.campaigns());
-    let now_ms = verified_ms(api, deadline).await?;
+pub(super) async fn recount(management: &Management, owner: &str, deadline: Instant) -> Result<(), WriteError> {
+    let host = management.host();
+    let now_ms = verified_ms(management, deadline).await?;
     let begin = |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(now_ms), record.clone()));
     let (count, record) = owners::change(host, owner, deadline, begin).await?;
-    let shard_fence = campaigns.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
-    let (count, spellings) = campaigns.count(&record, count, deadline).await.map_err(unchecked)?;
+    let shard_fence = management.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
+    let (count, spellings) = management.count(&record, count, deadline).await.map_err(unchecked)?;
     let finish = |record: &mut OwnerRecord| {
         record.finish_count(count, shard_fence);
         spellings.iter().for_each(|spelling| record.add_spelling(spelling));

@@ -13,12 +13,15 @@ use andante_campaign::{
     spec::{is_text, wrong_market, wrong_surface, wrong_track},
 };
 use andante_files::value::{self, clean, fold};
-use andante_management::selection::Change;
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::handlers::{call::Api, error::ApiError, validate::Violations};
+use crate::{
+    Management,
+    requests::{error::ApiError, validate::Violations},
+    selection::Change,
+};
 
 /// The artists that a change can name.
 const ARTISTS_MAX: usize = 1_000;
@@ -72,7 +75,7 @@ pub(super) fn check(asked: &SelectionChange, tracks: &[OptInTrack]) -> Result<()
 
 /// Finds the tracks of a valid change.
 pub(super) struct Resolver<'a> {
-    pub(super) api: &'a Api,
+    pub(super) management: &'a Management,
     pub(super) caller: &'a Caller,
     pub(super) owner: &'a str,
     /// The owner's terms in force.
@@ -102,7 +105,7 @@ impl Resolver<'_> {
         }
         let lookup = match names.is_empty() {
             true => Lookup::default(),
-            false => self.api.node.campaigns().look_up_tracks(&names, self.deadline).await?,
+            false => self.management.register.look_up_tracks(&names, self.deadline).await?,
         };
         let mut is_unclear = false;
         for (index, entry) in (0..).zip(tracks) {
@@ -184,7 +187,7 @@ impl Resolver<'_> {
         };
         let mut next = Some(String::new());
         while let Some(after) = next {
-            let page = self.api.node.campaigns().list_tracks(&filter, &after, 8 * READ_MAX, self.deadline).await?;
+            let page = self.management.register.list_tracks(&filter, &after, 8 * READ_MAX, self.deadline).await?;
             for Track { id, artist, .. } in page.tracks {
                 checkpoint().await;
                 let folded = fold(&artist);

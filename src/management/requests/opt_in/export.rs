@@ -12,6 +12,7 @@ use andante_campaign::{
     proto::{Caller, OptInTargets},
 };
 use andante_router::peer::v1::{CarrierView, ReadCarriers};
+use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ use super::{
     lists::{PAGE_BYTES, wrong_token},
     owner_of,
 };
-use crate::handlers::{call::Api, error::ApiError};
+use crate::{Management, requests::error::ApiError};
 
 /// The parts of shards that one page reads at most.
 const PAGE_PARTS: usize = 64;
@@ -50,21 +51,22 @@ impl Position {
     }
 }
 
-pub(super) async fn page(
-    api: &Api,
+/// Reads a page of the export.
+#[boxed]
+pub async fn page(
+    management: &Management,
     asked: &v1::ExportOptInsRequest,
     caller: &Caller,
     deadline: Instant,
 ) -> Result<v1::ExportOptInsResponse, ApiError> {
-    api.require_level(feature::OPT_INS, "opt-ins")?;
-    let campaigns = api.node.campaigns();
+    management.require_level(feature::OPT_INS, "opt-ins")?;
     let owner = match &*asked.owner {
         // A token that is bound to several owners reads all carriers, and gets the records of its own.
-        "" => owner_of(api, "", caller).unwrap_or_default(),
-        given => owner_of(api, given, caller)?,
+        "" => owner_of(management, "", caller).unwrap_or_default(),
+        given => owner_of(management, given, caller)?,
     };
     let mut at = match &*asked.page_token {
-        "" => Position { now_ms: api.node.agreed_ms(), shard: 0, after: Default::default(), skipped: 0 },
+        "" => Position { now_ms: management.agreed_ms(), shard: 0, after: Default::default(), skipped: 0 },
         token => Position::parse(token).ok_or_else(wrong_token)?,
     };
     let days =
@@ -81,14 +83,15 @@ pub(super) async fn page(
         ..Default::default()
     };
     // The register can add a title and an artist to each record.
-    let (added_bytes, mut bytes) = (if campaigns.may_have_register() { 2 * NAME_BYTES_MAX } else { 0 } + 32, 0);
+    let (added_bytes, mut bytes) =
+        (if management.register.may_have_register() { 2 * NAME_BYTES_MAX } else { 0 } + 32, 0);
     'page: for _ in 0..PAGE_PARTS {
-        if at.shard >= campaigns.shard_count() {
+        if at.shard >= management.shards.shard_count() {
             break;
         }
         let ((after, after_incarnation), logs_at_ms) = (at.after.clone(), Some(at.now_ms));
         let query = ReadCarriers { shard: at.shard, owner: owner.clone(), after, after_incarnation, logs_at_ms };
-        let part = campaigns.carriers(&query, deadline).await?;
+        let part = management.carriers.carriers(&query, deadline).await?;
         page.may_be_incomplete |= part.lost.iter().any(|lost| lost.from_ms < page.until_ms && from_ms < lost.until_ms);
         for CarrierView { campaign, log, .. } in part.carriers {
             checkpoint().await;
@@ -124,12 +127,12 @@ pub(super) async fn page(
             None => (at.shard, at.after) = (at.shard + 1, Default::default()),
         }
     }
-    if at.shard < campaigns.shard_count() {
+    if at.shard < management.shards.shard_count() {
         page.next_page_token = at.token();
     }
     // A royalty system needs the ISRCs, so the page fails if the register does not answer.
     let ids: Vec<&str> = page.records.iter().map(|record| record.track_id.as_str()).collect();
-    let lookup = campaigns.look_up_ids(&ids, deadline).await?;
+    let lookup = management.register.look_up_ids(&ids, deadline).await?;
     for record in &mut page.records {
         checkpoint().await;
         let known =

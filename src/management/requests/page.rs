@@ -5,11 +5,11 @@ use andante_campaign::{
     limits::{NAME_BYTES_MAX, TIME_MAX_MS},
     spec::is_name,
 };
-use andante_management::Position;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::ApiError;
+use crate::Position;
 
 /// The first byte of a token of a list by name. The filter's hash and the last name follow.
 const BY_NAME: u8 = 1;

@@ -6,17 +6,17 @@ use andante_api::{
 };
 use andante_base::{calendar, feature, owners, rpc::Pool, work::checkpoint};
 use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
-use andante_management::ReportError;
 use andante_router::peer::v1::{Days, ReadReport};
+use async_recursion::async_recursion as boxed;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    call::Api,
     error::ApiError,
     validate::{self, Violations},
 };
+use crate::{Management, ReportError};
 
 /// The rows of one message. Encoding them takes about as long as one piece of bulk work may.
 const MESSAGE_ROWS: usize = 250;
@@ -25,19 +25,21 @@ const WEEKS_OFFERED: u32 = 6;
 
 /// The pool of a report about this campaign, or about many if the name is empty. One campaign has about a thousand rows
 /// at most.
-pub(super) fn pool(campaign: &str) -> Pool {
+pub fn pool(campaign: &str) -> Pool {
     if campaign.is_empty() { Pool::Reports } else { Pool::Queries }
 }
 
-pub(super) async fn run(
-    api: &Api,
+/// Reads a report.
+#[boxed]
+pub async fn run(
+    management: &Management,
     request: &v1::GetReportRequest,
     caller: &Caller,
     deadline: Instant,
 ) -> Result<impl Stream<Item = Result<v1::GetReportResponse, Status>> + Send + use<>, ApiError> {
-    let now_ms = api.node.agreed_ms();
+    let now_ms = management.agreed_ms();
     let query = query(request, caller, now_ms)?;
-    api.require_level(feature::HISTORY, "reports")?;
+    management.require_level(feature::HISTORY, "reports")?;
     for (is_used, what) in [
         (query.audience, "audience figures"),
         (!query.label.is_empty(), "reports by label"),
@@ -45,13 +47,13 @@ pub(super) async fn run(
         (query.detail == i32::from(ReportDimension::Track) && query.days.is_some(), "reports by track for a period"),
     ] {
         if is_used {
-            api.require_level(feature::AUDIENCES, what)?;
+            management.require_level(feature::AUDIENCES, what)?;
         }
     }
     let days = query.days;
-    let report = api.node.campaigns().report(query, deadline).await?;
+    let report = management.reports.report(query, deadline).await?;
     let mut summary = report.summary.unwrap_or_default();
-    summary.currency = api.node.cluster_settings().currency.into();
+    summary.currency = management.cluster_settings().currency.into();
     let total = summary.total.unwrap_or_default();
     let due_micros = i64::try_from(i128::from(total.spent_micros) - i128::from(total.credited_micros)).ok();
     summary.currency_decimals = minor_unit::decimals(&summary.currency);

@@ -11,26 +11,29 @@ use andante_campaign::{
     proto::Caller,
     spec::{is_text, wrong_track},
 };
-use andante_management::ReadError;
+use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{call::Api, campaign::check_owner, error::ApiError, owner};
+use super::{campaign::check_owner, error::ApiError, owner};
+use crate::{Management, ReadError};
 
 /// Clients may retry after this time if the directory has no leader.
 const RETRY_AFTER_MS: u64 = 200;
 /// The most blocks that an owner's tokens can make, so that one owner cannot use up the room of all.
 const OWNER_BLOCKS_MAX: usize = 200;
 
-pub(super) async fn block(
-    api: &Api,
+/// Blocks a track for all owners or for one.
+#[boxed]
+pub async fn block(
+    management: &Management,
     v1::BlockTrackRequest { track_id, reason, owner }: v1::BlockTrackRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::BlockTrackResponse, ApiError> {
-    let owners = check(api, &track_id, &owner, &caller)?;
+    let owners = check(management, &track_id, &owner, &caller)?;
     check_reason("reason", &reason)?;
     if !caller.owners.is_empty() {
-        let others: Vec<BlockedTrack> = owner_blocks_of(&api.node.host().directory().borrow().clone()).collect();
+        let others: Vec<BlockedTrack> = owner_blocks_of(&management.host().directory().borrow().clone()).collect();
         let count =
             |owner: &String| others.iter().filter(|one| one.owner == *owner && one.track_id != track_id).count();
         if let Some(owner) = owners.iter().find(|owner| count(owner) >= OWNER_BLOCKS_MAX) {
@@ -39,24 +42,26 @@ pub(super) async fn block(
         }
     }
     let author = caller.author.unwrap_or_default().name;
-    let track = BlockedTrack { track_id, reason, author, blocked_ms: api.node.agreed_ms(), owner };
+    let track = BlockedTrack { track_id, reason, author, blocked_ms: management.agreed_ms(), owner };
     let blocks: Vec<_> = owners.iter().map(|owner| BlockedTrack { owner: owner.clone(), ..track.clone() }).collect();
-    api.node.campaigns().blocked().block(&blocks, deadline).await.map_err(|error| refusal(error, &track.track_id))?;
+    management.blocked.block(&blocks, deadline).await.map_err(|error| refusal(error, &track.track_id))?;
     tracing::info!(track = track.track_id, ?owners, reason = track.reason, by = track.author, "track blocked");
     Ok(v1::BlockTrackResponse { track: blocks.into_iter().next() })
 }
 
-pub(super) async fn unblock(
-    api: &Api,
+/// Removes the block of a track.
+#[boxed]
+pub async fn unblock(
+    management: &Management,
     v1::UnblockTrackRequest { track_id, owner }: v1::UnblockTrackRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::UnblockTrackResponse, ApiError> {
-    let owners = check(api, &track_id, &owner, &caller)?;
-    read_directory(api, deadline).await?;
+    let owners = check(management, &track_id, &owner, &caller)?;
+    read_directory(management, deadline).await?;
     let mut first = None;
     for owner in &owners {
-        match api.node.campaigns().blocked().unblock(owner, &track_id, deadline).await {
+        match management.blocked.unblock(owner, &track_id, deadline).await {
             Ok(track) => first = first.or(Some(track)),
             Err(BlockError::NotBlocked) => {}
             Err(error) => return Err(refusal(error, &track_id)),
@@ -67,14 +72,16 @@ pub(super) async fn unblock(
     Ok(v1::UnblockTrackResponse { track: Some(track) })
 }
 
-pub(super) async fn list(
-    api: &Api,
+/// Lists the blocks that the caller may see.
+#[boxed]
+pub async fn list(
+    management: &Management,
     request: v1::ListBlockedTracksRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::ListBlockedTracksResponse, ApiError> {
-    read_directory(api, deadline).await?;
-    let mut tracks = blocked_tracks_of(&api.node.host().directory().borrow().clone());
+    read_directory(management, deadline).await?;
+    let mut tracks = blocked_tracks_of(&management.host().directory().borrow().clone());
     if caller.owners.is_empty() {
         tracks.retain(|track| request.with_owners || track.owner.is_empty());
     } else {
@@ -84,9 +91,9 @@ pub(super) async fn list(
 }
 
 /// Brings this node's copy of the directory up to date.
-pub(super) async fn read_directory(api: &Api, deadline: Instant) -> Result<(), ApiError> {
+pub(super) async fn read_directory(management: &Management, deadline: Instant) -> Result<(), ApiError> {
     let unavailable = |reason| ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS };
-    Ok(api.node.host().read_directory(deadline).await.map_err(|error| unavailable(error.to_string()))?)
+    Ok(management.host().read_directory(deadline).await.map_err(|error| unavailable(error.to_string()))?)
 }
 
 /// Checks a required text of a person, such as a reason.
@@ -98,14 +105,14 @@ pub(super) fn check_reason(field: &str, text: &str) -> Result<(), ApiError> {
 }
 
 /// Checks a request, and returns the owners that it concerns. An empty name stands for all campaigns.
-fn check(api: &Api, track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
+fn check(management: &Management, track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
     if let Some(why) = wrong_track(track_id) {
         return Err(ApiError::invalid("track_id", why));
     }
     if owner.is_empty() && caller.owners.is_empty() {
-        return api.require_level(feature::LABEL_ACCESS, "blocked tracks").map(|()| [String::new()].into());
+        return management.require_level(feature::LABEL_ACCESS, "blocked tracks").map(|()| [String::new()].into());
     }
-    api.require_level(feature::OWNER_TERMS, "the blocks of single owners")?;
+    management.require_level(feature::OWNER_TERMS, "the blocks of single owners")?;
     if owner.is_empty() {
         let names = caller.owners.iter().map(|owner| owners::normal(owner).into_owned());
         return Ok(names.filter(|name| !name.is_empty()).collect());

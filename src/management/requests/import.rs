@@ -1,10 +1,7 @@
 //! `ImportCampaigns`: creates and changes many campaigns concurrently. Repeating it is safe. `CheckImport` tells what
 //! that would do.
 
-use std::{
-    collections::HashMap,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::collections::HashMap;
 
 use andante_api::{
     reason,
@@ -22,26 +19,25 @@ use andante_campaign::{
     spec::{is_name, validate_update},
     version::Version,
 };
-use andante_management::{CampaignView, Named, ReadError, WriteError};
+use async_recursion::async_recursion as boxed;
 use futures::{
-    Stream, StreamExt as _,
+    StreamExt as _,
     stream::{self, BoxStream},
 };
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
-use tonic::{Status, Streaming};
+use tonic::Status;
 use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     admission::Admission,
-    auth::Credential,
-    call::Api,
     campaign::new_spec,
     changes,
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
 };
+use crate::{CampaignView, Management, Named, ReadError, WriteError};
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
 const TOGETHER: usize = 512;
@@ -94,7 +90,7 @@ impl Imported {
 
 /// What applies to all records of an import.
 struct Job<'a> {
-    api: &'a Api,
+    management: &'a Management,
     caller: &'a Caller,
     admission: Admission<'a>,
     /// Whether the import changes anything. Otherwise it is only checked.
@@ -103,8 +99,8 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(api: &'a Api, caller: &'a Caller, writes: bool, deadline: Instant) -> Self {
-        Self { api, caller, admission: Admission::new(api, caller), writes, deadline }
+    fn new(management: &'a Management, caller: &'a Caller, writes: bool, deadline: Instant) -> Self {
+        Self { management, caller, admission: Admission::new(management, caller), writes, deadline }
     }
 }
 
@@ -117,39 +113,22 @@ enum Earlier {
     Other,
 }
 
-pub(super) async fn run(
-    api: &Api,
-    requests: Streaming<v1::ImportCampaignsRequest>,
-    credential: Credential,
+/// Imports the records of a stream.
+#[boxed]
+pub async fn run<'a>(
+    management: &'a Management,
+    requests: BoxStream<'a, Result<v1::ImportCampaignsRequest, Status>>,
     mut caller: Caller,
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     caller.author.get_or_insert_default().imports = true;
-    let (call, has_stalled) = (work::Job::current().ok_or(ApiError::Internal)?, AtomicBool::new(false));
-    let requests = until_stalled(&call, credential.clone().guard(requests), &has_stalled);
-    let answer = answer(&Job::new(api, &caller, true, deadline), requests).await;
-    if has_stalled.into_inner() {
-        return Err(ApiError::Stalled { writes: true });
-    }
-    // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
-    answer.map_err(|error| credential.check().err().unwrap_or(error))
+    answer(&Job::new(management, &caller, true, deadline), requests).await
 }
 
-/// The same stream, which ends early if it stalls.
-fn until_stalled<'a, T: Send + 'a>(
-    call: &'a work::Job,
-    requests: BoxStream<'a, T>,
-    has_stalled: &'a AtomicBool,
-) -> BoxStream<'a, T> {
-    Box::pin(stream::unfold(requests, move |mut requests| async move {
-        let next = call.unless_stalled(requests.next()).await;
-        has_stalled.store(next.is_err(), Ordering::Relaxed);
-        Some((next.ok()??, requests))
-    }))
-}
-
-pub(super) async fn check(
-    api: &Api,
+/// Tells what an import would do, and changes nothing.
+#[boxed]
+pub async fn check(
+    management: &Management,
     request: v1::CheckImportRequest,
     caller: Caller,
     deadline: Instant,
@@ -161,15 +140,18 @@ pub(super) async fn check(
             format!("must have at most {CHECKED_MAX} entries, but has {count}"),
         ));
     }
-    let result =
-        answer(&Job::new(api, &caller, false, deadline), stream::iter(request.campaigns.into_iter().map(Ok))).await?;
+    let result = answer(
+        &Job::new(management, &caller, false, deadline),
+        stream::iter(request.campaigns.into_iter().map(Ok)).boxed(),
+    )
+    .await?;
     Ok(v1::CheckImportResponse { result: Some(result) })
 }
 
 /// Imports all records, or tells what that would do.
 async fn answer(
     job: &Job<'_>,
-    requests: impl Stream<Item = Result<v1::ImportCampaignsRequest, Status>> + Unpin,
+    requests: BoxStream<'_, Result<v1::ImportCampaignsRequest, Status>>,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     let mut response = v1::ImportCampaignsResponse::default();
     let mut records = HashMap::new();
@@ -216,12 +198,12 @@ async fn import_part(
     job: &Job<'_>,
     part: Vec<Result<Record, Status>>,
 ) -> (Vec<(u64, String, Imported)>, Result<(), Status>) {
-    let Job { api, writes, deadline, .. } = *job;
+    let Job { management, writes, deadline, .. } = *job;
     let mut ended = Ok(());
     let records = part.into_iter().map_while(|record| record.map_err(|status| ended = Err(status)).ok());
     let records: Vec<Record> = records.collect();
     let names: Vec<&str> = records.iter().map(Record::name).collect();
-    let there = api.node.campaigns().find_all(&names, deadline.min(Instant::now() + try_for(api))).await;
+    let there = management.campaigns.find_all(&names, deadline.min(Instant::now() + try_for(management))).await;
     let mut created = if writes { create(job, &records, &there).await } else { HashMap::new() };
     let imported = stream::iter(records.into_iter().zip(there).enumerate()).map(|(position, (record, there))| {
         let created = created.remove(&position);
@@ -240,10 +222,10 @@ async fn import_part(
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
 /// else created meanwhile have none, and neither have those that need a reservation or name a track by its ISRC.
 async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
-    let Job { api, caller, ref admission, deadline, .. } = *job;
-    let now_ms = api.node.agreed_ms();
+    let Job { management, caller, ref admission, deadline, .. } = *job;
+    let now_ms = management.agreed_ms();
     // Each campaign remembers its own requests: one id serves all.
-    let request_id = api.node.new_request_id();
+    let request_id = management.new_request_id();
     let mut new = Vec::new();
     for (position, (record, there)) in records.iter().zip(there).enumerate() {
         checkpoint().await;
@@ -258,7 +240,8 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         }
     }
     let specs: Vec<&proto::Spec> = new.iter().map(|(_, spec)| spec).collect();
-    let Ok(tracks) = Box::pin(admission.tracks_of_many(&specs, deadline.min(Instant::now() + try_for(api)))).await
+    let Ok(tracks) =
+        Box::pin(admission.tracks_of_many(&specs, deadline.min(Instant::now() + try_for(management)))).await
     else {
         return HashMap::new();
     };
@@ -273,8 +256,8 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
     }
     let mut results = HashMap::new();
     for tries in 1.. {
-        let until = deadline.min(Instant::now() + try_for(api));
-        let created = api.node.campaigns().create_many(&campaigns, Some(caller), until).await;
+        let until = deadline.min(Instant::now() + try_for(management));
+        let created = management.campaigns.create_many(&campaigns, Some(caller), until).await;
         let may_repeat = tries < TRIES && Instant::now() < deadline;
         let mut wait_ms = 0;
         let mut again = (Vec::new(), Vec::new());
@@ -303,8 +286,8 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
 }
 
 /// The time that one try of a read or write may take.
-fn try_for(api: &Api) -> Duration {
-    Duration::from_millis(api.node.settings().report_deadline_ms)
+fn try_for(management: &Management) -> Duration {
+    Duration::from_millis(management.settings.report_deadline_ms)
 }
 
 /// Remembers a record by the hash of its campaign's name; returns what an earlier one says.
@@ -385,18 +368,17 @@ async fn try_import(
     request: &v1::ImportCampaignsRequest,
     there: Option<Named>,
 ) -> Result<Option<Imported>, ApiError> {
-    let Job { api, caller, ref admission, writes, deadline } = *job;
+    let Job { management, caller, ref admission, writes, deadline } = *job;
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
-    let campaigns = api.node.campaigns();
-    let now_ms = api.node.agreed_ms();
-    let try_for = try_for(api);
+    let now_ms = management.agreed_ms();
+    let try_for = try_for(management);
     let unset = v1::CampaignSpec::default();
     let wire = request.spec.as_ref().unwrap_or(&unset);
     // The same id in all tries: a write whose outcome is unknown can be repeated.
-    let request_id = &api.node.new_request_id();
+    let request_id = &management.new_request_id();
 
     // Existing campaigns come first: their flight may be over, which the checks of new settings refuse.
-    let read = |until| campaigns.find(&wire.name, until);
+    let read = |until| management.campaigns.find(&wire.name, until);
     let there = match there {
         Some(there) => there,
         None => repeat(read, |error| Some(wait_to_read_ms(error)), try_for, deadline).await?,
@@ -416,7 +398,8 @@ async fn try_import(
         let create = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
             let asked = Asked { id: request_id, content: None, caller: Some(&caller) };
-            repeat(|until| campaigns.create(asked, spec.clone(), until), wait_to_write_ms, try_for, deadline).await
+            repeat(|until| management.campaigns.create(asked, spec.clone(), until), wait_to_write_ms, try_for, deadline)
+                .await
         };
         return match admission.book(booking, deadline, create).await {
             Ok(_) => Ok(Some(created)),
@@ -445,7 +428,8 @@ async fn try_import(
     let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline.min(Instant::now() + try_for))).await?;
     let mut given = tracks.resolved(given);
     given.track_ids.sort_unstable();
-    let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
+    let merged =
+        Box::pin(changes::rebase(management, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
     let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
     let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
         Compared::Same => return Ok(result(Imported::Unchanged)),
@@ -461,7 +445,13 @@ async fn try_import(
         let update = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
             let asked = Asked { id: request_id, content: None, caller: Some(&caller) };
-            repeat(|until| campaigns.update(asked, new.clone(), from, until), wait_to_write_ms, try_for, deadline).await
+            repeat(
+                |until| management.campaigns.update(asked, new.clone(), from, until),
+                wait_to_write_ms,
+                try_for,
+                deadline,
+            )
+            .await
         };
         match admission.book(booking, deadline, update).await {
             Ok(_) => {}
@@ -480,10 +470,10 @@ async fn try_import(
 /// Refuses a budget that the book would surely refuse, because placements from it may still bill.
 async fn foresee_cut(job: &Job<'_>, there: &proto::Campaign, new: &proto::Spec) -> Result<(), ApiError> {
     let is_cut = there.spec.as_ref().is_some_and(|old| new.budget_micros < old.budget_micros);
-    if !is_cut || job.api.node.router().feature_level() < feature::KEPT_TERMS {
+    if !is_cut || job.management.shards.feature_level() < feature::KEPT_TERMS {
         return Ok(());
     }
-    let lowest_micros = job.api.node.campaigns().lowest_budget_micros(&new.name, job.deadline).await?.unwrap_or(0);
+    let lowest_micros = job.management.campaigns.lowest_budget_micros(&new.name, job.deadline).await?.unwrap_or(0);
     if new.budget_micros >= lowest_micros {
         return Ok(());
     }

@@ -8,13 +8,17 @@ use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
     goal::Goal,
     limits::MICROS_MAX,
-    proto::{self, Spec},
+    proto::{self, Caller, Spec},
     spec::{is_name, validate_update},
 };
-use andante_management::{CampaignView, Forecast, Inquiry};
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
 
 use super::{Asker, reply};
-use crate::handlers::{admission::Admission, campaign::check_owner, error::ApiError, import::given_settings, spec};
+use crate::{
+    CampaignView, Forecast, Inquiry, Management,
+    requests::{admission::Admission, campaign::check_owner, error::ApiError, import::given_settings, spec},
+};
 
 /// The campaigns that a reply names as losers.
 const LOSERS_MAX: usize = 20;
@@ -29,14 +33,18 @@ struct Plan {
     has_goal: bool,
 }
 
-pub(super) async fn forecast(
-    asker: Asker<'_>,
+/// Forecasts these campaigns together.
+#[boxed]
+pub async fn forecast(
+    management: &Management,
     requests: &[ForecastCampaignsRequest],
+    caller: &Caller,
+    deadline: Instant,
 ) -> Result<v1::ForecastCampaignsResponse, ApiError> {
-    let Asker { api, caller, deadline } = asker;
+    let asker = Asker { management, caller, deadline };
     let edited = |request: &ForecastCampaignsRequest| request.update && is_name(name_of(request));
     let names: Vec<&str> = requests.iter().filter(|request| edited(request)).map(name_of).collect();
-    let mut found = Box::pin(api.node.campaigns().find_all(&names, deadline)).await.into_iter();
+    let mut found = Box::pin(management.campaigns.find_all(&names, deadline)).await.into_iter();
     let (mut plans, mut edits) = (Vec::new(), BTreeSet::new());
     let in_call =
         |at: usize, error: ApiError| if requests.len() > 1 { of_campaign(at, &requests[at], error) } else { error };
@@ -64,7 +72,7 @@ pub(super) async fn forecast(
     }
     let booked: Vec<_> = plans.iter().filter_map(|plan| plan.booked.clone()).collect();
     let inquiry = Inquiry { question: Question::Booking, asked, booked: &booked, owners: &caller.owners };
-    let forecast = Box::pin(api.node.campaigns().forecast(inquiry, deadline)).await?;
+    let forecast = Box::pin(management.forecasts.forecast(inquiry, deadline)).await?;
 
     let mut forecasts = Vec::new();
     for (at, (plan, request)) in plans.iter().zip(requests).enumerate() {
@@ -96,7 +104,7 @@ fn of_campaign(at: usize, request: &ForecastCampaignsRequest, error: ApiError) -
 
 /// The complete, valid settings of a new campaign, or of the one that is `there` after its edit.
 fn plan(asker: Asker<'_>, request: &ForecastCampaignsRequest, there: Option<CampaignView>) -> Result<Plan, ApiError> {
-    let (admission, now_ms) = (Admission::new(asker.api, asker.caller), asker.api.node.agreed_ms());
+    let (admission, now_ms) = (Admission::new(asker.management, asker.caller), asker.management.agreed_ms());
     let given = request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?;
     if let Some(there) = there {
         let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;

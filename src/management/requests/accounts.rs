@@ -1,11 +1,7 @@
 //! What only an operator may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1};
-use andante_base::{
-    access::{Denied, Grant, Role},
-    calendar, feature, owners,
-    settings::Currency,
-};
+use andante_base::{calendar, feature, owners, settings::Currency};
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX},
     proto::{Adjustment, Caller, Refusal},
@@ -13,15 +9,17 @@ use andante_campaign::{
     statement,
 };
 use andante_files::value::money_text;
-use andante_management::WriteError;
 use andante_router::peer::v1::{Days, ReadReport};
+use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
-use tonic::Extensions;
 
-use super::{access::book_caller, admission, call::Api, error::ApiError, validate::Violations};
+use super::{admission, error::ApiError, validate::Violations};
+use crate::{Management, WriteError};
 
-pub(super) async fn adjust(
-    api: &Api,
+/// Books an adjustment on an owner's account.
+#[boxed]
+pub async fn adjust(
+    management: &Management,
     request: &v1::BookAdjustmentRequest,
     caller: Caller,
     deadline: Instant,
@@ -43,13 +41,15 @@ pub(super) async fn adjust(
     let why = || format!("must not be 0, and must be at most {} in either direction", money_text(MICROS_MAX));
     bad.check((1..=MICROS_MAX).contains(&amount_micros.unsigned_abs()), || "amount_micros".into(), why);
     bad.finish().map_err(ApiError::Invalid)?;
-    api.require_level(feature::JOURNAL, "adjustments")?;
-    let (author, at_ms) = (caller.author.unwrap_or_default().name, api.node.agreed_ms());
-    match api.node.campaigns().adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms }, deadline).await {
+    management.require_level(feature::JOURNAL, "adjustments")?;
+    let (author, at_ms) = (caller.author.unwrap_or_default().name, management.agreed_ms());
+    match management.campaigns.adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms }, deadline).await {
         Ok((booked, repeated)) => {
             // A charge uses credit without a reservation. The caller can safely repeat the call if the count fails.
-            if admission::record(api, &booked.owner).credit_limit_micros.is_some() {
-                Box::pin(admission::recount(api, &booked.owner, deadline)).await.map_err(|_| WriteError::Unknown)?;
+            if admission::record(management, &booked.owner).credit_limit_micros.is_some() {
+                Box::pin(admission::recount(management, &booked.owner, deadline))
+                    .await
+                    .map_err(|_| WriteError::Unknown)?;
             }
             Ok(v1::BookAdjustmentResponse { day: calendar::date(booked.day()).to_string(), repeated })
         }
@@ -60,35 +60,21 @@ pub(super) async fn adjust(
     }
 }
 
-/// The caller of a change that an operator can force by accepting a loss.
-pub(super) fn forcing_caller(
-    api: &Api,
-    extensions: &Extensions,
-    accepted_loss_micros: Option<u64>,
-) -> Result<Caller, ApiError> {
-    if accepted_loss_micros.is_some() {
-        if extensions.get::<Grant>().is_some_and(|grant| !grant.0.roles.allow(Role::Operator)) {
-            return Err(ApiError::Denied(Denied::Role(Role::Operator)));
-        }
-        api.require_level(feature::KEPT_TERMS, "forced changes")?;
-    }
-    Ok(Caller { accepted_loss_micros, ..book_caller(extensions) })
-}
-
 /// Refuses to replace a named currency once statements have amounts, because they would show the same numbers in the
 /// new one. A correction may do so while none of those statements can be final.
-pub(super) async fn check_currency(
-    api: &Api,
+#[boxed]
+pub async fn check_currency(
+    management: &Management,
     new: Currency,
     is_correction: bool,
     deadline: Instant,
 ) -> Result<(), ApiError> {
-    let old = api.node.cluster_settings().currency;
-    if old == new || old == Currency::UNNAMED || !has_amounts(api, None, deadline).await? {
+    let old = management.cluster_settings().currency;
+    if old == new || old == Currency::UNNAMED || !has_amounts(management, None, deadline).await? {
         return Ok(());
     }
-    let final_days = Days { first: 0, last: statement::last_day_over(api.node.agreed_ms()) };
-    let (old, may_be_final) = (String::from(old), has_amounts(api, Some(final_days), deadline).await?);
+    let final_days = Days { first: 0, last: statement::last_day_over(management.agreed_ms()) };
+    let (old, may_be_final) = (String::from(old), has_amounts(management, Some(final_days), deadline).await?);
     Err(ApiError::Impossible(match (may_be_final, is_correction) {
         (false, true) => return Ok(()),
         (false, false) => format!(
@@ -103,9 +89,9 @@ pub(super) async fn check_currency(
 }
 
 /// Whether the statements of these days have any money, including spend whose day is not known.
-async fn has_amounts(api: &Api, days: Option<Days>, deadline: Instant) -> Result<bool, ApiError> {
+async fn has_amounts(management: &Management, days: Option<Days>, deadline: Instant) -> Result<bool, ApiError> {
     // With a time of 0, the report computes no plans.
-    let report = api.node.campaigns().report(ReadReport { days, ..ReadReport::default() }, deadline).await?;
+    let report = management.reports.report(ReadReport { days, ..ReadReport::default() }, deadline).await?;
     let summary = report.summary.unwrap_or_default();
     let total = summary.total.unwrap_or_default();
     Ok(total.spent_micros > 0 || total.credited_micros > 0 || summary.undated_micros > 0)

@@ -6,25 +6,32 @@ use andante_campaign::{
     lift::{Estimate, Group, Lift},
     proto::Caller,
 };
+use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{call::Api, error::ApiError, report};
+use super::{error::ApiError, report};
+use crate::Management;
 
-pub(super) async fn get(
-    api: &Api,
+/// Estimates the plays that promotion has added.
+#[boxed]
+pub async fn get(
+    management: &Management,
     v1::GetLiftRequest { campaign, owner }: v1::GetLiftRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::GetLiftResponse, ApiError> {
     let request = v1::GetReportRequest { campaign, owner, ..Default::default() };
-    let query = report::query(&request, &caller, api.node.agreed_ms())?;
-    api.require_level(feature::HISTORY, "estimates of lift")?;
-    let (campaigns, name) = (api.node.campaigns(), request.campaign);
-    let lift = campaigns.lift(query, deadline).await?;
-    if !name.is_empty() && lift == Lift::default() && campaigns.changes(&name, &caller, deadline).await?.is_empty() {
+    let query = report::query(&request, &caller, management.agreed_ms())?;
+    management.require_level(feature::HISTORY, "estimates of lift")?;
+    let name = request.campaign;
+    let lift = management.reports.lift(query, deadline).await?;
+    if !name.is_empty()
+        && lift == Lift::default()
+        && management.reports.changes(&name, &caller, deadline).await?.is_empty()
+    {
         return Err(ApiError::NotFound(name));
     }
-    Ok(v1::GetLiftResponse { currency: api.node.cluster_settings().currency.into(), ..shown(&lift) })
+    Ok(v1::GetLiftResponse { currency: management.cluster_settings().currency.into(), ..shown(&lift) })
 }
 
 fn shown(lift: &Lift) -> v1::GetLiftResponse {

@@ -11,9 +11,9 @@ use andante_campaign::{
     proto::{Spec, Track},
     token::track_key,
 };
-use andante_management::Basis;
 
 use super::Asker;
+use crate::Basis;
 
 /// The tracks that a forecast lists with their figures, and in each of its gaps.
 pub(super) const TRACKS_LISTED: usize = 50;

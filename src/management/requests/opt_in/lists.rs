@@ -6,12 +6,16 @@ use andante_api::v1::{self, SelectedArtist, SelectedTrack};
 use andante_base::work::checkpoint;
 use andante_campaign::{proto::Caller, token::track_key};
 use andante_files::value::{clean, fold};
-use andante_management::selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
+use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::change::max_tracks;
-use crate::handlers::{call::Api, error::ApiError};
+use crate::{
+    Management,
+    requests::error::ApiError,
+    selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH},
+};
 
 const PAGE_SIZE_DEFAULT: u32 = 1_000;
 const PAGE_SIZE_MAX: u32 = 5_000;
@@ -23,29 +27,32 @@ const AFTER: &str = "after:";
 pub(super) const NO_LIMIT: &str = "opt-ins need a limit on listener cost, and the cluster has none";
 
 /// Whether any surface has a limit on its listener cost.
-pub(super) fn has_cost_limit(api: &Api) -> bool {
-    let settings = api.node.cluster_settings();
+pub(super) fn has_cost_limit(management: &Management) -> bool {
+    let settings = management.cluster_settings();
     settings.listener_cost_limit > 0.0 || !settings.surface_cost_limits.is_empty()
 }
 
-pub(super) async fn summary(api: &Api, caller: &Caller, selection: &Selection) -> v1::Selection {
+/// Sums up an owner's selection.
+#[boxed]
+pub async fn summary(management: &Management, caller: &Caller, selection: &Selection) -> v1::Selection {
     let (owner, mut stopped_tracks) = (&selection.owner, 0);
     for carrier in &selection.carriers {
         checkpoint().await;
         let tracks = carrier.months[THIS_MONTH].tracks.iter();
-        stopped_tracks += tracks.filter(|track| why_stopped(api, owner, carrier, track).is_some()).count() as u64;
+        stopped_tracks +=
+            tracks.filter(|track| why_stopped(management, owner, carrier, track).is_some()).count() as u64;
     }
-    let stopped = match (api.node.campaigns().blocked().is_suspended(owner), has_cost_limit(api)) {
+    let stopped = match (management.blocked.is_suspended(owner), has_cost_limit(management)) {
         (true, _) => "the owner is suspended",
         (false, false) => NO_LIMIT,
         (false, true) => "",
     };
-    let max_tracks = max_tracks(api, caller, owner);
+    let max_tracks = max_tracks(management, caller, owner);
     v1::Selection { max_tracks, stopped_tracks, stopped: stopped.to_owned(), ..selection.summary().await }
 }
 
-fn why_stopped(api: &Api, owner: &str, carrier: &Carrier, track: &str) -> Option<String> {
-    let blocked = api.node.campaigns().blocked();
+fn why_stopped(management: &Management, owner: &str, carrier: &Carrier, track: &str) -> Option<String> {
+    let blocked = &management.blocked;
     match carrier.bars.binary_search_by(|bar| bar.track.as_str().cmp(track)) {
         Ok(at) => Some(carrier.bars[at].why()),
         Err(_) if carrier.is_paused => Some("paused by the operator".to_owned()),
@@ -72,7 +79,9 @@ pub(super) fn wrong_token() -> ApiError {
     ApiError::invalid("page_token", "must be the `next_page_token` of the previous page")
 }
 
-pub(super) async fn artists(
+/// Reads a page of the selected artists.
+#[boxed]
+pub async fn artists(
     selection: &Selection,
     asked: &v1::ListSelectedArtistsRequest,
 ) -> Result<v1::ListSelectedArtistsResponse, ApiError> {
@@ -94,8 +103,10 @@ pub(super) async fn artists(
     Ok(v1::ListSelectedArtistsResponse { artists, next_page_token })
 }
 
-pub(super) async fn tracks(
-    api: &Api,
+/// Reads a page of the selected tracks.
+#[boxed]
+pub async fn tracks(
+    management: &Management,
     caller: &Caller,
     selection: &Selection,
     asked: &v1::ListSelectedTracksRequest,
@@ -117,12 +128,12 @@ pub(super) async fn tracks(
             this_month: homes[THIS_MONTH].is_some(),
             next_month: homes[NEXT_MONTH].is_some(),
             campaign: carrier.name.clone(),
-            stopped: why_stopped(api, &selection.owner, carrier, track).unwrap_or_default(),
+            stopped: why_stopped(management, &selection.owner, carrier, track).unwrap_or_default(),
             ..SelectedTrack::default()
         });
     }
     let ids: Vec<&str> = tracks.iter().map(|track| track.track_id.as_str()).collect();
-    let (mut known, mut bytes) = (api.node.campaigns().titles(&ids, &caller.owners, deadline).await, 0);
+    let (mut known, mut bytes) = (management.register.titles(&ids, &caller.owners, deadline).await, 0);
     let count = tracks.len();
     tracks.retain_mut(|track| {
         if let Some(known) = known.remove(&track.track_id) {

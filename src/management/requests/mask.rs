@@ -36,7 +36,7 @@ fn joined(entries: Vec<&String>) -> String {
 
 /// The paths of a mask. Notes an empty mask, and paths that are unknown or nested. Those that are fixed may be named:
 /// the new value must be the old one.
-pub(super) fn paths<'a>(
+pub fn paths<'a>(
     bad: &mut Violations,
     mask: Option<&'a FieldMask>,
     changeable: &[&str],

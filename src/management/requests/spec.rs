@@ -14,10 +14,10 @@ use andante_campaign::{
     spec::{FieldError, Limit},
     version::Version,
 };
-use andante_management::CampaignView;
 use tonic_types::FieldViolation;
 
 use super::validate::Violations;
+use crate::CampaignView;
 pub(super) use andante_base::wire_spec::to_wire;
 
 /// Settings for the book, with their defaults.
@@ -115,7 +115,8 @@ fn late_reserve_micros(campaign: &proto::Campaign) -> u64 {
     of_budget.map(|reserve| reserve.micros.min(free_micros)).fold(campaign.late_reserve_micros, u64::max)
 }
 
-pub(crate) fn state_to_wire(state: proto::State) -> v1::CampaignState {
+/// A campaign's state as the API shows it.
+pub fn state_to_wire(state: proto::State) -> v1::CampaignState {
     match state {
         proto::State::Unspecified => v1::CampaignState::Unspecified,
         proto::State::Active => v1::CampaignState::Active,

@@ -9,18 +9,17 @@ use andante_base::{
 };
 use andante_campaign::proto::Spec;
 use andante_files::value;
-use andante_management::{OPTIONAL_WAIT, ReadError};
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
 use super::{Admission, record, terms_of};
-use crate::handlers::error::ApiError;
+use crate::{OPTIONAL_WAIT, ReadError, requests::error::ApiError};
 
 /// The forbidden tracks that a refusal names.
 const NAMED_MAX: usize = 10;
 
 /// What the register and the terms say about the tracks of one campaign.
-pub(in crate::handlers) struct Tracks {
+pub(in crate::requests) struct Tracks {
     lookup: Arc<Lookup>,
     owner: String,
     /// The owner's terms. Unlike the other terms, `own_tracks_only` binds every caller.
@@ -32,7 +31,7 @@ pub(in crate::handlers) struct Tracks {
 
 impl Admission<'_> {
     /// Looks up the tracks of settings that [`Admission::complete`] has returned.
-    pub(in crate::handlers) async fn tracks_of(
+    pub(in crate::requests) async fn tracks_of(
         &self,
         given: &CampaignSpec,
         old: Option<&Spec>,
@@ -49,7 +48,7 @@ impl Admission<'_> {
     }
 
     /// Looks up the names that are not among the `kept` tracks.
-    pub(in crate::handlers) async fn tracks(
+    pub(in crate::requests) async fn tracks(
         &self,
         owner: &str,
         names: &[String],
@@ -64,7 +63,7 @@ impl Admission<'_> {
     }
 
     /// Looks up the tracks of many new campaigns together.
-    pub(in crate::handlers) async fn tracks_of_many(
+    pub(in crate::requests) async fn tracks_of_many(
         &self,
         specs: &[&Spec],
         deadline: Instant,
@@ -80,21 +79,22 @@ impl Admission<'_> {
     }
 
     fn without_lookup(&self, owner: &str) -> Tracks {
-        let (terms, is_bound) = (terms_of(self.api, &record(self.api, owner)), !self.caller.owners.is_empty());
+        let (terms, is_bound) =
+            (terms_of(self.management, &record(self.management, owner)), !self.caller.owners.is_empty());
         Tracks { lookup: Arc::default(), owner: owner.to_owned(), terms, is_bound, kept: BTreeSet::new() }
     }
 
     /// A write does not fail for a lookup that could only lead to a warning.
     async fn look_up(&self, names: &[&str], is_restricted: bool, deadline: Instant) -> Result<Arc<Lookup>, ReadError> {
-        let campaigns = self.api.node.campaigns();
-        if names.is_empty() || !is_restricted && !campaigns.may_have_register() {
+        let management = self.management;
+        if names.is_empty() || !is_restricted && !management.register.may_have_register() {
             return Ok(Arc::default());
         }
         if is_restricted || names.iter().any(|name| value::isrc(name).is_some()) {
-            return Box::pin(campaigns.look_up_tracks(names, deadline)).await.map(Arc::new);
+            return Box::pin(management.register.look_up_tracks(names, deadline)).await.map(Arc::new);
         }
         let wait = OPTIONAL_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 4);
-        Ok(Arc::new(Box::pin(campaigns.look_up_ids(names, Instant::now() + wait)).await.unwrap_or_default()))
+        Ok(Arc::new(Box::pin(management.register.look_up_ids(names, Instant::now() + wait)).await.unwrap_or_default()))
     }
 }
 
@@ -108,7 +108,7 @@ impl Tracks {
     }
 
     /// The list with ids in place of ISRCs. An ISRC adds no track that the list already has.
-    pub(in crate::handlers) fn resolve(&self, names: &[String]) -> Vec<String> {
+    pub(in crate::requests) fn resolve(&self, names: &[String]) -> Vec<String> {
         if !self.lookup.has_register {
             return names.to_vec();
         }
@@ -125,12 +125,12 @@ impl Tracks {
     }
 
     /// The same settings with ids in place of ISRCs.
-    pub(in crate::handlers) fn resolved(&self, given: CampaignSpec) -> CampaignSpec {
+    pub(in crate::requests) fn resolved(&self, given: CampaignSpec) -> CampaignSpec {
         CampaignSpec { track_ids: self.resolve(&given.track_ids), ..given }
     }
 
     /// The new tracks among these ids that the owner's terms forbid.
-    pub(in crate::handlers) fn violations(&self, ids: &[String]) -> Vec<FieldViolation> {
+    pub(in crate::requests) fn violations(&self, ids: &[String]) -> Vec<FieldViolation> {
         let bars = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.terms.as_ref(), &self.owner, id));
         let mut named: Vec<String> = bars.map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
         let more = named.split_off(named.len().min(NAMED_MAX)).len();
@@ -141,18 +141,18 @@ impl Tracks {
     }
 
     /// Refuses settings with a new track that the owner's terms forbid.
-    pub(in crate::handlers) fn check(&self, new: &Spec) -> Result<(), ApiError> {
+    pub(in crate::requests) fn check(&self, new: &Spec) -> Result<(), ApiError> {
         let violations = self.violations(&new.tracks);
         if violations.is_empty() { Ok(()) } else { Err(ApiError::Invalid(violations)) }
     }
 
     /// Whether the settings have neither an ISRC to replace nor a forbidden track.
-    pub(in crate::handlers) fn admits_unchanged(&self, new: &Spec) -> bool {
+    pub(in crate::requests) fn admits_unchanged(&self, new: &Spec) -> bool {
         (!self.lookup.has_register || self.resolve(&new.tracks) == new.tracks) && self.check(new).is_ok()
     }
 
     /// The warning about the new tracks among these ids that the register lacks.
-    pub(in crate::handlers) fn warning(&self, ids: &[String]) -> Option<String> {
+    pub(in crate::requests) fn warning(&self, ids: &[String]) -> Option<String> {
         self.lookup.warning(self.new_ones(ids))
     }
 }

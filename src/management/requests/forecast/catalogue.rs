@@ -12,15 +12,19 @@ use andante_campaign::{
     day::DAY_MS,
     forecast::{Limit, Question},
     limits::{BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FLIGHT_MAX_MS, MARKETS_MAX, MICROS_MAX, SURFACES_MAX},
-    proto::{OptIn, Spec},
+    proto::{Caller, OptIn, Spec},
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
 use andante_files::value::{clean, fold};
-use andante_management::{Forecast, Inquiry, ListFilter, ListQuery};
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
 
 use super::{Asker, TRACKS_MAX, reply};
-use crate::handlers::{campaign::check_owner, error::ApiError, owner, validate::Violations};
+use crate::{
+    Forecast, Inquiry, ListFilter, ListQuery, Management,
+    requests::{campaign::check_owner, error::ApiError, owner, validate::Violations},
+};
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;
 const ARTISTS_MAX: usize = 1_000;
@@ -33,10 +37,15 @@ const SUGGESTED_BOOST: f64 = 0.25;
 /// The campaigns of one page while an owner's tracks are collected.
 const PAGE_CAMPAIGNS: usize = 1_000;
 
-pub(super) async fn opt_in(
-    asker: Asker<'_>,
+/// Forecasts the plays that an opt-in would add.
+#[boxed]
+pub async fn opt_in(
+    management: &Management,
     mut requests: Vec<v1::ForecastOptInRequest>,
+    caller: &Caller,
+    deadline: Instant,
 ) -> Result<v1::ForecastOptInResponse, ApiError> {
+    let asker = Asker { management, caller, deadline };
     let asked = requests[0].opt_in.take().filter(|_| requests.iter().all(|later| later.opt_in.is_none()));
     let misplaced = || ApiError::invalid("opt_in", "is required in the first message, and not allowed in later ones");
     let v1::PlannedOptIn { owner, markets, surfaces, period_ms, artists, all_tracks, like_track_id } =
@@ -83,10 +92,15 @@ pub(super) async fn opt_in(
     })
 }
 
-pub(super) async fn suggest(
-    asker: Asker<'_>,
+/// Finds the owner's tracks that would gain most from promotion.
+#[boxed]
+pub async fn suggest(
+    management: &Management,
     asked: &v1::SuggestTracksRequest,
+    caller: &Caller,
+    deadline: Instant,
 ) -> Result<v1::SuggestTracksResponse, ApiError> {
+    let asker = Asker { management, caller, deadline };
     for (field, count, max) in
         [("track_ids", asked.track_ids.len(), CHOICES_MAX), ("max_tracks", asked.max_tracks as usize, SUGGESTIONS.1)]
     {
@@ -108,7 +122,7 @@ pub(super) async fn suggest(
     names.truncate(TRACKS_MAX);
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Suggestion, &mut spec, &names, ("", ""))).await?;
     let (campaign, prediction) = (&forecast.asked[0], &forecast.answer.predictions[0]);
-    let is_promoted = |id: &str| asker.api.node.campaigns().promotes(&spec.owner, track_key(id));
+    let is_promoted = |id: &str| asker.management.forecasts.promotes(&spec.owner, track_key(id));
     let (mut tracks, mut kept) = (reply::Tracks::of(asker, &spec, campaign, prediction).await, Vec::new());
     for (id, track) in std::mem::take(&mut tracks.predicted) {
         checkpoint().await;
@@ -170,7 +184,7 @@ fn settings(
     check("surfaces", too_many(&surfaces, SURFACES_MAX).or_else(|| surfaces.iter().find_map(|one| wrong_surface(one))));
     bad.finish().map_err(ApiError::Invalid)?;
     check_owner(&format!("{prefix}owner"), &owner, asker.caller)?;
-    let start_ms = asker.api.node.agreed_ms();
+    let start_ms = asker.management.agreed_ms();
     Ok(Spec {
         owner,
         markets,
@@ -206,7 +220,7 @@ async fn forecast(
     }
     let asked = vec![rights.planned(spec, None, like).await?];
     let inquiry = Inquiry { question, asked, booked: &[], owners: &asker.caller.owners };
-    let forecast = Box::pin(asker.api.node.campaigns().forecast(inquiry, asker.deadline)).await?;
+    let forecast = Box::pin(asker.management.forecasts.forecast(inquiry, asker.deadline)).await?;
     Ok((lookup, forecast))
 }
 
@@ -218,7 +232,7 @@ async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result
     let (mut ids, mut next) = (Vec::new(), Some(String::new()));
     while let Some(after) = next.filter(|_| ids.len() <= TRACKS_MAX) {
         let page =
-            Box::pin(asker.api.node.campaigns().list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
+            Box::pin(asker.management.register.list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
         for track in page.tracks {
             checkpoint().await;
             ids.extend((wanted.is_empty() || wanted.contains(&fold(&track.artist))).then_some(track.id));
@@ -233,7 +247,7 @@ async fn promoted(asker: Asker<'_>, owner: &str) -> Result<Vec<String>, ApiError
     let filter = ListFilter { owner: Some(owner.to_owned()), with_opt_ins: true, ..ListFilter::default() };
     let (mut query, mut ids) = (ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() }, BTreeSet::new());
     loop {
-        let page = asker.api.node.campaigns().list(&query, asker.deadline).await?;
+        let page = asker.management.campaigns.list(&query, asker.deadline).await?;
         for view in &page.views {
             checkpoint().await;
             ids.extend(view.campaign.spec.iter().flat_map(|spec| &spec.tracks).cloned());

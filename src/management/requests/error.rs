@@ -9,15 +9,20 @@ use std::{collections::HashMap, time::Duration};
 
 use andante_api::{DOMAIN, reason};
 use andante_base::{
-    access::{Denied, Role},
-    words,
+    access::{AccessError, Denied, Role},
+    feature, words,
     work::{Refused, Stalled},
 };
 use andante_campaign::{proto, version::Version};
+use andante_cluster::{
+    host::{OperationError, ProposeError, SettingError},
+    security::SecurityError,
+};
 use andante_files::value::money_text;
-use andante_management::{ReadError, WriteError};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
+
+use crate::{ReadError, WriteError};
 
 /// The header from which the retry policies of gRPC's own libraries take the time before a retry.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
@@ -25,10 +30,16 @@ const PUSHBACK: &str = "grpc-retry-pushback-ms";
 const PUSHBACK_MIN_MS: u64 = 1_000;
 /// Time before a retry when the outcome of a write is unknown: about an election.
 const UNKNOWN_RETRY_MS: u64 = 200;
+/// Time before a retry after a conflict, and without a leader of the directory: a write takes milliseconds, an election
+/// a second.
+const CONFLICT_RETRY_MS: u64 = 50;
+const LEADER_RETRY_MS: u64 = 200;
+/// Time before a retry when the directory does not answer.
+const OPERATION_RETRY_MS: u64 = 200;
 
 /// Why an RPC has no result.
 #[derive(Debug, Clone)]
-pub(crate) enum ApiError {
+pub enum ApiError {
     /// The request is invalid; nothing changed.
     Invalid(Vec<FieldViolation>),
     /// There is no campaign of this name.
@@ -98,8 +109,20 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
+    /// Refuses a call if the cluster's `level` is below the `needed` one. `what` names the things that need it.
+    pub fn unless_level(level: u32, needed: u32, what: &str) -> Result<(), Self> {
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "{what} need feature level {needed}, but the cluster uses level {level}. {}",
+            feature::FINISH_UPGRADE
+        );
+        Err(ApiError::FeatureLevel { level, text })
+    }
+
     /// One invalid field.
-    pub(crate) fn invalid(field: impl Into<String>, description: impl Into<String>) -> Self {
+    pub fn invalid(field: impl Into<String>, description: impl Into<String>) -> Self {
         ApiError::Invalid(vec![FieldViolation::new(field, description)])
     }
 }
@@ -333,7 +356,7 @@ fn write_status(error: WriteError) -> Status {
 }
 
 /// A status from tonic itself, with the ErrorInfo that it lacks.
-pub(crate) fn complete(bare: &Status) -> Status {
+pub fn complete(bare: &Status) -> Status {
     let reason = match bare.code() {
         Code::OutOfRange | Code::ResourceExhausted => reason::MESSAGE_TOO_LARGE,
         // Without a text the method is unknown; with one it is how the call is encoded.
@@ -373,6 +396,76 @@ fn retry(code: Code, reason: &str, text: String, after_ms: u64) -> Status {
 
 fn status(code: Code, text: String, details: ErrorDetails) -> Status {
     Status::with_error_details(code, text, details)
+}
+
+impl From<SettingError> for ApiError {
+    fn from(error: SettingError) -> Self {
+        match error {
+            SettingError::Propose(error) => error.into(),
+            SettingError::Mismatch { .. } => {
+                let reason = "too many other calls are changing the same setting".to_owned();
+                WriteError::Unavailable { reason, retry_after_ms: CONFLICT_RETRY_MS }.into()
+            }
+            SettingError::Refused(why) => {
+                tracing::error!(why, "the directory refused a setting");
+                ApiError::Internal
+            }
+        }
+    }
+}
+
+impl From<ProposeError> for ApiError {
+    fn from(error: ProposeError) -> Self {
+        let text = error.to_string();
+        match error {
+            ProposeError::Unknown(_) => WriteError::Unknown.into(),
+            ProposeError::Overloaded => WriteError::Overloaded { retry_after_ms: CONFLICT_RETRY_MS }.into(),
+            ProposeError::Stopping => ApiError::Draining,
+            ProposeError::NotLeader { .. } | ProposeError::Unavailable(_) => {
+                WriteError::Unavailable { reason: text, retry_after_ms: LEADER_RETRY_MS }.into()
+            }
+            ProposeError::TooLarge { .. } => ApiError::Internal,
+        }
+    }
+}
+
+impl From<AccessError> for ApiError {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::Invalid { field, reason } => ApiError::invalid(field, reason),
+            AccessError::Setting(error) => error.into(),
+            AccessError::Undecodable(error) => {
+                tracing::error!(%error, "the access tokens in the directory can't be decoded");
+                ApiError::Internal
+            }
+            AccessError::Security(SecurityError::Refused(why)) => ApiError::TooMany(why),
+            AccessError::Security(error) => {
+                tracing::error!(%error, "the cluster's certificate authority or its join secrets can't be loaded");
+                ApiError::Internal
+            }
+            AccessError::NoAuthority => ApiError::NoAuthority,
+            AccessError::WrongStep(why) => ApiError::Impossible(why),
+            AccessError::NotFound => ApiError::NoSuchToken,
+            AccessError::Full | AccessError::FirstPartFull => ApiError::TooMany(error.to_string()),
+            AccessError::LastOperator => ApiError::LastOperator(error.to_string()),
+        }
+    }
+}
+
+impl From<OperationError> for ApiError {
+    fn from(error: OperationError) -> Self {
+        match error {
+            OperationError::Refused(why) => ApiError::Impossible(why),
+            OperationError::Stale(_) => ApiError::StalePlan(error.to_string()),
+            OperationError::Unknown(id) => ApiError::NoSuchOperation(id),
+            OperationError::Absent(what) => ApiError::NoSuchSubject(what),
+            OperationError::Directory(ProposeError::Unknown(_)) => WriteError::Unknown.into(),
+            OperationError::Directory(error) => {
+                let reason = format!("the directory does not answer: {error}");
+                ReadError::Unavailable { reason, retry_after_ms: OPERATION_RETRY_MS }.into()
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,108 @@
+//! Answers the reads of other nodes.
+
+use andante_cluster::ShardId;
+use andante_router::peer::v1;
+use async_recursion::async_recursion as boxed;
+use futures::future::join_all;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{Management, Read, projection, reads::view_to_wire};
+
+impl Management {
+    /// Another node's read, from the shards that this node leads.
+    #[boxed]
+    pub async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
+        let mut response = v1::ReadCampaignsResponse::default();
+        let shards = match read {
+            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) | Read::LowestBudget(name) => {
+                &[self.shards.shard_of(name)][..]
+            }
+            Read::Changes(changes) => &[self.shards.shard_of(&changes.name)][..],
+            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
+            Read::Report(report) => &[ShardId(report.shard)][..],
+            Read::Feed(feed) => &[ShardId(feed.shard)][..],
+            Read::Register(tracks) => &[ShardId(tracks.shard)][..],
+            Read::Decisions(take) => {
+                response.decisions = self.feed.decision_log.take(take).map(|taken| taken.encode_to_vec());
+                return response;
+            }
+            Read::Counts(asked) => {
+                let counts = Box::pin(self.forecasts.counters.read(&asked.tracks, asked.candidates as usize)).await;
+                response.counts = counts.map(|counts| counts.encode_to_vec());
+                return response;
+            }
+            Read::List(list) => &list.shards,
+        };
+        let mut confirmed = Vec::new();
+        for (shard, result) in
+            shards.iter().zip(join_all(shards.iter().map(|s| self.shards.confirm(*s, deadline))).await)
+        {
+            match result {
+                Ok(()) => confirmed.push(*shard),
+                Err(unanswered) => response.silent.push(unanswered),
+            }
+        }
+        let views = match read {
+            _ if confirmed.is_empty() => Vec::new(),
+            Read::Campaign(name) => {
+                self.campaigns.deleted_here(name).into_iter().chain(self.campaigns.campaign_here(name)).collect()
+            }
+            Read::Pacing(name) => {
+                let pacing = self.campaigns.pacing_here(name);
+                response.pacing = pacing.as_ref().map(|pacing| v1::Pacing {
+                    now_ms: pacing.now_ms,
+                    planned_micros: pacing.planned_micros,
+                    mu: pacing.mu,
+                    billable_share: pacing.billable_share,
+                    claimed_share: Some(pacing.claimed_share),
+                    stranded_micros: pacing.stranded_micros,
+                });
+                pacing.into_iter().map(|pacing| pacing.view).collect()
+            }
+            Read::Checklist(name) => {
+                self.diagnoses.refresh_status(name, deadline).await;
+                if let Some((checklist, delivery)) = self.diagnoses.checklist_here(name) {
+                    response.checklist = Some(checklist.encode_to_vec());
+                    response.recent_delivery = delivery.map(projection::to_wire);
+                }
+                Vec::new()
+            }
+            Read::LowestBudget(name) => {
+                response.lowest_budget_micros = self.campaigns.lowest_budget_here(name);
+                Vec::new()
+            }
+            Read::Carriers(carriers) => {
+                response.carriers = self.carriers.carriers_here(carriers).await;
+                Vec::new()
+            }
+            Read::Changes(changes) => {
+                response.changes = self.reports.changes_here(changes);
+                Vec::new()
+            }
+            Read::Report(report) => {
+                response.report = self.reports.report_here(report).await;
+                Vec::new()
+            }
+            Read::Feed(feed) => {
+                response.feed = self.feed.feed_here(feed).map(super::FeedShard::into_wire);
+                Vec::new()
+            }
+            Read::Register(tracks) => {
+                response.register = self.register.register_here(tracks).await;
+                Vec::new()
+            }
+            Read::Decisions(_) | Read::Counts(_) => Vec::new(),
+            Read::List(list) => {
+                let part = self.campaigns.list_here(confirmed.clone(), &list.query).await;
+                let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
+                response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
+                (response.total, response.totals) = (part.total, part.totals.encode_to_vec());
+                response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
+                part.entries.into_iter().map(|entry| entry.view).collect()
+            }
+        };
+        response.campaigns = views.into_iter().map(view_to_wire).collect();
+        response
+    }
+}

@@ -1,0 +1,168 @@
+//! Joins the subjects of this crate, and gives the [`requests`](crate::requests) what they need of their node.
+
+use std::sync::Arc;
+
+use andante_base::{
+    access::Access,
+    blocked::Blocked,
+    listener_keys, owners,
+    settings::{ClusterSettings, Settings, SettingsInForce},
+    work::Workload,
+};
+use andante_cluster::{
+    env::Rng,
+    host::{Host, SettingError},
+};
+use andante_router::{Router, topology::Topology};
+use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
+
+use super::{
+    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports, requests::error::ApiError,
+    shard_client::ShardClient,
+};
+
+/// One node's access to the campaigns of the whole cluster.
+pub struct Management {
+    /// Single campaigns and lists.
+    pub campaigns: Arc<Campaigns>,
+    /// The track register.
+    pub register: Arc<Register>,
+    /// The model of forecasts.
+    pub forecasts: Arc<Forecasts>,
+    /// Checklists and projections.
+    pub diagnoses: Arc<Diagnoses>,
+    /// The carriers of opt-ins.
+    pub carriers: Arc<Carriers>,
+    /// Change logs, reports and lift.
+    pub reports: Arc<Reports>,
+    /// The feed and the decision log.
+    pub feed: Arc<Feed>,
+    /// Whole shards.
+    pub backups: Arc<Backups>,
+    pub(crate) access: Arc<Access>,
+    pub(crate) blocked: Arc<Blocked>,
+    pub(crate) shards: ShardClient,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) settings: Arc<Settings>,
+    cluster_settings: SettingsInForce,
+    rng: Arc<dyn Rng>,
+    /// One lock for each part of the owners' records. Bookings take turns, so that those of one node neither conflict
+    /// in the directory nor fence each other.
+    pub(crate) bookings: [Mutex<()>; owners::PARTS],
+}
+
+impl Management {
+    /// Gives each subject the parts of the node that it needs.
+    pub fn new(
+        topology: Arc<Topology>,
+        router: &Router,
+        access: Arc<Access>,
+        settings: Arc<Settings>,
+        cluster_settings: SettingsInForce,
+        workload: Arc<Workload>,
+        rng: Arc<dyn Rng>,
+    ) -> Arc<Self> {
+        let Router { blocked, decision_log, counters, .. } = router;
+        let shards = ShardClient { topology: topology.clone() };
+        let campaigns = Arc::new(Campaigns {
+            topology: topology.clone(),
+            shards: shards.clone(),
+            settings: settings.clone(),
+            cluster_settings: cluster_settings.clone(),
+            blocked: blocked.clone(),
+            flags: Default::default(),
+        });
+        let register =
+            Arc::new(Register { topology: topology.clone(), shards: shards.clone(), workload: workload.clone() });
+        let forecasts = Arc::new(Forecasts {
+            topology: topology.clone(),
+            cluster_settings: cluster_settings.clone(),
+            blocked: blocked.clone(),
+            counters: counters.clone(),
+            campaigns: campaigns.clone(),
+            models: Default::default(),
+        });
+        let diagnoses = Arc::new(Diagnoses {
+            topology: topology.clone(),
+            shards: shards.clone(),
+            cluster_settings: cluster_settings.clone(),
+            workload: workload.clone(),
+            blocked: blocked.clone(),
+            campaigns: campaigns.clone(),
+            register: register.clone(),
+            forecasts: forecasts.clone(),
+        });
+        let carriers = Arc::new(Carriers { topology: topology.clone(), shards: shards.clone() });
+        let reports =
+            Arc::new(Reports { topology: topology.clone(), shards: shards.clone(), register: register.clone() });
+        let feed =
+            Arc::new(Feed { topology: topology.clone(), shards: shards.clone(), decision_log: decision_log.clone() });
+        let backups =
+            Arc::new(Backups { topology: topology.clone(), shards: shards.clone(), workload: workload.clone() });
+        Arc::new(Self {
+            campaigns,
+            register,
+            forecasts,
+            diagnoses,
+            carriers,
+            reports,
+            feed,
+            backups,
+            blocked: blocked.clone(),
+            shards,
+            topology,
+            settings,
+            cluster_settings,
+            access,
+            rng,
+            bookings: std::array::from_fn(|_| Mutex::new(())),
+        })
+    }
+
+    /// Starts the tasks that keep the bars and the flags of the campaigns up to date.
+    pub fn start_tasks(&self) -> [JoinHandle<()>; 2] {
+        [
+            self.register.enforce_register(),
+            self.host().tasks().advisory("attention", self.diagnoses.clone(), Diagnoses::watch_attention),
+        ]
+    }
+
+    /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
+    ///
+    /// # Errors
+    /// [`ApiError::FeatureLevel`], with the command that finishes the upgrade.
+    pub fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
+        ApiError::unless_level(self.shards.feature_level(), needed, what)
+    }
+
+    /// The key that hashes listeners for the feed and the decision log. It is created if there is none.
+    ///
+    /// # Errors
+    /// The directory did not store a new key.
+    pub async fn listener_key(&self, deadline: Instant) -> Result<[u8; 32], SettingError> {
+        listener_keys::current(self.host(), &*self.rng, deadline).await
+    }
+
+    /// A random number for an id that must not repeat.
+    pub fn random_id(&self) -> u64 {
+        self.rng.u64()
+    }
+
+    /// A unique id for a write that this node makes on behalf of a caller.
+    pub fn new_request_id(&self) -> String {
+        format!("{:016x}{:016x}", self.random_id(), self.random_id())
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        &self.topology.host
+    }
+
+    /// The time for what callers request, in UTC milliseconds.
+    pub(crate) fn agreed_ms(&self) -> u64 {
+        self.topology.clock.agreed_ms()
+    }
+
+    pub(crate) fn cluster_settings(&self) -> ClusterSettings {
+        self.cluster_settings.get()
+    }
+}

@@ -1,0 +1,408 @@
+//! Creates, reads, lists and changes campaigns.
+//!
+//! Every function hides the campaigns that the caller's token is not bound to. The book checks that again for each write.
+
+mod content;
+
+use andante_api::{settings, v1};
+use andante_base::{feature, owners, work::checkpoint};
+use andante_campaign::{
+    book::carriers::NOT_ONE_BY_ONE,
+    goal::Goal,
+    proto::{self, Caller, Content},
+    request::Asked,
+    spec::{validate_new, validate_update},
+    version::Version,
+};
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
+
+use super::{
+    admission::Admission,
+    changes,
+    error::ApiError,
+    mask, page, spec, validate,
+    warnings::{update_warnings, warnings},
+};
+use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
+
+/// Tries of an update without an etag while other changes interfere.
+const UPDATE_TRIES: u32 = 5;
+/// The owners of a token that an error names.
+const OWNERS_NAMED: usize = 3;
+
+/// Creates a campaign.
+#[boxed]
+pub async fn create(
+    management: &Management,
+    request: &v1::CreateCampaignRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<v1::CreateCampaignResponse, ApiError> {
+    let wire = validate::create(request).map_err(ApiError::Invalid)?;
+    let admission = Admission::new(management, caller);
+    let (spec, tracks) = Box::pin(admission.new_spec_with_tracks(wire, management.agreed_ms(), deadline)).await?;
+    let spec = &spec;
+    let mut warnings = [warnings(spec), blocked_tracks(management, spec, caller)].concat();
+    warnings.extend(tracks.warning(&spec.tracks));
+    let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
+    let create = |stamp| async move {
+        let caller = Caller { stamp, ..caller.clone() };
+        management.campaigns.create(Asked { caller: Some(&caller), ..asked }, spec.clone(), deadline).await
+    };
+    let admitted = match admission.check(None, spec).and_then(|()| tracks.check(spec)) {
+        Ok(()) => match admission.book(admission.booking(None, spec), deadline, create).await {
+            Err(error @ WriteError::Limited { .. }) => Err(error.into()),
+            created => Ok(created?),
+        },
+        Err(refusal) => Err(refusal),
+    };
+    let view = match admitted {
+        Ok(view) => view,
+        // This request may have been applied when it still fitted. A write with the stamp 0 only finds that out.
+        Err(refusal) => {
+            let found = management.campaigns.find(&spec.name, deadline).await?.seen_by(caller);
+            if found.campaign.is_none() && found.deleted.is_none() {
+                return Err(refusal);
+            }
+            match create(Some(0)).await {
+                Err(WriteError::Refused { refusal: proto::Refusal::Fenced, .. }) => return Err(refusal),
+                answered => answered?,
+            }
+        }
+    };
+    Ok(v1::CreateCampaignResponse { campaign: Some(shown(management, &view)), warnings })
+}
+
+/// Reads a campaign, or the deleted one of its name.
+#[boxed]
+pub async fn get(
+    management: &Management,
+    request: &v1::GetCampaignRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<v1::GetCampaignResponse, ApiError> {
+    let v1::GetCampaignRequest { name, deleted } = request;
+    validate::name(name).map_err(ApiError::Invalid)?;
+    let found = management.campaigns.find(name, deadline).await?.seen_by(caller);
+    let view = if *deleted {
+        found.deleted.ok_or_else(|| ApiError::NoSuchSubject(format!("deleted campaign {name:?}")))?
+    } else {
+        found.campaign.ok_or_else(|| missing(name, found.deleted.as_ref()))?
+    };
+    Ok(v1::GetCampaignResponse { campaign: Some(shown(management, &view)) })
+}
+
+/// Reads a page of campaigns.
+#[boxed]
+pub async fn list(
+    management: &Management,
+    request: &v1::ListCampaignsRequest,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::ListCampaignsResponse, ApiError> {
+    let limit = validate::list(request).map_err(ApiError::Invalid)?;
+    if !request.track_id.is_empty() {
+        management.require_level(feature::HISTORY, "lists by track")?;
+    }
+    if !request.search.is_empty() {
+        management.require_level(feature::HISTORY, "searches for campaigns")?;
+    }
+    if request.needs_attention {
+        management.require_level(feature::ATTENTION, "lists of campaigns that need attention")?;
+    }
+    let (level, now_ms) = (management.shards.feature_level(), management.agreed_ms());
+    let can_sort = level >= feature::ATTENTION;
+    let order = match request.order() {
+        v1::CampaignOrder::Behind if level >= feature::HISTORY => v1::CampaignOrder::Behind,
+        order if can_sort && order != v1::CampaignOrder::Unspecified => order,
+        _ => v1::CampaignOrder::Name,
+    };
+    let (descending, with_totals) = (can_sort && request.descending, can_sort && request.with_totals);
+    let is_ranked = order != v1::CampaignOrder::Name || descending;
+    let (after, ranked_ms) = page::start(request, is_ranked.then_some(now_ms))?;
+    // A list that began by name stays by name.
+    let (order, descending) = ranked_ms.map_or((v1::CampaignOrder::Name, false), |_| (order, descending));
+    let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
+    let ranked_at_ms = ranked_ms.or(with_totals.then_some(now_ms));
+    let query = ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, may_miss_shards };
+    let listed = management.campaigns.list(&query, deadline).await?;
+    let mut campaigns = Vec::with_capacity(listed.views.len());
+    for view in listed.views {
+        checkpoint().await;
+        // Nodes before feature level 4 ignore the phase.
+        let is_wanted = |shown: &v1::Campaign| query.filter.phase.is_none_or(|want| want == shown.phase());
+        campaigns.extend(Some(shown(management, &view)).filter(is_wanted));
+    }
+    Ok(v1::ListCampaignsResponse {
+        campaigns,
+        next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, ranked_ms)),
+        order: order.into(),
+        total: ranked_at_ms.map(|_| listed.total),
+        missing_shards: listed.missing.iter().map(|shard| shard.0).collect(),
+        totals: with_totals.then_some(listed.totals),
+        descending,
+    })
+}
+
+/// Checks every condition for a campaign's delivery.
+#[boxed]
+pub async fn explain(
+    management: &Management,
+    name: &str,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::ExplainCampaignResponse, ApiError> {
+    validate::name(name).map_err(ApiError::Invalid)?;
+    management.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
+    // The owner is checked first, so that no checklist is computed for another owner's campaign.
+    let found = management.campaigns.find(name, deadline).await?.seen_by(&caller);
+    let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
+    let checklist = match &found.campaign {
+        Some(view) => management.diagnoses.checklist(&view.campaign, deadline).await?,
+        None => None,
+    };
+    // The campaign may have been deleted or given to another owner meanwhile.
+    let found = management.campaigns.find(name, deadline).await?.seen_by(&caller);
+    let current = found.campaign.filter(|view| Some(view.campaign.incarnation) == version);
+    let spec = current.as_ref().and_then(|view| view.campaign.spec.as_ref());
+    let (mut checklist, spec) = checklist.zip(spec).ok_or_else(|| missing(name, found.deleted.as_ref()))?;
+    if !caller.owners.is_empty() {
+        // The leader's finding has the operator's reason for a block.
+        let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
+        let own = management.diagnoses.check_blocks(spec, bars, false);
+        let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
+        blocks.into_iter().for_each(|check| check.finding.clone_from(&own.finding));
+    }
+    Ok(checklist)
+}
+
+/// Pauses, resumes, ends or deletes a campaign. The result is `None` if it is gone.
+#[boxed]
+pub async fn set_state(
+    management: &Management,
+    name: &str,
+    state: proto::State,
+    expected: Version,
+    request_id: &str,
+    mut caller: Caller,
+    deadline: Instant,
+) -> Result<Option<v1::Campaign>, ApiError> {
+    if matches!(state, proto::State::Active | proto::State::Deleting) {
+        let admission = Admission::new(management, &caller);
+        if state == proto::State::Active {
+            Box::pin(admission.check_resume(name, deadline)).await?;
+        }
+        let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
+        caller.owners_under_terms = under_terms.cloned().collect();
+    }
+    // Apart from the state, requests differ only in whether they are forced.
+    let content = Content { hash: caller.accepted_loss_micros.is_some().into(), ..Content::default() };
+    let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
+    let view = management.campaigns.set_state(asked, name, state, expected, deadline).await?;
+    Ok(view.as_ref().map(|view| shown(management, view)))
+}
+
+/// Refuses an owner that the caller's token is not bound to. The answer is the same whether or not that owner exists.
+pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(), ApiError> {
+    if caller.covers(owner) {
+        return Ok(());
+    }
+    let owners: Vec<String> = caller.owners.iter().take(OWNERS_NAMED).map(|owner| format!("{owner:?}")).collect();
+    Err(ApiError::invalid(
+        field,
+        format!("must be an owner that the access token is bound to, such as {}", owners.join(" or ")),
+    ))
+}
+
+/// A warning if a campaign contains a blocked track.
+fn blocked_tracks(management: &Management, spec: &proto::Spec, caller: &Caller) -> Vec<String> {
+    let block = spec.tracks.iter().find_map(|track| management.blocked.get(&spec.owner, track));
+    Vec::from_iter(block.map(|block| andante_base::blocked::describe(&block, caller.owners.is_empty())))
+}
+
+/// A campaign as it stands now.
+fn shown(management: &Management, view: &CampaignView) -> v1::Campaign {
+    spec::campaign(view, management.agreed_ms())
+}
+
+/// Complete, valid settings of a new campaign.
+pub(super) fn new_spec(wire: &v1::CampaignSpec, now_ms: u64, default_window_ms: u64) -> Result<proto::Spec, ApiError> {
+    let spec = spec::from_wire(wire, now_ms).map_err(ApiError::Invalid)?;
+    let spec = proto::Spec { late_window_ms: wire.late_window_ms.unwrap_or(default_window_ms), ..spec };
+    validate_new(&spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
+    Ok(spec)
+}
+
+/// The error where there is no campaign of this name, but maybe one that was `deleted`.
+pub fn missing(name: &str, deleted: Option<&CampaignView>) -> ApiError {
+    match deleted {
+        Some(view) => ApiError::Deleted(name.to_owned(), view.campaign.deleted_ms),
+        None => ApiError::NotFound(name.to_owned()),
+    }
+}
+
+fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
+    let label = match request.label.split_once('=') {
+        Some((key, value)) => Some((key.to_owned(), Some(value.to_owned()))),
+        None if request.label.is_empty() => None,
+        None => Some((request.label.clone(), None)),
+    };
+    let mut spellings = owners::spellings(&request.owner);
+    spellings.retain(|owner| caller.covers(owner));
+    let (owner, owners) = match &spellings[..] {
+        [] => (request.owner.clone(), caller.owners),
+        [only] => (only.clone(), caller.owners),
+        _ => (String::new(), spellings),
+    };
+    ListFilter {
+        owner: Some(owner).filter(|owner| !owner.is_empty()),
+        label,
+        state: spec::state_from_wire(request.state()),
+        owners,
+        any_spelling: false,
+        with_opt_ins: request.with_opt_ins,
+        needs_attention: request.needs_attention,
+        track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
+        search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
+        phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
+    }
+}
+
+/// Reads, merges and writes. Without an etag the update applies to whatever version there is, so that a concurrent
+/// change only means another try.
+#[boxed]
+pub async fn update(
+    management: &Management,
+    request: &v1::UpdateCampaignRequest,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::UpdateCampaignResponse, ApiError> {
+    let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
+    let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
+    let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
+    let (admission, mut tries) = (Admission::new(management, &caller), 0);
+    loop {
+        tries += 1;
+        let found = management.campaigns.find(&new.name, deadline).await?.seen_by(&caller);
+        if found.campaign.is_some() {
+            changes::check_not_deleted(request.base.as_ref(), &found, &caller)?;
+        }
+        let Some(view) = found.campaign else {
+            if request.request_id.is_empty() {
+                return Err(missing(&new.name, found.deleted.as_ref()));
+            }
+            // The book knows whether it applied this request before the campaign was deleted. It refuses settings
+            // without a billable kind, so that this question changes nothing.
+            let nothing = proto::Spec { name: new.name.clone(), ..proto::Spec::default() };
+            match management.campaigns.update(asked, nothing, expected, deadline).await {
+                Err(WriteError::Refused { refusal: proto::Refusal::Invalid, .. }) if tries < UPDATE_TRIES => continue,
+                answered => return Ok(repeated(management, &answered?.0)),
+            }
+        };
+        // Every campaign in the book has settings.
+        let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
+        if old.goal() == Goal::OptIn {
+            return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE));
+        }
+        let now_ms = management.agreed_ms();
+        let old_wire = spec::to_wire(old);
+        let given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
+        let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline)).await?;
+        let mut given = tracks.resolved(given);
+        given.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
+        let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
+        let merged =
+            Box::pin(changes::rebase(management, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
+        let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
+        validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
+        check_owner("spec.owner", &spec.owner, &caller)?;
+        let mut warnings =
+            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(management, &spec, &caller)]
+                .concat();
+        warnings.extend(super::warnings::postponed(old, &spec, now_ms));
+        warnings.extend(tracks.warning(&spec.tracks));
+        warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
+            let title = settings::named(&kept.field)?.title();
+            Some(format!("the {title} changed after the file was exported, and the newer value stays"))
+        }));
+        let changes = mask::changes(&old_wire, &merged);
+        let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };
+        let read = Version::of(&view.campaign);
+        let mut same_id = view.campaign.requests.iter().filter(|applied| applied.id == request.request_id);
+        let is_retry =
+            same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
+        let (from, booking) = if expected.admits(read) && !is_retry {
+            admission.check(Some(old), &spec)?;
+            tracks.check(&spec)?;
+            (read, admission.booking(Some(&view.campaign), &spec))
+        } else {
+            // Nothing was admitted, so the book may only answer that the request is repeated or stale.
+            (Version { revision: u64::MAX, ..read }, None)
+        };
+        let (caller, spec) = (&caller, &spec);
+        let update = |stamp| async move {
+            let caller = Caller { stamp, ..caller.clone() };
+            management.campaigns.update(Asked { caller: Some(&caller), ..asked }, spec.clone(), from, deadline).await
+        };
+        match admission.book(booking, deadline, update).await {
+            Ok((view, true)) => return Ok(repeated(management, &view)),
+            Ok((view, false)) => {
+                return Ok(v1::UpdateCampaignResponse { campaign: Some(shown(management, &view)), warnings, changes });
+            }
+            Err(WriteError::Refused { refusal: proto::Refusal::StaleRevision, .. })
+                if expected == Version::ANY && tries < UPDATE_TRIES => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// The answer to an update that was applied before.
+fn repeated(management: &Management, view: &CampaignView) -> v1::UpdateCampaignResponse {
+    let warning = "a request with this id was already applied, so nothing was changed this time";
+    v1::UpdateCampaignResponse {
+        campaign: Some(shown(management, view)),
+        warnings: vec![warning.into()],
+        changes: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
+        super::filter(request, Caller::default())
+    }
+
+    #[test]
+    fn an_empty_filter_lists_all() {
+        let all = filter(&v1::ListCampaignsRequest::default());
+        assert!(all.owner.is_none() && all.label.is_none() && all.state.is_none());
+    }
+
+    #[test]
+    fn filters_are_read() {
+        let request = |label: &str| v1::ListCampaignsRequest {
+            owner: "o".into(),
+            label: label.into(),
+            state: v1::CampaignState::Ended as i32,
+            ..Default::default()
+        };
+        let key = filter(&request("genre"));
+        assert_eq!((key.owner.as_deref(), key.state), (Some("o"), Some(proto::State::Ended)));
+        assert_eq!(key.label, Some(("genre".into(), None)));
+        assert_eq!(filter(&request("genre=jazz")).label, Some(("genre".into(), Some("jazz".into()))));
+        assert_eq!(filter(&request("genre=")).label, Some(("genre".into(), Some(String::new()))));
+    }
+
+    #[test]
+    fn new_settings_are_complete_or_every_bad_field_is_named() {
+        let wire = v1::CampaignSpec { name: "A".into(), end_ms: 5, budget_micros: 1, ..Default::default() };
+        let Err(ApiError::Invalid(bad)) = new_spec(&wire, 10, 0) else { panic!("accepted") };
+        let fields: Vec<&str> = bad.iter().map(|v| v.field.as_str()).collect();
+        for field in ["spec.name", "spec.owner", "spec.track_ids", "spec.end_ms", "spec.price_micros"] {
+            assert!(fields.contains(&field), "{field} in {fields:?}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! [`campaigns`] forecasts campaigns, [`catalogue`] forecasts opt-ins and suggests tracks, and `reply` has what their
+//! replies share.
+
+pub mod campaigns;
+pub mod catalogue;
+mod reply;
+
+use std::collections::BTreeSet;
+
+use andante_api::v1::OwnerTerms;
+use andante_base::{
+    register::{self, Lookup},
+    work::checkpoint,
+};
+use andante_campaign::{
+    forecast::Campaign,
+    proto::{self, Caller, Spec},
+    spec::wrong_track,
+    token::track_key,
+};
+use tokio::time::Instant;
+
+use super::{
+    admission::{record, terms_of},
+    error::ApiError,
+};
+use crate::Management;
+
+/// The tracks of one call.
+pub const TRACKS_MAX: usize = 100_000;
+
+/// One call.
+#[derive(Clone, Copy)]
+struct Asker<'a> {
+    management: &'a Management,
+    caller: &'a Caller,
+    deadline: Instant,
+}
+
+/// The register as the caller may use it for the tracks of one owner.
+struct Rights<'a> {
+    asker: Asker<'a>,
+    lookup: &'a Lookup,
+    owner: &'a str,
+    terms: Option<OwnerTerms>,
+}
+
+impl<'a> Asker<'a> {
+    fn is_bound(self) -> bool {
+        !self.caller.owners.is_empty()
+    }
+
+    /// What the register has for these ids and ISRCs. Invalid ones are left out.
+    async fn look_up(self, names: &[&str]) -> Result<Lookup, ApiError> {
+        let mut valid = Vec::with_capacity(names.len());
+        for name in names {
+            checkpoint().await;
+            valid.extend(wrong_track(name).is_none().then_some(*name));
+        }
+        Ok(Box::pin(self.management.register.look_up_tracks(&valid, self.deadline)).await?)
+    }
+
+    fn rights(self, lookup: &'a Lookup, owner: &'a str) -> Rights<'a> {
+        Rights { asker: self, lookup, owner, terms: terms_of(self.management, &record(self.management, owner)) }
+    }
+}
+
+impl Rights<'_> {
+    /// The ids that these ids and ISRCs stand for, sorted.
+    async fn resolve(&self, names: &[String]) -> Vec<String> {
+        let mut ids = BTreeSet::new();
+        for name in names {
+            checkpoint().await;
+            ids.extend(self.lookup.resolve(name, self.owner, self.terms.as_ref(), self.asker.is_bound()));
+        }
+        Vec::from_iter(ids)
+    }
+
+    /// Whether the caller may learn about a track's traffic. An unknown track looks like that of another owner.
+    fn may_see(&self, id: &str) -> bool {
+        let is_own = |track: &proto::Track| register::is_visible(&self.asker.caller.owners, track.borrowed());
+        !self.asker.is_bound() || !self.lookup.has_register || self.lookup.track(id).is_some_and(is_own)
+    }
+
+    /// The campaign that the model forecasts for these settings. `like` is the value of the field with that name.
+    async fn planned(
+        &self,
+        spec: &Spec,
+        booked: Option<&proto::Campaign>,
+        (field, like): (&str, &str),
+    ) -> Result<Campaign, ApiError> {
+        let mut excluded = BTreeSet::new();
+        for id in &spec.tracks {
+            checkpoint().await;
+            if !self.may_see(id) || self.lookup.forbids(self.terms.as_ref(), self.owner, id).is_some() {
+                excluded.insert(id.clone());
+            }
+        }
+        let mut campaign = self.asker.management.forecasts.planned(spec, booked, &excluded);
+        // The limit would otherwise tell how popular these tracks are.
+        let hidden: BTreeSet<u64> = excluded.iter().filter(|id| !self.may_see(id)).map(track_key).collect();
+        campaign.excluded.retain(|track| !hidden.contains(track));
+        if !like.is_empty() {
+            wrong_track(like).map_or(Ok(()), |why| Err(ApiError::invalid(field, why)))?;
+            let ids = self.lookup.resolve(like, self.owner, None, self.asker.is_bound());
+            let foreign = || ApiError::invalid(field, "must be one of your own tracks in the track register");
+            campaign.like = Some(track_key(ids.iter().find(|id| self.may_see(id)).ok_or_else(foreign)?));
+        }
+        Ok(campaign)
+    }
+}

@@ -1,0 +1,41 @@
+//! Changes, lists and exports the selections of owners.
+
+pub mod change;
+pub mod export;
+pub mod lists;
+mod request;
+
+use andante_base::{feature, owners};
+use andante_campaign::proto::Caller;
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
+
+pub(super) use self::change::pass_on_terms;
+use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};
+use crate::{Management, selection::Selection};
+
+/// The owner that a call concerns, in its normal form. It also checks the feature level.
+fn owner_of(management: &Management, given: &str, caller: &Caller) -> Result<String, ApiError> {
+    management.require_level(feature::OPT_INS, "opt-ins")?;
+    let mut bound = caller.owners.iter().map(|owner| owners::normal(owner));
+    let only = bound.next().filter(|only| bound.all(|other| other == *only));
+    let name = match only {
+        _ if !given.is_empty() => owner::name(given)?,
+        Some(only) => owner::name(&only)?,
+        None => return Err(ApiError::invalid("owner", "is required. Name whose tracks are opted in")),
+    };
+    check_owner("owner", &name, caller).map(|()| name)
+}
+
+/// Reads an owner's opt-in.
+#[boxed]
+pub async fn read(
+    management: &Management,
+    owner: &str,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<Selection, ApiError> {
+    let owner = owner_of(management, owner, caller)?;
+    read_directory(management, deadline).await?;
+    Ok(management.carriers.selection(&owner, management.agreed_ms(), deadline).await?)
+}
