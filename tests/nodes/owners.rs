@@ -1,5 +1,6 @@
 //! Access tokens that are bound to owners, or that can only read.
 
+mod edits;
 mod opt_ins;
 mod terms;
 

@@ -152,8 +152,7 @@ async fn proceed(visit: &Visit, form: &Fields, mut draft: Draft, current: Option
     Box::pin(review::show(visit, &draft, &plan, current, attempt)).await
 }
 
-/// Plans the draft with ids in place of its ISRCs, and adds the track register's warnings. If the register does not
-/// answer, the API still checks the tracks.
+/// Plans the draft with ids in place of its ISRCs. If the register does not answer, the API still checks the tracks.
 async fn plan_with_tracks(
     visit: &Visit,
     draft: &mut Draft,
@@ -173,7 +172,10 @@ async fn plan_with_tracks(
         draft.set_tracks(checked.track_ids);
         plan = draft.plan(current, context)?;
     }
-    plan.review.warnings.extend(checked.warnings);
+    // For any other campaign, `check` adds the warnings about tracks.
+    if current.is_some_and(|campaign| campaign.phase() == CampaignPhase::Finished) {
+        plan.review.warnings.extend(checked.warnings);
+    }
     Ok(plan)
 }
 
@@ -211,8 +213,8 @@ fn taken() -> Failure {
     Failure::invalid(vec![("spec.name".into(), "this id is taken. Choose another one".into())])
 }
 
-/// Asks the cluster for what the settings alone do not show, such as a taken name or a budget below the spend.
-async fn check(visit: &Visit, plan: &Plan, current: Option<&Campaign>) -> Result<(), Failure> {
+/// Asks the cluster for what the settings alone do not show, such as a taken name or a blocked track.
+async fn check(visit: &Visit, plan: &mut Plan, current: Option<&Campaign>) -> Result<(), Failure> {
     match current {
         // An import never extends a finished campaign, but an update may.
         Some(campaign) if plan.review.changes.is_empty() || campaign.phase() == CampaignPhase::Finished => {
@@ -232,7 +234,11 @@ async fn check(visit: &Visit, plan: &Plan, current: Option<&Campaign>) -> Result
         base: None,
     };
     let checked = visit.client.check_import(v1::CheckImportRequest { campaigns: vec![record] }).await?;
-    let Some(failure) = checked.result.and_then(|mut result| result.failures.pop()) else { return Ok(()) };
+    let mut result = checked.result.unwrap_or_default();
+    let Some(failure) = result.failures.pop() else {
+        plan.review.warnings.extend(result.warnings.into_iter().map(|warning| warning.text));
+        return Ok(());
+    };
     Err(match failure.code.as_str() {
         reason::ALREADY_EXISTS => taken(),
         _ if failure.violations.is_empty() => Failure::new(REFUSED, failure.reason),

@@ -144,7 +144,9 @@ pub async fn carry_out(client: &Client, checked: Checked, dry_run: bool, output:
         imported.warnings.push(format!("line {line}, {name}: {text}"));
     }
     if let more @ 1.. = warned.saturating_sub(WARNINGS_MAX as u64) {
-        imported.warnings.push(format!("the track register also lacks tracks of {}", counted(more, "other campaign")));
+        imported
+            .warnings
+            .push(format!("there are also warnings about the tracks of {}", counted(more, "other campaign")));
     }
     Ok(imported)
 }

@@ -1,6 +1,7 @@
 //! Admits the campaigns of one call to their owners' terms, credit and quota. Every path that creates or updates a
 //! campaign goes through [`Admission`].
 
+mod edit;
 mod tracks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +20,8 @@ use andante_cluster::host::SettingError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    campaign::{check_owner, new_spec},
-    error::ApiError,
-    spec::to_wire,
-};
+pub(super) use self::edit::{Draft, Edit, Verdict};
+use super::{error::ApiError, spec::to_wire};
 use crate::{Management, WriteError};
 
 /// The attempts to reserve for one write. A count or a fence takes one each.
@@ -107,26 +105,6 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// The complete, valid settings of a new campaign. A wrong owner is named first, because it supplies no defaults.
-    pub(super) fn new_spec(&self, given: &CampaignSpec, now_ms: u64) -> Result<Spec, ApiError> {
-        let given = self.complete(given, None);
-        check_owner("spec.owner", &given.owner, self.caller)?;
-        new_spec(&given, now_ms, self.management.cluster_settings().late_window_ms)
-    }
-
-    /// Like [`Admission::new_spec`], with ids in place of ISRCs. The caller must still check the tracks.
-    pub(super) async fn new_spec_with_tracks(
-        &self,
-        given: &CampaignSpec,
-        now_ms: u64,
-        deadline: Instant,
-    ) -> Result<(Spec, tracks::Tracks), ApiError> {
-        let given = self.complete(given, None);
-        check_owner("spec.owner", &given.owner, self.caller)?;
-        let tracks = self.tracks_of(&given, None, deadline).await?;
-        Ok((self.new_spec(&tracks.resolved(given), now_ms)?, tracks))
-    }
-
     /// Refuses to resume the campaign of a suspended owner for a bound token.
     pub(super) async fn check_resume(&self, name: &str, deadline: Instant) -> Result<(), ApiError> {
         if self.caller.owners.iter().all(|owner| self.check_not_suspended(owner).is_ok()) {
@@ -144,9 +122,8 @@ impl<'a> Admission<'a> {
         Err(WriteError::Limited { reason: format!("the owner {owner:?} is suspended. Ask the operator") }.into())
     }
 
-    /// Checks valid settings against the token's owners, their suspensions and their terms.
-    pub(super) fn check(&self, old: Option<&Spec>, new: &Spec) -> Result<(), ApiError> {
-        check_owner("spec.owner", &new.owner, self.caller)?;
+    /// Checks valid settings against the suspensions and the terms of their owners.
+    fn check_terms(&self, old: Option<&Spec>, new: &Spec) -> Result<(), ApiError> {
         if self.caller.owners.is_empty() {
             return Ok(());
         }

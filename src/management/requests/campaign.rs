@@ -7,22 +7,18 @@ mod content;
 use andante_api::{settings, v1};
 use andante_base::{feature, owners, work::checkpoint};
 use andante_campaign::{
-    book::carriers::NOT_ONE_BY_ONE,
-    goal::Goal,
     proto::{self, Caller, Content},
     request::Asked,
-    spec::{validate_new, validate_update},
     version::Version,
 };
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{
-    admission::Admission,
+    admission::{Admission, Draft, Edit, Verdict},
     changes,
     error::ApiError,
     mask, page, spec, validate,
-    warnings::{update_warnings, warnings},
 };
 use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
 
@@ -41,16 +37,15 @@ pub async fn create(
 ) -> Result<v1::CreateCampaignResponse, ApiError> {
     let wire = validate::create(request).map_err(ApiError::Invalid)?;
     let admission = Admission::new(management, caller);
-    let (spec, tracks) = Box::pin(admission.new_spec_with_tracks(wire, management.agreed_ms(), deadline)).await?;
-    let spec = &spec;
-    let mut warnings = [warnings(spec), blocked_tracks(management, spec, caller)].concat();
-    warnings.extend(tracks.warning(&spec.tracks));
+    let Verdict { spec, admitted, warnings, track_warnings } =
+        Box::pin(admission.prepare(Draft::new(wire), deadline)).await?.verdict?;
+    let (spec, warnings) = (&spec, [warnings, track_warnings].concat());
     let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
     let create = |stamp| async move {
         let caller = Caller { stamp, ..caller.clone() };
         management.campaigns.create(Asked { caller: Some(&caller), ..asked }, spec.clone(), deadline).await
     };
-    let admitted = match admission.check(None, spec).and_then(|()| tracks.check(spec)) {
+    let admitted = match admitted {
         Ok(()) => match admission.book(admission.booking(None, spec), deadline, create).await {
             Err(error @ WriteError::Limited { .. }) => Err(error.into()),
             created => Ok(created?),
@@ -215,23 +210,9 @@ pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(
     ))
 }
 
-/// A warning if a campaign contains a blocked track.
-fn blocked_tracks(management: &Management, spec: &proto::Spec, caller: &Caller) -> Vec<String> {
-    let block = spec.tracks.iter().find_map(|track| management.blocked.get(&spec.owner, track));
-    Vec::from_iter(block.map(|block| andante_base::blocked::describe(&block, caller.owners.is_empty())))
-}
-
 /// A campaign as it stands now.
 fn shown(management: &Management, view: &CampaignView) -> v1::Campaign {
     spec::campaign(view, management.agreed_ms())
-}
-
-/// Complete, valid settings of a new campaign.
-pub(super) fn new_spec(wire: &v1::CampaignSpec, now_ms: u64, default_window_ms: u64) -> Result<proto::Spec, ApiError> {
-    let spec = spec::from_wire(wire, now_ms).map_err(ApiError::Invalid)?;
-    let spec = proto::Spec { late_window_ms: wire.late_window_ms.unwrap_or(default_window_ms), ..spec };
-    validate_new(&spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-    Ok(spec)
 }
 
 /// The error where there is no campaign of this name, but maybe one that was `deleted`.
@@ -302,26 +283,12 @@ pub async fn update(
         };
         // Every campaign in the book has settings.
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-        if old.goal() == Goal::OptIn {
-            return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE));
-        }
-        let now_ms = management.agreed_ms();
         let old_wire = spec::to_wire(old);
-        let given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
-        let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline)).await?;
-        let mut given = tracks.resolved(given);
-        given.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
-        let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
-        let merged =
-            Box::pin(changes::rebase(management, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
-        let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
-        validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-        check_owner("spec.owner", &spec.owner, &caller)?;
-        let mut warnings =
-            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(management, &spec, &caller)]
-                .concat();
-        warnings.extend(super::warnings::postponed(old, &spec, now_ms));
-        warnings.extend(tracks.warning(&spec.tracks));
+        let given = &mask::merge(old_wire.clone(), new, paths);
+        let draft = Draft { given, current: Some(&view.campaign), base: request.base.as_ref(), lookup: None };
+        let Edit { given, merged, verdict } = Box::pin(admission.prepare(draft, deadline)).await?;
+        let Verdict { spec, admitted, mut warnings, track_warnings } = verdict?;
+        warnings.extend(track_warnings);
         warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
             let title = settings::named(&kept.field)?.title();
             Some(format!("the {title} changed after the file was exported, and the newer value stays"))
@@ -333,8 +300,7 @@ pub async fn update(
         let is_retry =
             same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
         let (from, booking) = if expected.admits(read) && !is_retry {
-            admission.check(Some(old), &spec)?;
-            tracks.check(&spec)?;
+            admitted?;
             (read, admission.booking(Some(&view.campaign), &spec))
         } else {
             // Nothing was admitted, so the book may only answer that the request is repeated or stale.
@@ -399,7 +365,7 @@ mod tests {
     #[test]
     fn new_settings_are_complete_or_every_bad_field_is_named() {
         let wire = v1::CampaignSpec { name: "A".into(), end_ms: 5, budget_micros: 1, ..Default::default() };
-        let Err(ApiError::Invalid(bad)) = new_spec(&wire, 10, 0) else { panic!("accepted") };
+        let bad = crate::requests::review::review_new(&wire, 10).unwrap_err();
         let fields: Vec<&str> = bad.iter().map(|v| v.field.as_str()).collect();
         for field in ["spec.name", "spec.owner", "spec.track_ids", "spec.end_ms", "spec.price_micros"] {
             assert!(fields.contains(&field), "{field} in {fields:?}");

@@ -16,7 +16,7 @@ use andante_campaign::{
     goal::Goal,
     proto::{self, Caller},
     request::Asked,
-    spec::{is_name, validate_update},
+    spec::is_name,
     version::Version,
 };
 use async_recursion::async_recursion as boxed;
@@ -31,11 +31,10 @@ use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    admission::Admission,
-    campaign::new_spec,
+    admission::{Admission, Draft, Edit, Verdict},
     changes,
     error::{ApiError, budget_too_low},
-    mask, spec, warnings,
+    mask, review, spec, warnings,
 };
 use crate::{CampaignView, Management, Named, ReadError, WriteError};
 
@@ -61,8 +60,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// What is valid but probably meant otherwise in the settings of a campaign, as its creation would tell: the answer to
 /// an import has no place for it. Of a few settings, as they change a campaign, only what each tells by itself.
 pub fn doubts(settings: &v1::CampaignSpec, now_ms: u64) -> Vec<String> {
-    match new_spec(settings, now_ms, 0) {
-        Ok(spec) => warnings::warnings(&spec),
+    match review::review_new(settings, now_ms) {
+        Ok(review) => review.warnings,
         Err(_) => spec::from_wire(settings, now_ms).map_or(Vec::new(), |spec| warnings::wrong_units(&spec)),
     }
 }
@@ -76,15 +75,15 @@ enum Imported {
     Updated(Vec<FieldChange>, Option<String>),
     /// This result, for a campaign that kept a setting which is newer than the record.
     KeptNewer(Box<Imported>),
-    /// This result, with a warning about tracks that the register lacks.
+    /// This result, with a warning about tracks that are blocked or that the register lacks.
     Warned(Box<Imported>, String),
     /// The failure does not have the record's position and name yet.
     Failed(v1::ImportFailure),
 }
 
 impl Imported {
-    fn with_warning(self, warning: Option<String>) -> Self {
-        warning.into_iter().fold(self, |result, warning| Self::Warned(Box::new(result), warning))
+    fn with_warnings(self, warnings: &[String]) -> Self {
+        if warnings.is_empty() { self } else { Self::Warned(Box::new(self), warnings.join("; ")) }
     }
 }
 
@@ -220,10 +219,9 @@ async fn import_part(
 }
 
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
-/// else created meanwhile have none, and neither have those that need a reservation or name a track by its ISRC.
+/// else created meanwhile have none, and neither have those that need a reservation.
 async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
     let Job { management, caller, ref admission, deadline, .. } = *job;
-    let now_ms = management.agreed_ms();
     // Each campaign remembers its own requests: one id serves all.
     let request_id = management.new_request_id();
     let mut new = Vec::new();
@@ -232,24 +230,22 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         if record.earlier == Earlier::Nothing
             && let Ok(there @ Named { campaign: None, .. }) = there
             && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()
-            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| admission.new_spec(wire, now_ms))
-            && admission.check(None, &spec).is_ok()
-            && admission.booking(None, &spec).is_none()
+            && let Some(given) = &record.request.spec
         {
-            new.push((position, spec));
+            new.push((position, given));
         }
     }
-    let specs: Vec<&proto::Spec> = new.iter().map(|(_, spec)| spec).collect();
-    let Ok(tracks) =
-        Box::pin(admission.tracks_of_many(&specs, deadline.min(Instant::now() + try_for(management)))).await
-    else {
-        return HashMap::new();
-    };
+    let given: Vec<&v1::CampaignSpec> = new.iter().map(|(_, given)| *given).collect();
+    let until = deadline.min(Instant::now() + try_for(management));
+    let Ok(lookup) = Box::pin(admission.look_up_many(&given, until)).await else { return HashMap::new() };
     let (mut positions, mut campaigns, mut warnings) = (Vec::new(), Vec::new(), HashMap::new());
-    for ((position, spec), tracks) in new.into_iter().zip(tracks) {
+    for (position, given) in new {
         checkpoint().await;
-        if tracks.admits_unchanged(&spec) {
-            warnings.extend(tracks.warning(&spec.tracks).map(|warning| (position, warning)));
+        let edit = Box::pin(admission.prepare(Draft { lookup: Some(&lookup), ..Draft::new(given) }, deadline)).await;
+        if let Ok(Verdict { spec, admitted: Ok(()), track_warnings, .. }) = edit.and_then(|edit| edit.verdict)
+            && admission.booking(None, &spec).is_none()
+        {
+            warnings.insert(position, track_warnings);
             positions.push(position);
             campaigns.push((request_id.clone(), spec));
         }
@@ -263,7 +259,7 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         let mut again = (Vec::new(), Vec::new());
         for ((position, campaign), created) in positions.into_iter().zip(campaigns).zip(created) {
             match created {
-                Ok(()) => drop(results.insert(position, Imported::Created.with_warning(warnings.remove(&position)))),
+                Ok(()) => drop(results.insert(position, Imported::Created.with_warnings(&warnings[&position]))),
                 Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists, .. }) => {}
                 Err(error) => match wait_to_write_ms(&error) {
                     Some(this_ms) if may_repeat => {
@@ -385,12 +381,10 @@ async fn try_import(
     };
     changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
     let Some(there) = there.campaign else {
-        let (spec, tracks) =
-            Box::pin(admission.new_spec_with_tracks(wire, now_ms, deadline.min(Instant::now() + try_for))).await?;
-        let spec = &spec;
-        admission.check(None, spec)?;
-        tracks.check(spec)?;
-        let created = Imported::Created.with_warning(tracks.warning(&spec.tracks));
+        let edit = Box::pin(admission.prepare(Draft::new(wire), deadline.min(Instant::now() + try_for))).await?;
+        let Verdict { spec, admitted, track_warnings, .. } = edit.verdict?;
+        admitted?;
+        let (spec, created) = (&spec, Imported::Created.with_warnings(&track_warnings));
         let booking = admission.booking(None, spec);
         if !writes {
             return admission.foresee(booking, deadline).await.map(|()| Some(created));
@@ -425,22 +419,20 @@ async fn try_import(
     }
     let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
     let given = given_settings(request, &admission.complete(wire, Some(old)), &there, now_ms)?;
-    let tracks = Box::pin(admission.tracks_of(&given, Some(old), deadline.min(Instant::now() + try_for))).await?;
-    let mut given = tracks.resolved(given);
-    given.track_ids.sort_unstable();
-    let merged =
-        Box::pin(changes::rebase(management, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
+    let draft = Draft { given: &given, current: Some(&there.campaign), base: request.base.as_ref(), lookup: None };
+    let Edit { given, merged, verdict } =
+        Box::pin(admission.prepare(draft, deadline.min(Instant::now() + try_for))).await?;
     let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
-    let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
+    let changes = match compare(request.update, &merged, &there, now_ms)? {
         Compared::Same => return Ok(result(Imported::Unchanged)),
         Compared::Refused(code, why) => return Ok(Some(refused(code, why))),
-        Compared::Changed(new, changes) => (new, changes),
+        Compared::Changed(changes) => changes,
     };
-    admission.check(Some(old), &new)?;
-    tracks.check(&new)?;
+    let Verdict { spec: new, admitted, track_warnings, .. } = verdict?;
+    admitted?;
     let booking = admission.booking(Some(&there.campaign), &new);
     if writes {
-        let (from, new) = (Version::of(&there.campaign), &*new);
+        let (from, new) = (Version::of(&there.campaign), &new);
         let caller = &Caller { changes: mask::logged(&spec::to_wire(old), &merged), ..caller.clone() };
         let update = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
@@ -462,9 +454,7 @@ async fn try_import(
         Box::pin(foresee_cut(job, &there.campaign, &new)).await?;
         admission.foresee(booking, deadline).await?;
     }
-    Ok(result(
-        Imported::Updated(changes, warnings::postponed(old, &new, now_ms)).with_warning(tracks.warning(&new.tracks)),
-    ))
+    Ok(result(Imported::Updated(changes, warnings::postponed(old, &new, now_ms)).with_warnings(&track_warnings)))
 }
 
 /// Refuses a budget that the book would surely refuse, because placements from it may still bill.
@@ -528,7 +518,7 @@ fn wait_to_write_ms(error: &WriteError) -> Option<u64> {
 #[derive(Debug, PartialEq)]
 enum Compared {
     Same,
-    Changed(Box<proto::Spec>, Vec<FieldChange>),
+    Changed(Vec<FieldChange>),
     /// The code and the text of the failure.
     Refused(&'static str, String),
 }
@@ -597,15 +587,14 @@ fn compare(
     if !may_update {
         return exists(reason::ALREADY_EXISTS, &format!("its settings differ: {}", mask::differences(&changes)));
     }
-    validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-    // Only the update itself finds out how much of the reserved money can be recalled.
-    if new.budget_micros < there.campaign.settled_micros {
+    // Only the update itself finds out how much of the reserved money can be recalled. Invalid settings come first.
+    if new.budget_micros < there.campaign.settled_micros && review::check(Some(old), &new, true, now_ms).is_ok() {
         return Ok(Compared::Refused(
             reason::BUDGET_TOO_LOW,
             budget_too_low(&there.campaign, there.campaign.settled_micros + there.campaign.open_micros),
         ));
     }
-    Ok(Compared::Changed(Box::new(new), changes))
+    Ok(Compared::Changed(changes))
 }
 
 fn refused(code: &str, why: impl Into<String>) -> Imported {
@@ -679,7 +668,7 @@ mod tests {
         let given = given_settings(request, request.spec.as_ref().unwrap(), there, now_ms);
         match given.and_then(|given| compare(request.update, &given, there, now_ms)) {
             Ok(Compared::Same) => "same".into(),
-            Ok(Compared::Changed(_, changes)) => format!("changes {}", mask::differences(&changes)),
+            Ok(Compared::Changed(changes)) => format!("changes {}", mask::differences(&changes)),
             Ok(Compared::Refused(_, why)) => why,
             Err(error) => Status::from(error).message().to_owned(),
         }
@@ -752,7 +741,9 @@ mod tests {
     #[test]
     fn a_failure_has_a_code_and_names_each_invalid_field() {
         let spec = v1::CampaignSpec { price_micros: 0, hold_ms: 5, ..wire() };
-        let Imported::Failed(failure) = failed(new_spec(&spec, 100, 0).unwrap_err()) else { panic!("it has failed") };
+        let Imported::Failed(failure) = failed(ApiError::Invalid(review::review_new(&spec, 100).unwrap_err())) else {
+            panic!("it has failed")
+        };
         let fields: Vec<_> = failure.violations.iter().map(|v| (v.field.as_str(), v.description.as_str())).collect();
         let price = ("spec.price_micros", "is required and must be at least 0.000001 (1 micro)");
         assert_eq!(fields, [price, ("spec.hold_ms", "must be from 10 seconds to 1 hour")]);

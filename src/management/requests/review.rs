@@ -2,7 +2,10 @@
 //! makes the call.
 
 use andante_api::v1::{Campaign, CampaignSpec, FieldChange};
-use andante_campaign::spec::{validate_new, validate_update};
+use andante_campaign::{
+    proto::Spec,
+    spec::{validate_new, validate_update},
+};
 use tonic_types::FieldViolation;
 
 use super::{mask, spec, warnings};
@@ -18,26 +21,41 @@ pub struct Review {
     pub warnings: Vec<String>,
 }
 
+/// Validates new or changed settings, and returns their warnings. `has_run` says whether there may be placements.
+pub(super) fn check(
+    old: Option<&Spec>,
+    new: &Spec,
+    has_run: bool,
+    now_ms: u64,
+) -> Result<Vec<String>, Vec<FieldViolation>> {
+    let Some(old) = old else {
+        validate_new(new, now_ms).map_err(spec::violations)?;
+        return Ok(warnings::warnings(new));
+    };
+    validate_update(old, new, now_ms).map_err(spec::violations)?;
+    let mut warnings = warnings::update_warnings(old, new, has_run);
+    warnings.extend(warnings::postponed(old, new, now_ms));
+    Ok(warnings)
+}
+
 /// Reviews the settings of a new campaign.
 ///
 /// # Errors
 /// The fields that `CreateCampaign` would refuse.
 pub fn review_new(given: &CampaignSpec, now_ms: u64) -> Result<Review, Vec<FieldViolation>> {
-    let new = stored_settings(given, now_ms)?;
+    let new = spec::from_wire(given, now_ms)?;
+    let warnings = check(None, &new, false, now_ms)?;
     let spec = CampaignSpec { late_window_ms: given.late_window_ms, ..spec::to_wire(&new) };
-    Ok(Review { spec, changes: Vec::new(), warnings: warnings::warnings(&new) })
+    Ok(Review { spec, changes: Vec::new(), warnings })
 }
 
 /// The settings that the book would store for a new campaign, with their defaults.
 ///
 /// # Errors
 /// The fields that `CreateCampaign` would refuse.
-pub fn stored_settings(
-    given: &CampaignSpec,
-    now_ms: u64,
-) -> Result<andante_campaign::proto::Spec, Vec<FieldViolation>> {
+pub fn stored_settings(given: &CampaignSpec, now_ms: u64) -> Result<Spec, Vec<FieldViolation>> {
     let new = spec::from_wire(given, now_ms)?;
-    validate_new(&new, now_ms).map_err(spec::violations)?;
+    check(None, &new, false, now_ms)?;
     Ok(new)
 }
 
@@ -54,12 +72,10 @@ pub fn review_update(
     let before = campaign.spec.clone().unwrap_or_default();
     let old = spec::from_wire(&before, now_ms)?;
     let new = spec::from_wire(&mask::merge(before.clone(), given, paths), now_ms)?;
-    validate_update(&old, &new, now_ms).map_err(spec::violations)?;
     let has_run = campaign.ledger.is_some_and(|ledger| ledger != Default::default());
+    let warnings = check(Some(&old), &new, has_run, now_ms)?;
     let spec = spec::to_wire(&new);
     let changes = mask::changes(&before, &spec);
-    let mut warnings = warnings::update_warnings(&old, &new, has_run);
-    warnings.extend(warnings::postponed(&old, &new, now_ms));
     Ok(Review { spec, changes, warnings })
 }
 

@@ -20,7 +20,7 @@ use super::{Caller, SECRET};
 const UNIT: u64 = 1_000_000;
 
 /// A campaign of which only the track, the budget and the end are given.
-fn bare(name: &str, budget: u64) -> CampaignSpec {
+pub(super) fn bare(name: &str, budget: u64) -> CampaignSpec {
     CampaignSpec { owner: String::new(), price_micros: 0, hold_ms: 0, budget_micros: budget * UNIT, ..spec(name) }
 }
 
@@ -28,12 +28,12 @@ fn is_limited<T>(result: Result<T, Status>) -> bool {
     result.is_err_and(|status| why::<()>(Err(status)) == (Code::FailedPrecondition, reason::OWNER_LIMIT.into()))
 }
 
-async fn guarded() -> Served {
+pub(super) async fn guarded() -> Served {
     Served::start_as(Setup { auth: true, ..Setup::default() }).await
 }
 
 impl Caller<'_> {
-    async fn try_create(&self, spec: CampaignSpec) -> Result<v1::CreateCampaignResponse, Status> {
+    pub(super) async fn try_create(&self, spec: CampaignSpec) -> Result<v1::CreateCampaignResponse, Status> {
         let request = v1::CreateCampaignRequest { request_id: spec.name.clone(), spec: Some(spec) };
         self.call(Method::CreateCampaign, request).await
     }

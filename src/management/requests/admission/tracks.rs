@@ -7,7 +7,7 @@ use andante_base::{
     register::{Lookup, READ_MAX},
     work::checkpoint,
 };
-use andante_campaign::proto::Spec;
+use andante_campaign::{proto::Spec, spec::wrong_track};
 use andante_files::value;
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
@@ -30,13 +30,19 @@ pub(in crate::requests) struct Tracks {
 }
 
 impl Admission<'_> {
-    /// Looks up the tracks of settings that [`Admission::complete`] has returned.
-    pub(in crate::requests) async fn tracks_of(
+    /// Looks up the tracks of settings that [`Admission::complete`] has returned, unless `lookup` already has them.
+    pub(super) async fn tracks_of(
         &self,
         given: &CampaignSpec,
         old: Option<&Spec>,
+        lookup: Option<&Arc<Lookup>>,
         deadline: Instant,
     ) -> Result<Tracks, ReadError> {
+        if let Some(lookup) = lookup {
+            let kept =
+                old.filter(|old| old.owner == given.owner).into_iter().flat_map(|old| &old.tracks).cloned().collect();
+            return Ok(Tracks { lookup: lookup.clone(), kept, ..self.without_lookup(&given.owner) });
+        }
         match old {
             Some(old) if old.owner == given.owner => {
                 self.tracks(&given.owner, &given.track_ids, &old.tracks, deadline).await
@@ -63,19 +69,21 @@ impl Admission<'_> {
     }
 
     /// Looks up the tracks of many new campaigns together.
-    pub(in crate::requests) async fn tracks_of_many(
+    pub(in crate::requests) async fn look_up_many(
         &self,
-        specs: &[&Spec],
+        given: &[&CampaignSpec],
         deadline: Instant,
-    ) -> Result<Vec<Tracks>, ReadError> {
-        let mut all = Vec::new();
-        for spec in specs {
+    ) -> Result<Arc<Lookup>, ReadError> {
+        let (mut names, mut is_restricted) = (Vec::new(), false);
+        for given in given {
             checkpoint().await;
-            all.push(self.without_lookup(&spec.owner));
+            is_restricted |= self.without_lookup(&self.complete(given, None).owner).is_restricted();
+            // A longer list and an invalid name are refused anyway.
+            names.extend(
+                given.track_ids.iter().take(READ_MAX).map(String::as_str).filter(|name| wrong_track(name).is_none()),
+            );
         }
-        let names: Vec<&str> = specs.iter().flat_map(|spec| &spec.tracks).map(String::as_str).collect();
-        let lookup = self.look_up(&names, all.iter().any(Tracks::is_restricted), deadline).await?;
-        Ok(all.into_iter().map(|tracks| Tracks { lookup: lookup.clone(), ..tracks }).collect())
+        self.look_up(&names, is_restricted, deadline).await
     }
 
     fn without_lookup(&self, owner: &str) -> Tracks {
@@ -144,11 +152,6 @@ impl Tracks {
     pub(in crate::requests) fn check(&self, new: &Spec) -> Result<(), ApiError> {
         let violations = self.violations(&new.tracks);
         if violations.is_empty() { Ok(()) } else { Err(ApiError::Invalid(violations)) }
-    }
-
-    /// Whether the settings have neither an ISRC to replace nor a forbidden track.
-    pub(in crate::requests) fn admits_unchanged(&self, new: &Spec) -> bool {
-        (!self.lookup.has_register || self.resolve(&new.tracks) == new.tracks) && self.check(new).is_ok()
     }
 
     /// The warning about the new tracks among these ids that the register lacks.

@@ -2,14 +2,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use andante_api::v1::{self, CampaignSpec, ForecastCampaignsRequest};
-use andante_base::work::checkpoint;
+use andante_api::{
+    settings,
+    v1::{self, CampaignSpec, ForecastCampaignsRequest},
+};
+use andante_base::{register::Lookup, work::checkpoint};
 use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
     goal::Goal,
     limits::MICROS_MAX,
     proto::{self, Caller, Spec},
-    spec::{is_name, validate_update},
+    spec::is_name,
 };
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
@@ -17,7 +20,11 @@ use tokio::time::Instant;
 use super::{Asker, reply};
 use crate::{
     CampaignView, Forecast, Inquiry, Management,
-    requests::{admission::Admission, campaign::check_owner, error::ApiError, import::given_settings, spec},
+    requests::{
+        admission::{Admission, Draft, Verdict},
+        error::ApiError,
+        import::given_settings,
+    },
 };
 
 /// The campaigns that a reply names as losers.
@@ -31,6 +38,8 @@ struct Plan {
     booked: Option<Arc<proto::Campaign>>,
     /// Whether the caller has given a budget or a goal.
     has_goal: bool,
+    /// Why the caller could not book the campaign as it is.
+    refusal: Option<String>,
 }
 
 /// Forecasts these campaigns together.
@@ -45,7 +54,7 @@ pub async fn forecast(
     let edited = |request: &ForecastCampaignsRequest| request.update && is_name(name_of(request));
     let names: Vec<&str> = requests.iter().filter(|request| edited(request)).map(name_of).collect();
     let mut found = Box::pin(management.campaigns.find_all(&names, deadline)).await.into_iter();
-    let (mut plans, mut edits) = (Vec::new(), BTreeSet::new());
+    let (mut current, mut edits) = (Vec::new(), BTreeSet::new());
     let in_call =
         |at: usize, error: ApiError| if requests.len() > 1 { of_campaign(at, &requests[at], error) } else { error };
     for (at, request) in requests.iter().enumerate() {
@@ -55,20 +64,19 @@ pub async fn forecast(
         if there.is_some() && !edits.insert(name_of(request)) {
             return Err(in_call(at, ApiError::invalid("spec.name", "is listed more than once")));
         }
-        plans.push(plan(asker, request, there).map_err(|error| in_call(at, error))?);
+        current.push(there);
     }
 
-    let mut names: Vec<&str> = requests.iter().map(|request| request.like_track_id.as_str()).collect();
-    plans.iter().for_each(|plan| names.extend(plan.spec.tracks.iter().map(String::as_str)));
-    let lookup = asker.look_up(&names).await?;
-    let mut asked = Vec::new();
-    for (at, (plan, request)) in plans.iter_mut().zip(requests).enumerate() {
-        let owner = plan.spec.owner.clone();
-        let rights = asker.rights(&lookup, &owner);
-        plan.spec.tracks = rights.resolve(&plan.spec.tracks).await;
+    let lookup = Arc::new(asker.look_up(&track_names(requests, &current)).await?);
+    let (mut plans, mut asked) = (Vec::new(), Vec::new());
+    for (at, (there, request)) in current.into_iter().zip(requests).enumerate() {
+        checkpoint().await;
+        let plan = Box::pin(plan(asker, request, there, &lookup)).await.map_err(|error| in_call(at, error))?;
+        let rights = asker.rights(&lookup, &plan.spec.owner);
         let like = ("like_track_id", request.like_track_id.as_str());
         let planned = rights.planned(&plan.spec, plan.booked.as_deref(), like).await;
         asked.push(planned.map_err(|error| in_call(at, error))?);
+        plans.push(plan);
     }
     let booked: Vec<_> = plans.iter().filter_map(|plan| plan.booked.clone()).collect();
     let inquiry = Inquiry { question: Question::Booking, asked, booked: &booked, owners: &caller.owners };
@@ -78,9 +86,11 @@ pub async fn forecast(
     for (at, (plan, request)) in plans.iter().zip(requests).enumerate() {
         let (campaign, prediction) = (&forecast.asked[at], &forecast.answer.predictions[at]);
         let tracks = reply::Tracks::of(asker, &plan.spec, campaign, prediction).await;
+        let mut gaps = tracks.gaps(&forecast.basis, &lookup);
+        gaps.warnings.extend(plan.refusal.clone());
         forecasts.push(v1::Forecast {
             name: name_of(request).to_owned(),
-            gaps: Some(tracks.gaps(&forecast.basis, &lookup)),
+            gaps: Some(gaps),
             tracks: tracks.best(&lookup, reply::TRACKS_LISTED),
             ..figures(plan, campaign, prediction)
         });
@@ -102,36 +112,71 @@ fn of_campaign(at: usize, request: &ForecastCampaignsRequest, error: ApiError) -
     ApiError::Invalid(violations)
 }
 
-/// The complete, valid settings of a new campaign, or of the one that is `there` after its edit.
-fn plan(asker: Asker<'_>, request: &ForecastCampaignsRequest, there: Option<CampaignView>) -> Result<Plan, ApiError> {
-    let (admission, now_ms) = (Admission::new(asker.management, asker.caller), asker.management.agreed_ms());
-    let given = request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?;
-    if let Some(there) = there {
-        let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-        if old.goal() == Goal::OptIn {
-            return Err(ApiError::invalid("spec.name", "carries an opt-in, so forecast its tracks as an opt-in"));
-        }
-        let record = v1::ImportCampaignsRequest { given: request.given.clone(), ..Default::default() };
-        let merged = admission.complete(&given_settings(&record, given, &there, now_ms)?, Some(old));
-        check_owner("spec.owner", &merged.owner, asker.caller)?;
-        let new = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
-        validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-        return Ok(Plan { spec: new, booked: Some(there.campaign), has_goal: true });
+/// The ids and ISRCs that the campaigns of a call have before or after their edits.
+fn track_names<'a>(requests: &'a [ForecastCampaignsRequest], current: &'a [Option<CampaignView>]) -> Vec<&'a str> {
+    let given = requests.iter().flat_map(|request| &request.spec).flat_map(|spec| &spec.track_ids);
+    let booked = current.iter().flatten().flat_map(|there| &there.campaign.spec).flat_map(|spec| &spec.tracks);
+    requests.iter().map(|request| &request.like_track_id).chain(given).chain(booked).map(String::as_str).collect()
+}
+
+/// Prepares a new campaign, or the edit of the one that is `there`.
+async fn plan(
+    asker: Asker<'_>,
+    request: &ForecastCampaignsRequest,
+    there: Option<CampaignView>,
+    lookup: &Arc<Lookup>,
+) -> Result<Plan, ApiError> {
+    let admission = Admission::new(asker.management, asker.caller);
+    let old = there.as_ref().and_then(|there| there.campaign.spec.as_ref());
+    let given = admission.complete(request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?, old);
+    if old.is_some_and(|old| old.goal() == Goal::OptIn) {
+        return Err(ApiError::invalid("spec.name", "carries an opt-in, so forecast its tracks as an opt-in"));
     }
-    let mut given: CampaignSpec = admission.complete(given, None);
+    let has_goal = there.is_some() || given.budget_micros > 0 || given.goal_plays > 0;
+    let given = match &there {
+        Some(there) => {
+            let record = v1::ImportCampaignsRequest { given: request.given.clone(), ..Default::default() };
+            given_settings(&record, &given, there, asker.management.agreed_ms())?
+        }
+        None => with_placeholders(asker, given, has_goal),
+    };
+    let booked = there.map(|there| there.campaign);
+    let draft = Draft { given: &given, current: booked.as_deref(), base: None, lookup: Some(lookup) };
+    let Verdict { spec, admitted, .. } = admission.prepare(draft, asker.deadline).await?.verdict?;
+    // A question without a goal is no booking yet.
+    Ok(Plan { spec, booked, has_goal, refusal: admitted.err().filter(|_| has_goal).map(refusal) })
+}
+
+/// Fills in what a new campaign needs, but its forecast does not.
+fn with_placeholders(asker: Asker<'_>, mut given: CampaignSpec, has_goal: bool) -> CampaignSpec {
     if given.name.is_empty() {
         given.name = UNNAMED.to_owned();
     }
     if given.owner.is_empty() && !asker.is_bound() {
         given.owner = UNNAMED.to_owned();
     }
-    let has_goal = given.budget_micros > 0 || given.goal_plays > 0;
     match (has_goal, given.price_micros) {
         (true, _) => {}
         (false, 0) => given.goal_plays = MICROS_MAX,
         (false, _) => given.budget_micros = MICROS_MAX,
     }
-    Ok(Plan { spec: admission.new_spec(&given, now_ms)?, booked: None, has_goal })
+    given
+}
+
+/// The warning about an edit that a write would refuse with this error.
+fn refusal(error: ApiError) -> String {
+    let why = match error {
+        ApiError::Invalid(violations) => {
+            let described = violations.iter().map(|one| {
+                let setting = settings::named(one.field.trim_start_matches("spec."));
+                let subject = setting.map_or_else(|| one.field.clone(), |setting| format!("the {}", setting.title()));
+                format!("{subject} {}", one.description)
+            });
+            Vec::from_iter(described).join("; ")
+        }
+        other => tonic::Status::from(other).message().to_owned(),
+    };
+    format!("This cannot be booked, because {why}.")
 }
 
 /// The figures of a campaign's whole flight.

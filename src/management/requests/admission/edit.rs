@@ -1,0 +1,97 @@
+//! Prepares the creation or the update of a campaign. Writes, imports, dry runs and forecasts all begin with
+//! [`Admission::prepare`], so they give the same verdict.
+
+use std::sync::Arc;
+
+use andante_api::v1::{BaseVersion, CampaignSpec};
+use andante_base::{blocked, register::Lookup};
+use andante_campaign::{
+    book::carriers::NOT_ONE_BY_ONE,
+    goal::Goal,
+    proto::{Campaign, Spec},
+};
+use tokio::time::Instant;
+
+use super::{Admission, tracks::Tracks};
+use crate::requests::{campaign::check_owner, changes, error::ApiError, review, spec};
+
+/// What a caller asks for.
+#[derive(Clone, Copy)]
+pub(in crate::requests) struct Draft<'a> {
+    /// All settings. For an update, they include those that stay.
+    pub given: &'a CampaignSpec,
+    /// The campaign that is updated.
+    pub current: Option<&'a Campaign>,
+    /// The version that the caller has edited. Settings that have changed since then keep their newer values.
+    pub base: Option<&'a BaseVersion>,
+    /// The tracks, if the caller has looked them up together with those of other campaigns.
+    pub lookup: Option<&'a Arc<Lookup>>,
+}
+
+impl<'a> Draft<'a> {
+    pub(in crate::requests) fn new(given: &'a CampaignSpec) -> Self {
+        Self { given, current: None, base: None, lookup: None }
+    }
+}
+
+/// A prepared edit.
+pub(in crate::requests) struct Edit {
+    /// The given settings with their defaults, and with ids in place of ISRCs.
+    pub given: CampaignSpec,
+    /// The same, with the values that are newer than the draft's base.
+    pub merged: CampaignSpec,
+    /// It is an error if the merged settings are invalid. An import that changes nothing does not look at it.
+    pub verdict: Result<Verdict, ApiError>,
+}
+
+/// The verdict on valid settings. The owner's credit is checked later, when the edit is booked.
+pub(in crate::requests) struct Verdict {
+    /// The settings for the book.
+    pub spec: Spec,
+    /// It is an error if the owner's terms or a suspension forbid the edit. The retry of an applied request still succeeds.
+    pub admitted: Result<(), ApiError>,
+    /// The warnings that follow from the settings alone.
+    pub warnings: Vec<String>,
+    /// The warnings about tracks that are blocked, or that the register lacks.
+    pub track_warnings: Vec<String>,
+}
+
+impl Admission<'_> {
+    /// Completes, resolves, merges and checks a draft. It changes nothing.
+    pub(in crate::requests) async fn prepare(&self, draft: Draft<'_>, deadline: Instant) -> Result<Edit, ApiError> {
+        let (management, now_ms) = (self.management, self.management.agreed_ms());
+        let old = draft.current.and_then(|campaign| campaign.spec.as_ref());
+        let given = self.complete(draft.given, old);
+        match old.map(Spec::goal) {
+            // A wrong owner is named first, because it supplies no defaults.
+            None => check_owner("spec.owner", &given.owner, self.caller)?,
+            Some(Goal::OptIn) => return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE)),
+            Some(Goal::Money(_) | Goal::Plays(_)) => {}
+        }
+        let tracks = self.tracks_of(&given, old, draft.lookup, deadline).await?;
+        let mut given = tracks.resolved(given);
+        given.late_window_ms.get_or_insert_with(|| management.cluster_settings().late_window_ms);
+        let mut new = spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?;
+        let given = spec::to_wire(&new);
+        let merged = match draft.current {
+            Some(current) => changes::rebase(management, draft.base, current, &given, deadline).await?,
+            None => given.clone(),
+        };
+        if draft.current.is_some() {
+            new = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
+        }
+        Ok(Edit { given, merged, verdict: self.judge(draft.current, new, &tracks, now_ms) })
+    }
+
+    fn judge(&self, current: Option<&Campaign>, new: Spec, tracks: &Tracks, now_ms: u64) -> Result<Verdict, ApiError> {
+        let old = current.and_then(|campaign| campaign.spec.as_ref());
+        let has_run = current.is_some_and(|campaign| campaign.next_allowance > 1);
+        let warnings = review::check(old, &new, has_run, now_ms).map_err(ApiError::Invalid)?;
+        check_owner("spec.owner", &new.owner, self.caller)?;
+        let block = new.tracks.iter().find_map(|track| self.management.blocked.get(&new.owner, track));
+        let block = block.map(|block| blocked::describe(&block, self.caller.owners.is_empty()));
+        let track_warnings = block.into_iter().chain(tracks.warning(&new.tracks)).collect();
+        let admitted = self.check_terms(old, &new).and_then(|()| tracks.check(&new));
+        Ok(Verdict { spec: new, admitted, warnings, track_warnings })
+    }
+}
