@@ -29,6 +29,12 @@ use crate::Management;
 /// The tracks of one call.
 pub const TRACKS_MAX: usize = 100_000;
 
+/// The key under which the model sees a track whose traffic the caller may not learn about. No request has it, so the
+/// track is forecast like a new release.
+fn without_traffic(track: u64) -> u64 {
+    !track
+}
+
 /// One call.
 #[derive(Clone, Copy)]
 struct Asker<'a> {
@@ -89,17 +95,21 @@ impl Rights<'_> {
         booked: Option<&proto::Campaign>,
         (field, like): (&str, &str),
     ) -> Result<Campaign, ApiError> {
-        let mut excluded = BTreeSet::new();
+        let (mut excluded, mut hidden) = (BTreeSet::new(), BTreeSet::new());
         for id in &spec.tracks {
             checkpoint().await;
-            if !self.may_see(id) || self.lookup.forbids(self.terms.as_ref(), self.owner, id).is_some() {
+            let is_hidden = !self.may_see(id);
+            hidden.extend(is_hidden.then(|| track_key(id)));
+            if is_hidden && like.is_empty() || self.lookup.forbids(self.terms.as_ref(), self.owner, id).is_some() {
                 excluded.insert(id.clone());
             }
         }
         let mut campaign = self.asker.management.forecasts.planned(spec, booked, &excluded);
         // The limit would otherwise tell how popular these tracks are.
-        let hidden: BTreeSet<u64> = excluded.iter().filter(|id| !self.may_see(id)).map(track_key).collect();
         campaign.excluded.retain(|track| !hidden.contains(track));
+        for track in campaign.bidder.tracks.iter_mut().filter(|track| hidden.contains(track)) {
+            *track = without_traffic(*track);
+        }
         if !like.is_empty() {
             wrong_track(like).map_or(Ok(()), |why| Err(ApiError::invalid(field, why)))?;
             let ids = self.lookup.resolve(like, self.owner, None, self.asker.is_bound());

@@ -12,7 +12,7 @@ use andante_campaign::{
     token::track_key,
 };
 
-use super::Asker;
+use super::{Asker, without_traffic};
 use crate::Basis;
 
 /// The tracks that a forecast lists with their figures, and in each of its gaps.
@@ -74,7 +74,9 @@ pub(super) fn explanation(prediction: &Prediction, campaign: &Campaign, is_safe:
             "The service limits how much promotion its listeners get, and opt-ins share what paid campaigns leave."
         }
         Limit::ListenerCost => "The service limits how much promotion its listeners get, and all campaigns share that.",
-        Limit::Blocked if campaign.bidder.tracks.is_empty() => "None of these tracks may be promoted by this owner.",
+        Limit::Blocked if campaign.bidder.tracks.is_empty() => {
+            "These tracks are blocked, or the track register does not list them as eligible tracks of this owner."
+        }
         Limit::Blocked => "The tracks that are recommended most may not be promoted by this owner.",
         Limit::NotRunning => "The campaign is paused or over, so it gets no more plays.",
     }
@@ -158,9 +160,9 @@ impl<'a> Tracks<'a> {
         let mut tracks = Self { owners: &asker.caller.owners, spec, predicted: Vec::new(), excluded: Vec::new() };
         for id in &spec.tracks {
             checkpoint().await;
-            let next = tracks.predicted.len();
+            let (next, keys) = (tracks.predicted.len(), [track_key(id), without_traffic(track_key(id))]);
             match prediction.tracks.get(next) {
-                Some(track) if campaign.bidder.tracks[next] == track_key(id) => tracks.predicted.push((id, track)),
+                Some(track) if keys.contains(&campaign.bidder.tracks[next]) => tracks.predicted.push((id, track)),
                 _ => tracks.excluded.push(id),
             }
         }
