@@ -13,69 +13,35 @@ use andante_files::value::percent;
 
 use super::{Diagnoses, explanation::why_blocked, scan::phase};
 
-const MORE_TRAFFIC: &str = "Add tracks, markets or surfaces, choose a longer flight, or lower the budget.";
-const ASK_SERVICE: &str = "Ask the service to look into it.";
-
-/// The condition that a reason belongs to, the reason as a noun phrase, and what helps.
-pub(super) fn describe(reason: LostReason) -> (Condition, &'static str, &'static str) {
+/// The condition that a reason belongs to, and the reason as a noun phrase.
+pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
     use LostReason::*;
     match reason {
         NoTraffic => (
             Condition::TracksRequested,
             "that its tracks seldom come up for listeners in its markets and on its surfaces",
-            "Check the track ids, the markets and the surfaces.",
         ),
-        OnlyPreviews => (Condition::BillableRequests, "requests that cannot be billed", ASK_SERVICE),
-        RelevanceFloor => (Condition::RelevanceFloor, "its relevance floor", "Lower the floor."),
-        HeldBack => (Condition::TrackQuality, "that listeners often skip its tracks", "Promote other tracks."),
-        ListenerCost | PaidFirst => (
-            Condition::ListenerCost,
-            "the service's limit on how much promotion may change what listeners hear",
-            "Raise the price, promote tracks that fit more listeners, or choose a longer flight.",
-        ),
-        Organic => (
-            Condition::WithinReach,
-            "that listeners hear its tracks without promotion",
-            "Promote tracks that listeners hear less often.",
-        ),
-        BoostCap => {
-            (Condition::WithinReach, "its boost cap", "Raise the boost cap, or promote tracks that fit more listeners.")
+        OnlyPreviews => (Condition::BillableRequests, "requests that cannot be billed"),
+        RelevanceFloor => (Condition::RelevanceFloor, "its relevance floor"),
+        HeldBack => (Condition::TrackQuality, "that listeners often skip its tracks"),
+        ListenerCost | PaidFirst => {
+            (Condition::ListenerCost, "the service's limit on how much promotion may change what listeners hear")
         }
-        FrequencyCap => (Condition::FrequencyCap, "its frequency cap", "Raise the cap, or add markets."),
-        ListenerLimit => (
-            Condition::ListenerLimit,
-            "that its frequency cap has too many listeners to count",
-            "Shorten the cap's window, or split the campaign by markets.",
-        ),
-        SharedTrack => (
-            Condition::Price,
-            "other campaigns for the same tracks at an equal or higher price",
-            "Raise the price, or promote other tracks.",
-        ),
-        NoSlot => (Condition::Slots, "competition from campaigns with higher scores", "Raise the boost cap."),
-        PromotedShare | SlateFull => {
-            (Condition::PromotedShare, "the service's limit on the share of promoted tracks", MORE_TRAFFIC)
-        }
-        NotClaimed => (
-            Condition::OffersClaimed,
-            "that the service's recommendations seldom choose its tracks",
-            "Raise the boost cap, or promote tracks that fit more listeners.",
-        ),
-        NotReported => (Condition::OutcomesReported, "plays that the service has not reported", ASK_SERVICE),
-        ReportedLate => (Condition::OutcomesInTime, "plays that the service has reported too late", ASK_SERVICE),
-        NotBilled => (
-            Condition::PlacementsBill,
-            "that too few of its placements become billable plays",
-            "Promote tracks that fit more listeners.",
-        ),
-        NothingFree => (
-            Condition::MoneyFree,
-            "money that is reserved for placements without a reported outcome",
-            "Choose a longer flight or a shorter hold time.",
-        ),
-        NoAllowance => (Condition::Allowance, "delays in reserving its money", ASK_SERVICE),
+        Organic => (Condition::WithinReach, "that listeners hear its tracks without promotion"),
+        BoostCap => (Condition::WithinReach, "its boost cap"),
+        FrequencyCap => (Condition::FrequencyCap, "its frequency cap"),
+        ListenerLimit => (Condition::ListenerLimit, "that its frequency cap has too many listeners to count"),
+        SharedTrack => (Condition::Price, "other campaigns for the same tracks at an equal or higher price"),
+        NoSlot => (Condition::Slots, "competition from campaigns with higher scores"),
+        PromotedShare | SlateFull => (Condition::PromotedShare, "the service's limit on the share of promoted tracks"),
+        NotClaimed => (Condition::OffersClaimed, "that the service's recommendations seldom choose its tracks"),
+        NotReported => (Condition::OutcomesReported, "plays that the service has not reported"),
+        ReportedLate => (Condition::OutcomesInTime, "plays that the service has reported too late"),
+        NotBilled => (Condition::PlacementsBill, "that too few of its placements become billable plays"),
+        NothingFree => (Condition::MoneyFree, "money that is reserved for placements without a reported outcome"),
+        NoAllowance => (Condition::Allowance, "delays in reserving its money"),
         LittleTraffic | AwaitsOutcomes | CatchingUp | NotStarted | Ended | BudgetExhausted => {
-            (Condition::EnoughTraffic, "too little traffic for its budget", MORE_TRAFFIC)
+            (Condition::EnoughTraffic, "too little traffic for its budget")
         }
     }
 }
@@ -107,8 +73,8 @@ impl Diagnoses {
                     (Condition::TracksAllowed, format!("The cause is that {}.", blocked.unwrap_or_default()), "")
                 }
                 Some(reason) => {
-                    let (condition, cause, advice) = describe(reason);
-                    (condition, format!("The main cause was {cause}."), advice)
+                    let (condition, cause) = describe(reason);
+                    (condition, format!("The main cause was {cause}."), crate::advice::of(condition).remedy)
                 }
                 None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
             }

@@ -16,6 +16,7 @@
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 
+pub mod advice;
 mod attention;
 mod backup;
 mod bars;

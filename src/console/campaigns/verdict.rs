@@ -5,6 +5,7 @@ use andante_api::v1::{
 };
 use andante_campaign::explain::Pace;
 use andante_frontend::campaign::list::{counts_plays, pace, progress};
+use andante_management::advice::{self, Advice, WIDEN};
 
 use super::{
     dates,
@@ -13,8 +14,6 @@ use super::{
 
 /// A campaign falls short if even the upper end of its projection is below this share of its budget.
 const SHORT_BELOW: f64 = 0.9;
-const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
-const TELL: &str = "You cannot change this yourself. Tell the music service if it lasts.";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
@@ -76,10 +75,11 @@ fn of_open(
     let checks = explained.iter().flat_map(|explained| &explained.checks);
     let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
     let condition = blocking.find(|condition| *condition != DeliveryCondition::InFlight);
-    let (obstacle, lacks_listeners) = (condition.map(obstacle), condition == Some(DeliveryCondition::TracksRequested));
+    let (obstacle, lacks_listeners) =
+        (condition.map(advice::of), condition == Some(DeliveryCondition::TracksRequested));
     if let Some(attention) = &campaign.attention {
         let general = if attention.kind() == AttentionKind::Blocked { "" } else { WIDEN };
-        let remedy = obstacle.map_or(general, |(_, remedy)| remedy);
+        let remedy = obstacle.map_or(general, |advice| advice.remedy);
         return told("warn", "The campaign needs attention.", &format!("{} {remedy}", attention.reason));
     }
     let explained = explained?;
@@ -87,11 +87,11 @@ fn of_open(
         projection.known && (projection.high_micros as f64) < SHORT_BELOW * explained.budget_micros as f64
     });
     if is_short {
-        let remedy = obstacle.map_or(WIDEN, |(_, remedy)| remedy);
+        let remedy = obstacle.map_or(WIDEN, |advice| advice.remedy);
         let expected = share(explained.projected_micros, explained.budget_micros);
         return told("warn", &format!("The campaign is expected to deliver only {expected} of its {limit}."), remedy);
     }
-    if let Some((cause, remedy)) = obstacle {
+    if let Some(Advice { obstacle: cause, remedy, .. }) = obstacle {
         return match pace {
             // The owner of an opt-in has no settings to change.
             _ if is_opt_in => told("info", cause, ""),
@@ -114,59 +114,6 @@ fn of_open(
         }
         Some(Pace::OnPlan) => told("ok", "The campaign is on plan.", ""),
         None => told("ok", "Nothing blocks this campaign.", ""),
-    }
-}
-
-/// What it means that a condition blocks the delivery, and what the campaign's owner can do.
-fn obstacle(condition: DeliveryCondition) -> (&'static str, &'static str) {
-    use DeliveryCondition::*;
-    match condition {
-        Active | InFlight => ("The campaign is not running.", "Check its state and its dates."),
-        BudgetLeft => ("The rest of the budget does not pay for another play.", "Raise the budget to get more."),
-        DailyCap => {
-            ("The daily cap holds the campaign back.", "To deliver more, raise the daily cap or set a later last day.")
-        }
-        TracksAllowed => ("None of its tracks may be promoted.", "Choose other tracks, or ask the music service."),
-        TracksRequested => (
-            "None of its tracks has come up for a listener in the last minute.",
-            "Check that it has the right tracks, or add tracks that are played more often.",
-        ),
-        Markets => ("Its tracks come up only in other markets.", "Add markets, or promote in all of them."),
-        Surfaces => ("Its tracks come up only on other surfaces.", "Check its surfaces, or promote on all of them."),
-        RelevanceFloor => (
-            "Its tracks rarely fit a listener as well as the campaign demands.",
-            "Edit the campaign and lower its relevance floor, or choose other tracks.",
-        ),
-        TrackQuality => ("Listeners skip its tracks far more often than others.", "Choose other tracks."),
-        ListenerCost => (
-            "The service limits how much promotion listeners get, and that limit is reached.",
-            "Raise the price, choose tracks that fit more listeners, or set a later last day.",
-        ),
-        WithinReach => (
-            "Its tracks are either played anyway, or fit listeners too little to be promoted.",
-            "Choose other tracks, or lower the budget.",
-        ),
-        FrequencyCap => ("Its listeners have reached the frequency cap.", "Raise the frequency cap, or add markets."),
-        ListenerLimit => (
-            "It reaches more listeners than its frequency cap can count.",
-            "Shorten the frequency window, or split the campaign by markets.",
-        ),
-        Price => (
-            "Other campaigns promote the same tracks at the same price or a higher one.",
-            "Raise the price, or choose other tracks.",
-        ),
-        Slots | PromotedShare | OffersClaimed => (
-            "Other tracks usually win the places for which its tracks compete.",
-            "Choose tracks that fit more listeners, or set a later last day.",
-        ),
-        PlacementsBill => (
-            "Few of its promoted plays last long enough to count.",
-            "Choose other tracks. If that does not help, tell the music service.",
-        ),
-        EnoughTraffic => ("Its tracks come up for too few listeners to deliver the whole budget.", WIDEN),
-        BillableRequests => ("The service's players do not ask for promotion where its tracks come up.", TELL),
-        OutcomesReported | OutcomesInTime | MoneyFree => ("The service has not yet reported many of its plays.", TELL),
-        ClusterWorks | Allowance | Unspecified => ("The service cannot run the campaign at the moment.", TELL),
     }
 }
 
@@ -238,16 +185,6 @@ mod tests {
             let (phase, planned_micros) = (CampaignPhase::Running.into(), Some(planned));
             let campaign = Campaign { spec: Some(spec.clone()), phase, planned_micros, ..Default::default() };
             assert!(of(&campaign, &spec, Some(&explained), false).unwrap().headline.starts_with(start));
-        }
-    }
-
-    #[test]
-    fn no_obstacle_is_told_in_the_words_of_engineers() {
-        for condition in (0..).map_while(|number| DeliveryCondition::try_from(number).ok()) {
-            let (cause, remedy) = obstacle(condition);
-            for word in ["`", "_", "ranker", "candidate", "token", "bid", "cluster", "placement", "allowance"] {
-                assert!(!cause.contains(word) && !remedy.contains(word), "{condition:?} has {word}");
-            }
         }
     }
 }

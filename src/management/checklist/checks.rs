@@ -11,7 +11,7 @@ use andante_campaign::{
 };
 use andante_files::value::{money_text, percent};
 
-use crate::{PacingView, daily_cap::LowCap};
+use crate::{PacingView, advice, daily_cap::LowCap};
 
 /// The barred tracks that a finding names.
 const BARS_NAMED: usize = 3;
@@ -61,7 +61,12 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
     conditions.into_iter().map(check_of).collect()
 }
 
-pub(super) fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
+fn check(condition: Condition, blocks: bool, finding: impl Into<String>) -> DeliveryCheck {
+    advised(condition, blocks, finding, advice::of(condition).technical)
+}
+
+/// A check with the advice for a special case of its condition.
+pub(super) fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
     DeliveryCheck { condition: condition.into(), result: result.into(), finding: finding.into(), advice: advice.into() }
 }
@@ -70,29 +75,26 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
     let (CampaignState { spec, ledger, state, .. }, now_ms) = (facts.campaign, facts.pacing.now_ms);
     let (state_name, remedy) = match state {
         State::Active | State::Unspecified => ("active", ""),
-        State::Paused if facts.campaign.pause_locked => {
-            ("paused", "Resume the campaign. An owner under terms must ask the service, which has paused it.")
-        }
-        State::Paused => ("paused", "Resume the campaign."),
-        State::Ended => ("ended", "Create a new campaign."),
-        State::Deleting => ("being deleted", "Create a new campaign when this one is gone."),
+        State::Paused if facts.campaign.pause_locked => ("paused", advice::LOCKED),
+        State::Paused => ("paused", advice::of(Condition::Active).technical),
+        State::Ended => ("ended", advice::ENDED),
+        State::Deleting => ("being deleted", advice::DELETING),
     };
     let (flight, advice) = if now_ms < spec.start_ms {
-        (format!("The flight starts in {}.", length(spec.start_ms - now_ms)), "Wait, or set an earlier start.")
+        (format!("The flight starts in {}.", length(spec.start_ms - now_ms)), advice::of(Condition::InFlight).technical)
     } else if now_ms < spec.end_ms {
         (format!("The flight ends in {}.", length(spec.end_ms - now_ms)), "")
     } else {
-        (format!("The flight ended {} ago.", length(now_ms - spec.end_ms)), "Set a later end to spend the rest.")
+        (format!("The flight ended {} ago.", length(now_ms - spec.end_ms)), advice::FINISHED)
     };
     let (left, kept) = plays_left(facts, ledger.budget_micros() - ledger.settled_micros(), None);
     vec![
-        check(Condition::Active, *state != State::Active, format!("The campaign is {state_name}."), remedy),
-        check(Condition::InFlight, !facts.campaign.is_in_flight(now_ms), flight, advice),
+        advised(Condition::Active, *state != State::Active, format!("The campaign is {state_name}."), remedy),
+        advised(Condition::InFlight, !facts.campaign.is_in_flight(now_ms), flight, advice),
         check(
             Condition::BudgetLeft,
             left == 0,
             format!("The rest of the budget pays for {}{kept}.", counted(left, "play")),
-            "Raise the budget to deliver more.",
         ),
         of_daily_cap(facts),
         facts.tracks_allowed.clone(),
@@ -100,7 +102,6 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
             Condition::ClusterWorks,
             facts.trouble.is_some(),
             facts.trouble.map_or("No failure is known.".into(), |trouble| format!("It cannot run now ({trouble}).")),
-            "Tell the cluster's operator if this lasts for more than a few seconds.",
         ),
     ]
 }
@@ -116,7 +117,7 @@ fn plays_left(facts: &Facts, unbilled_micros: u64, day: Option<u32>) -> (u64, St
 fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
     let spec = &facts.campaign.spec;
     let Some(today) = facts.today.filter(|_| spec.daily_cap_micros > 0) else {
-        return check(Condition::DailyCap, false, "It has no daily cap.", "");
+        return check(Condition::DailyCap, false, "It has no daily cap.");
     };
     let unbilled_micros = spec.daily_cap_micros.saturating_sub(today.settled_micros);
     let (left, kept) = plays_left(facts, unbilled_micros, Some(today.day.number));
@@ -125,7 +126,7 @@ fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
         "The rest of the daily cap pays for {}{kept}. The next day begins in {next_day}.",
         counted(left, "play")
     );
-    check(Condition::DailyCap, left == 0, finding, "Wait for the next day, or raise the daily cap.")
+    check(Condition::DailyCap, left == 0, finding)
 }
 
 /// The check of a daily cap that makes the budget unreachable.
@@ -144,7 +145,7 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
         counted(left, "play")
     );
     let advice = format!("Raise the daily cap to at least {cap}, extend the flight, or lower the {limit}.");
-    Some(check(Condition::DailyCap, true, finding, &advice))
+    Some(advised(Condition::DailyCap, true, finding, &advice))
 }
 
 pub(super) fn of_blocked_tracks(
@@ -156,7 +157,7 @@ pub(super) fn of_blocked_tracks(
 ) -> DeliveryCheck {
     if is_suspended {
         let finding = "Its owner is suspended.".to_owned();
-        return check(Condition::TracksAllowed, true, finding, "Ask the operator to reinstate the owner.");
+        return advised(Condition::TracksAllowed, true, finding, advice::SUSPENDED);
     }
     let blocked = blocks.len();
     let finding = blocks.first().map_or(words::NO_TRACK_IS_BLOCKED.to_owned(), |first| {
@@ -175,15 +176,9 @@ pub(super) fn of_blocked_tracks(
         let of_bars = format!("Its owner's terms bar {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
         let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
         let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
-        let advice = "Promote other tracks, or ask the operator to correct the track register.";
-        return check(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice);
+        return advised(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice::BARRED);
     }
-    check(
-        Condition::TracksAllowed,
-        blocked == tracks,
-        finding,
-        "Promote other tracks, or ask for the block to be removed.",
-    )
+    check(Condition::TracksAllowed, blocked == tracks, finding)
 }
 
 /// Checks the requests up to the first condition that none of them meets.
@@ -192,8 +187,7 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
     let is_on_target = facts.diagnosis.is_some_and(|diagnosis| !diagnosis.blocks(LostReason::NoTraffic));
     if !is_on_target && facts.off_target.is_none() {
         let finding = "No request has contained one of its tracks in the last minute.";
-        let advice = "Compare its track ids with those that the ranker sends, or add tracks.";
-        return vec![check(Condition::TracksRequested, true, finding, advice)];
+        return vec![check(Condition::TracksRequested, true, finding)];
     }
     let targets = |list: &[String], noun: &str| match list.len() {
         0 => format!("It targets all {noun}s."),
@@ -212,12 +206,11 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
     let misses_markets = !is_on_target && matches!(facts.off_target, Some(OffTarget::Market(_)));
     let misses_surfaces = !is_on_target && facts.off_target == Some(OffTarget::Surface);
     let mut checks = vec![
-        check(Condition::TracksRequested, false, "Requests contain its tracks.", ""),
-        check(Condition::Markets, misses_markets, markets, "Add the markets in which its tracks are requested."),
+        check(Condition::TracksRequested, false, "Requests contain its tracks."),
+        check(Condition::Markets, misses_markets, markets),
     ];
     if !misses_markets {
-        let advice = "Compare its surfaces with the ranker's names, or target all surfaces.";
-        checks.push(check(Condition::Surfaces, misses_surfaces, surfaces, advice));
+        checks.push(check(Condition::Surfaces, misses_surfaces, surfaces));
     }
     if is_on_target {
         let only_previews = facts.diagnosis.is_some_and(|diagnosis| diagnosis.blocks(LostReason::OnlyPreviews));
@@ -226,12 +219,7 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
         } else {
             "They ask for offers or slots."
         };
-        checks.push(check(
-            Condition::BillableRequests,
-            only_previews,
-            finding,
-            "Have the ranker request and claim offers.",
-        ));
+        checks.push(check(Condition::BillableRequests, only_previews, finding));
     }
     checks
 }
@@ -240,8 +228,7 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     use LostReason::*;
     let (spec, held) = (&facts.campaign.spec, facts.tracks_held_back);
     let lost = |reason| percent::<0>(diagnosis.funnel.lost_share(reason));
-    let stage =
-        |condition, reason, finding: String, advice| check(condition, diagnosis.blocks(reason), finding, advice);
+    let stage = |condition, reason, finding: String| check(condition, diagnosis.blocks(reason), finding);
     let floors = match (spec.relevance_floor > 0.0, spec.relative_floor > 0.0) {
         (false, false) => "have an invalid relevance. It has no floor".to_owned(),
         (true, false) => format!("are below the floor of {}", spec.relevance_floor),
@@ -269,7 +256,6 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             Condition::RelevanceFloor,
             RelevanceFloor,
             format!("{} of its candidates {floors}.", lost(RelevanceFloor)),
-            "Lower the floor. A relative floor fits every ranker's scale.",
         ),
         stage(
             Condition::TrackQuality,
@@ -279,15 +265,13 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
                 counted(spec.tracks.len() as u64, "track"),
                 lost(HeldBack)
             ),
-            "Promote other tracks, or raise the relevance floor so that the tracks reach listeners who like them.",
         ),
         stage(
             Condition::ListenerCost,
             ListenerCost,
             format!("{} of its bids fail because the limit on listener cost lowers its boost.", lost(ListenerCost)),
-            "Raise the price, promote tracks that fit more listeners, or extend the flight. The operator sets the limit.",
         ),
-        check(
+        advised(
             Condition::WithinReach,
             diagnosis.blocks(Organic) || diagnosis.blocks(BoostCap),
             format!(
@@ -296,43 +280,26 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
                 lost(BoostCap),
                 spec.boost_cap
             ),
-            if diagnosis.blocks(Organic) {
-                "Promote tracks that listeners hear less often, or lower the budget."
-            } else {
-                "Raise the boost cap, or promote tracks that fit more listeners."
-            },
+            if diagnosis.blocks(Organic) { advice::HEARD_ANYWAY } else { advice::of(Condition::WithinReach).technical },
         ),
-        stage(Condition::FrequencyCap, FrequencyCap, cap, "Raise the cap, shorten its window, or add markets."),
+        stage(Condition::FrequencyCap, FrequencyCap, cap),
         stage(
             Condition::ListenerLimit,
             ListenerLimit,
             format!("{} of its bids are for listeners whom the cap has no room to count.", lost(ListenerLimit)),
-            "Shorten the cap's window, or split the campaign by markets.",
         ),
         stage(
             Condition::Price,
             SharedTrack,
             format!("{} of its bids lose their track to an equal or higher price.", lost(SharedTrack)),
-            "Raise the price, or promote other tracks.",
         ),
-        stage(
-            Condition::Slots,
-            NoSlot,
-            format!("{} of its bids lose to higher scores.", lost(NoSlot)),
-            "Raise the boost cap, or ask the ranker's team for more slots.",
-        ),
+        stage(Condition::Slots, NoSlot, format!("{} of its bids lose to higher scores.", lost(NoSlot))),
         check(
             Condition::PromotedShare,
             diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),
             format!("{over_share} of its bids exceed the promoted share of {}.", percent::<0>(facts.promoted_share)),
-            "Raise the boost cap, or ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
         ),
-        stage(
-            Condition::OffersClaimed,
-            NotClaimed,
-            unclaimed,
-            "Raise the boost cap, or promote tracks that fit more listeners. Check that the ranker calls Claim.",
-        ),
+        stage(Condition::OffersClaimed, NotClaimed, unclaimed),
     ]
 }
 
@@ -340,8 +307,7 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     use LostReason::*;
     let CampaignState { spec, ledger, counters, .. } = facts.campaign;
     let Counters { billed, released, expired, refused_closed, skips, short_streams, .. } = *counters;
-    let stage =
-        |condition, reason, finding: String, advice| check(condition, diagnosis.blocks(reason), finding, advice);
+    let stage = |condition, reason, finding: String| check(condition, diagnosis.blocks(reason), finding);
     let plays = |micros: u64| micros / spec.price_micros;
     let [candidates, needed] = [diagnosis.funnel.candidates_per_ms(), diagnosis.funnel.needed_per_ms()];
     let traffic = match candidates.zip(needed) {
@@ -358,17 +324,15 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             Condition::OutcomesReported,
             NotReported,
             format!("Of its tokens, {billed} were billed, {released} were released and {expired} expired."),
-            "Have the ranker send a last report for every placement, or release it.",
         ),
         stage(
             Condition::OutcomesInTime,
             ReportedLate,
             format!("{} came after the hold time of {}.", counted(refused_closed, "outcome"), length(spec.hold_ms)),
-            "Have the ranker report sooner, or lengthen the hold time.",
         ),
-        stage(
+        advised(
             Condition::PlacementsBill,
-            NotBilled,
+            diagnosis.blocks(NotBilled),
             format!(
                 "About {} of its placements are expected to bill. There were {} and {}.",
                 percent::<0>(facts.pacing.billable_share),
@@ -376,10 +340,9 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
                 counted(short_streams, "short stream")
             ),
             if spec.billable() == Kind::Impression {
-                "Have the ranker report impressions or send last reports, and claim only what it will show."
+                advice::NO_IMPRESSIONS
             } else {
-                "Check the minimum stream length and that `stream_ms` is in milliseconds. Have the ranker claim only what it \
-                 will play."
+                advice::of(Condition::PlacementsBill).technical
             },
         ),
         stage(
@@ -391,20 +354,13 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
                 plays(ledger.open_micros()),
                 plays(facts.pacing.stranded_micros.min(ledger.open_micros()))
             ),
-            "Have the ranker send last reports and release unused placements, or shorten the hold time.",
         ),
         stage(
             Condition::Allowance,
             NoAllowance,
             format!("{} of its bids find no token.", percent::<0>(diagnosis.funnel.lost_share(NoAllowance))),
-            "Wait a few seconds. If this lasts, have the ranker send last reports, so that allowances close.",
         ),
-        stage(
-            Condition::EnoughTraffic,
-            LittleTraffic,
-            traffic,
-            "Add tracks, markets or surfaces, extend the flight, or lower the budget.",
-        ),
+        stage(Condition::EnoughTraffic, LittleTraffic, traffic),
     ]
 }
 

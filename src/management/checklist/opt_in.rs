@@ -5,7 +5,7 @@ use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition
 use andante_campaign::explain::LostReason;
 use andante_files::value::percent;
 
-use super::checks::{Facts, check};
+use super::checks::{Facts, advised};
 
 /// Turns the checks of an ordinary campaign into those of an opt-in. `has_limit` says whether any of its surfaces has a
 /// limit on listener cost.
@@ -14,26 +14,28 @@ pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool
     let adapt = |ordinary: DeliveryCheck| {
         let (condition, result) = (ordinary.condition(), ordinary.result());
         let (blocks, is_known) = (result == CheckResult::Blocks, result != CheckResult::Unknown);
-        let advised = |advice: &str| check(condition, true, ordinary.finding.clone(), advice);
+        let blocked = |advice: &str| advised(condition, true, ordinary.finding.clone(), advice);
         Some(match condition {
             Condition::BudgetLeft | Condition::DailyCap | Condition::MoneyFree | Condition::EnoughTraffic => {
                 return None;
             }
             // These do not depend on anything that an opt-in has or can change.
             Condition::FrequencyCap | Condition::ListenerLimit | Condition::Slots if !blocks => return None,
-            Condition::InFlight if !blocks => check(condition, false, "It renews each month until it is changed.", ""),
-            Condition::InFlight => advised("Wait until the next month's selection takes effect."),
+            Condition::InFlight if !blocks => {
+                advised(condition, false, "It renews each month until it is changed.", "")
+            }
+            Condition::InFlight => blocked("Wait until the next month's selection takes effect."),
             Condition::BillableRequests if facts.off_target == Some(OffTarget::NoSlate) => {
                 let finding = format!("{} give no slate length.", if is_on_target { "Some requests" } else { "They" });
                 let advice = "Have the ranker send `slate_length` or `cutoff`.";
-                if blocks { ordinary } else { check(condition, !is_on_target, finding, advice) }
+                if blocks { ordinary } else { advised(condition, !is_on_target, finding, advice) }
             }
             Condition::ListenerCost => of_limit(facts, has_limit, is_on_target).unwrap_or(ordinary),
             Condition::Price if is_known => {
                 let lost =
                     facts.diagnosis.map_or(0.0, |diagnosis| diagnosis.funnel.lost_share(LostReason::SharedTrack));
                 let finding = format!("{} of its bids lose their track to another campaign.", percent::<0>(lost));
-                check(
+                advised(
                     condition,
                     blocks,
                     finding,
@@ -41,12 +43,12 @@ pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool
                 )
             }
             Condition::TrackQuality | Condition::WithinReach if blocks => {
-                advised("Opt in other tracks, which listeners like and do not hear anyway.")
+                blocked("Opt in other tracks, which listeners like and do not hear anyway.")
             }
             Condition::PromotedShare if blocks => {
-                advised("Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.")
+                blocked("Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.")
             }
-            Condition::OffersClaimed if blocks => advised("Check that the ranker calls Claim."),
+            Condition::OffersClaimed if blocks => blocked("Check that the ranker calls Claim."),
             _ => ordinary,
         })
     };
@@ -60,11 +62,11 @@ fn of_limit(facts: &Facts, has_limit: bool, is_on_target: bool) -> Option<Delive
         "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
     let is_also_unlimited = facts.off_target == Some(OffTarget::NoLimit);
     if !has_limit {
-        return Some(check(condition, true, "None of its surfaces has a limit on listener cost.", advice));
+        return Some(advised(condition, true, "None of its surfaces has a limit on listener cost.", advice));
     }
     if !is_on_target {
         let finding = "Its tracks are requested only on surfaces without a limit on listener cost.";
-        return is_also_unlimited.then(|| check(condition, true, finding, advice));
+        return is_also_unlimited.then(|| advised(condition, true, finding, advice));
     }
     let is_crowded_out = facts.diagnosis?.blocks(LostReason::PaidFirst);
     let mut finding = if is_crowded_out {
@@ -75,7 +77,7 @@ fn of_limit(facts: &Facts, has_limit: bool, is_on_target: bool) -> Option<Delive
     if is_also_unlimited {
         finding += " Its tracks are also requested on surfaces without a limit, where it does not bid.";
     }
-    Some(check(
+    Some(advised(
         condition,
         is_crowded_out,
         finding,

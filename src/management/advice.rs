@@ -1,0 +1,179 @@
+//! The advice for each condition that can block a campaign's delivery. The checklist, the account of a shortfall and the
+//! console all take it from here.
+
+use andante_api::v1::DeliveryCondition;
+
+/// The remedy if no single obstacle is known.
+pub const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
+const TELL: &str = "You cannot change this yourself. Tell the music service if it lasts.";
+
+// In these special cases, the checklist replaces the technical advice.
+pub(crate) const LOCKED: &str = "Resume the campaign. An owner under terms must ask the service, which has paused it.";
+pub(crate) const ENDED: &str = "Create a new campaign.";
+pub(crate) const DELETING: &str = "Create a new campaign when this one is gone.";
+pub(crate) const FINISHED: &str = "Set a later end to spend the rest.";
+pub(crate) const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
+pub(crate) const BARRED: &str = "Promote other tracks, or ask the operator to correct the track register.";
+pub(crate) const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less often, or lower the budget.";
+pub(crate) const NO_IMPRESSIONS: &str =
+    "Have the ranker report impressions or send last reports, and claim only what it will show.";
+
+/// What it means that a condition blocks the delivery, and what helps.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    /// The obstacle, for somebody who does not know how the service works.
+    pub obstacle: &'static str,
+    /// What the campaign's owner can do, in equally plain words.
+    pub remedy: &'static str,
+    /// The remedy for somebody who also knows the ranker and the cluster.
+    pub technical: &'static str,
+}
+
+/// The advice for a condition.
+pub fn of(condition: DeliveryCondition) -> Advice {
+    use DeliveryCondition::*;
+    let (obstacle, remedy, technical) = match condition {
+        Active => ("The campaign is not running.", "Check its state and its dates.", "Resume the campaign."),
+        InFlight => {
+            ("The campaign is not running.", "Check its state and its dates.", "Wait, or set an earlier start.")
+        }
+        BudgetLeft => (
+            "The rest of the budget does not pay for another play.",
+            "Raise the budget to get more.",
+            "Raise the budget to deliver more.",
+        ),
+        DailyCap => (
+            "The daily cap holds the campaign back.",
+            "To deliver more, raise the daily cap or set a later last day.",
+            "Wait for the next day, or raise the daily cap.",
+        ),
+        TracksAllowed => (
+            "None of its tracks may be promoted.",
+            "Choose other tracks, or ask the music service.",
+            "Promote other tracks, or ask for the block to be removed.",
+        ),
+        TracksRequested => (
+            "None of its tracks has come up for a listener in the last minute.",
+            "Check that it has the right tracks, or add tracks that are played more often.",
+            "Compare its track ids with those that the ranker sends, or add tracks.",
+        ),
+        Markets => (
+            "Its tracks come up only in other markets.",
+            "Add markets, or promote in all of them.",
+            "Add the markets in which its tracks are requested.",
+        ),
+        Surfaces => (
+            "Its tracks come up only on other surfaces.",
+            "Check its surfaces, or promote on all of them.",
+            "Compare its surfaces with the ranker's names, or target all surfaces.",
+        ),
+        RelevanceFloor => (
+            "Its tracks rarely fit a listener as well as the campaign demands.",
+            "Edit the campaign and lower its relevance floor, or choose other tracks.",
+            "Lower the floor. A relative floor fits every ranker's scale.",
+        ),
+        TrackQuality => (
+            "Listeners skip its tracks far more often than others.",
+            "Choose other tracks.",
+            "Promote other tracks, or raise the relevance floor so that the tracks reach listeners who like them.",
+        ),
+        ListenerCost => (
+            "The service limits how much promotion listeners get, and that limit is reached.",
+            "Raise the price, choose tracks that fit more listeners, or set a later last day.",
+            "Raise the price, promote tracks that fit more listeners, or extend the flight. The operator sets the limit.",
+        ),
+        WithinReach => (
+            "Its tracks are either played anyway, or fit listeners too little to be promoted.",
+            "Choose other tracks, raise the boost cap, or lower the budget.",
+            "Raise the boost cap, or promote tracks that fit more listeners.",
+        ),
+        FrequencyCap => (
+            "Its listeners have reached the frequency cap.",
+            "Raise the frequency cap, or add markets.",
+            "Raise the cap, shorten its window, or add markets.",
+        ),
+        ListenerLimit => (
+            "It reaches more listeners than its frequency cap can count.",
+            "Shorten the frequency window, or split the campaign by markets.",
+            "Shorten the cap's window, or split the campaign by markets.",
+        ),
+        Price => (
+            "Other campaigns promote the same tracks at the same price or a higher one.",
+            "Raise the price, or choose other tracks.",
+            "Raise the price, or promote other tracks.",
+        ),
+        Slots => (
+            "Other tracks usually win the places for which its tracks compete.",
+            "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
+            "Raise the boost cap, or ask the ranker's team for more slots.",
+        ),
+        PromotedShare => (
+            "Other tracks usually win the places for which its tracks compete.",
+            "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
+            "Raise the boost cap, or ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
+        ),
+        OffersClaimed => (
+            "Other tracks usually win the places for which its tracks compete.",
+            "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
+            "Raise the boost cap, or promote tracks that fit more listeners. Check that the ranker calls Claim.",
+        ),
+        PlacementsBill => (
+            "Few of its promoted plays last long enough to count.",
+            "Choose other tracks. If that does not help, tell the music service.",
+            "Check the minimum stream length and that `stream_ms` is in milliseconds. Have the ranker claim only what it \
+                 will play.",
+        ),
+        EnoughTraffic => (
+            "Its tracks come up for too few listeners to deliver the whole budget.",
+            WIDEN,
+            "Add tracks, markets or surfaces, extend the flight, or lower the budget.",
+        ),
+        BillableRequests => (
+            "The service's players do not ask for promotion where its tracks come up.",
+            TELL,
+            "Have the ranker request and claim offers.",
+        ),
+        OutcomesReported => (
+            "The service has not yet reported many of its plays.",
+            TELL,
+            "Have the ranker send a last report for every placement, or release it.",
+        ),
+        OutcomesInTime => (
+            "The service has not yet reported many of its plays.",
+            TELL,
+            "Have the ranker report sooner, or lengthen the hold time.",
+        ),
+        MoneyFree => (
+            "The service has not yet reported many of its plays.",
+            TELL,
+            "Have the ranker send last reports and release unused placements, or shorten the hold time.",
+        ),
+        ClusterWorks => (
+            "The service cannot run the campaign at the moment.",
+            TELL,
+            "Tell the cluster's operator if this lasts for more than a few seconds.",
+        ),
+        Allowance => (
+            "The service cannot run the campaign at the moment.",
+            TELL,
+            "Wait a few seconds. If this lasts, have the ranker send last reports, so that allowances close.",
+        ),
+        Unspecified => ("The service cannot run the campaign at the moment.", TELL, TELL),
+    };
+    Advice { obstacle, remedy, technical }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_obstacle_is_told_in_the_words_of_engineers() {
+        for condition in (0..).map_while(|number| DeliveryCondition::try_from(number).ok()) {
+            let Advice { obstacle, remedy, .. } = of(condition);
+            for word in ["`", "_", "ranker", "candidate", "token", "bid", "cluster", "placement", "allowance"] {
+                assert!(!obstacle.contains(word) && !remedy.contains(word), "{condition:?} has {word}");
+            }
+        }
+    }
+}
