@@ -6,9 +6,6 @@
 use andante_api::settings::{Kind, Presence, Setting};
 use andante_files::value::{length_text, money_text};
 
-/// The finding of the check `TRACKS_ALLOWED` for a campaign that may promote all of its tracks.
-pub const NO_TRACK_IS_BLOCKED: &str = "None of its tracks is blocked.";
-
 /// A value for people, from its text in a `FieldChange` or from [`Setting::text`].
 pub fn value(setting: &Setting, text: &str) -> String {
     match (setting.kind, text.parse::<u64>()) {

@@ -38,6 +38,14 @@ pub enum TableError {
         /// The system's error.
         source: io::Error,
     },
+    /// Two columns have the same name.
+    #[error("line {line}: the header names `{name}` twice")]
+    RepeatedColumn {
+        /// The header's line, from 1.
+        line: u64,
+        /// The name of the second column.
+        name: String,
+    },
     /// The header or a row does not fit. Correct the file.
     #[error("line {line}: {detail}")]
     Row {
@@ -121,7 +129,7 @@ impl Table {
         for name in &table.header {
             // Numbers are no names: this may be a file without a header.
             if name.contains(char::is_alphabetic) && !seen.insert(letters(name).collect::<String>()) {
-                return Err(table.error(format!("the header names `{name}` twice")));
+                return Err(TableError::RepeatedColumn { line: table.line.max(1), name: name.clone() });
             }
         }
         Ok(table)

@@ -56,7 +56,9 @@ impl Diagnoses {
     pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
         let blocked = &self.blocked;
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
-        checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
+        let check =
+            checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator);
+        v1::DeliveryCheck { stops_tracks: !blocks.is_empty() || !bars.is_empty(), ..check }
     }
 
     /// The checklist of a campaign. It is `None` only if no campaign has its name any more.

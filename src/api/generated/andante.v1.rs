@@ -2480,7 +2480,7 @@ pub struct ImportCampaignsResponse {
     /// The number of unchanged or updated campaigns that kept a setting which had changed after the record's `base`.
     #[prost(uint64, tag = "7")]
     pub kept_newer: u64,
-    /// The number of created or updated campaigns that got a track which the track register lacks.
+    /// The number of created or updated campaigns that have a blocked track, or got one that the track register lacks.
     #[prost(uint64, tag = "10")]
     #[cfg_attr(feature = "serde", serde(skip))]
     pub warned: u64,
@@ -2695,6 +2695,9 @@ pub struct DeliveryCheck {
     /// What to change, as text for people. It is empty unless the result is BLOCKS.
     #[prost(string, tag = "4")]
     pub advice: ::prost::alloc::string::String,
+    /// Whether some tracks are blocked or barred. Only TRACKS_ALLOWED sets it, which passes as long as one track is left.
+    #[prost(bool, tag = "5")]
+    pub stops_tracks: bool,
 }
 /// What a campaign has learned about one of its tracks. Plays lose half of their weight in two days, and only about the
 /// latest 200 count.

@@ -11,7 +11,7 @@ use andante_frontend::{
     report::Report,
     titles::Titles,
 };
-use andante_server::{calendar, words::NO_TRACK_IS_BLOCKED};
+use andante_server::calendar;
 use askama::Template;
 use futures::future::join_all;
 use jiff::tz::TimeZone;
@@ -250,9 +250,7 @@ fn key_figures(data: &Data, spec: &CampaignSpec, unit: Unit) -> Vec<Figure> {
 
 /// Whether the check has found tracks that may not be promoted. It passes as long as one track is left.
 fn stops_tracks(check: &DeliveryCheck) -> bool {
-    check.condition() == DeliveryCondition::TracksAllowed
-        && check.result() == CheckResult::Passes
-        && check.finding != NO_TRACK_IS_BLOCKED
+    check.condition() == DeliveryCondition::TracksAllowed && check.result() == CheckResult::Passes && check.stops_tracks
 }
 
 impl Ranking {

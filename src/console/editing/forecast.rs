@@ -113,8 +113,8 @@ impl Panel {
         let mut panel = Self { verdict, tone, ..Self::default() };
         panel.warnings = Message::all(&forecast.gaps.clone().unwrap_or_default().warnings);
         panel.basis = basis(answer.basis.as_ref()).join(" ");
-        if forecast.limit() != ForecastLimit::Budget {
-            panel.notes.push(explained(&forecast.explanation));
+        if !matches!(forecast.limit(), ForecastLimit::Budget | ForecastLimit::TooLittleTraffic) {
+            panel.notes.push(text::sentence(&forecast.explanation));
         }
         if is_known(forecast.limit()) {
             panel.add_figures(&forecast, spec, affordable, currency);
@@ -166,9 +166,9 @@ impl Panel {
     }
 
     fn of_selection(answer: ForecastOptInResponse, is_withdrawn: bool) -> Self {
-        let mut panel = Self::saying(&explained(&answer.explanation));
+        let mut panel = Self::saying(&answer.explanation);
         if !is_known(answer.limit()) {
-            panel.verdict = TOO_LITTLE.to_owned();
+            panel.verdict = std::mem::take(&mut panel.notes).concat();
         } else {
             let (period, range) = (length(answer.period_ms), likely(answer.low_plays, answer.high_plays, 0));
             let title = format!("Plays {} in {period}", if is_withdrawn { "given up" } else { "gained" });
@@ -254,15 +254,10 @@ fn is_blind(basis: Option<&ForecastBasis>) -> bool {
     basis.is_some_and(|basis| basis.observed_ms == 0 && !basis.missing_nodes.is_empty())
 }
 
-/// The API's explanation, without the sentence that the verdict already has.
-fn explained(explanation: &str) -> String {
-    text::sentence(explanation.trim_start_matches(TOO_LITTLE))
-}
-
 /// The tone and the text of the conclusion about a campaign.
 fn verdict(forecast: &Forecast, noun: &str) -> (&'static str, String) {
     match forecast.limit() {
-        ForecastLimit::TooLittleTraffic => ("warn", TOO_LITTLE.to_owned()),
+        ForecastLimit::TooLittleTraffic => ("warn", text::sentence(&forecast.explanation)),
         _ if forecast.high_plays == 0 => ("warn", "No plays are expected.".to_owned()),
         _ if forecast.goal_plays == 0 => ("", String::new()),
         _ if forecast.goal_plays <= forecast.deliverable_plays => {
@@ -324,6 +319,7 @@ mod tests {
     /// The panel of a campaign that pays 0.02 for a play, and that can safely get 1,234 plays.
     fn panel(limit: ForecastLimit, goal_plays: u64, delivered_plays: u64, affordable: Option<u64>) -> Panel {
         let forecast = Forecast {
+            explanation: TOO_LITTLE.to_owned(),
             limit: limit.into(),
             expected_plays: goal_plays.min(1_500),
             high_plays: goal_plays.min(1_800),

@@ -3,7 +3,7 @@
 use std::{io::Cursor, mem::take};
 
 use andante_files::{
-    table::{TITLE_LINES_MAX, Table},
+    table::{TITLE_LINES_MAX, Table, TableError},
     value,
 };
 
@@ -173,8 +173,10 @@ impl HeaderSearch {
         let table = match Table::new(Box::new(Cursor::new(header.clone()))) {
             Ok(table) => table,
             Err(error) => {
-                let why = error.to_string();
-                self.fault = why.split_once(": ").filter(|_| why.ends_with("twice")).map(|(_, why)| why.to_owned());
+                self.fault = match error {
+                    TableError::RepeatedColumn { name, .. } => Some(format!("the header names `{name}` twice")),
+                    TableError::Io { .. } | TableError::Row { .. } => None,
+                };
                 return Ok(None);
             }
         };

@@ -68,7 +68,13 @@ fn check(condition: Condition, blocks: bool, finding: impl Into<String>) -> Deli
 /// A check with the advice for a special case of its condition.
 pub(super) fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
-    DeliveryCheck { condition: condition.into(), result: result.into(), finding: finding.into(), advice: advice.into() }
+    DeliveryCheck {
+        condition: condition.into(),
+        result: result.into(),
+        finding: finding.into(),
+        advice: advice.into(),
+        stops_tracks: false,
+    }
 }
 
 fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
@@ -160,7 +166,7 @@ pub(super) fn of_blocked_tracks(
         return advised(Condition::TracksAllowed, true, finding, advice::SUSPENDED);
     }
     let blocked = blocks.len();
-    let finding = blocks.first().map_or(words::NO_TRACK_IS_BLOCKED.to_owned(), |first| {
+    let finding = blocks.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
         let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
         let verb = if blocked == 1 { "is" } else { "are" };
         if first.owner.is_empty() && !is_operator {

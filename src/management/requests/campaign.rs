@@ -167,7 +167,9 @@ pub async fn explain(
         let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
         let own = management.diagnoses.check_blocks(spec, bars, false);
         let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
-        blocks.into_iter().for_each(|check| check.finding.clone_from(&own.finding));
+        blocks
+            .into_iter()
+            .for_each(|check| (check.finding, check.stops_tracks) = (own.finding.clone(), own.stops_tracks));
     }
     Ok(checklist)
 }

@@ -160,6 +160,7 @@ mod tests {
             result: result.into(),
             finding: format!("Found {text}."),
             advice: format!("Change {text}."),
+            stops_tracks: false,
         };
         let track = TrackQuality { track_id: "t\n1".into(), skip_share: 0.9, held_back: true, ..Default::default() };
         let explained = ExplainCampaignResponse {
