@@ -10,15 +10,16 @@ mod wording_tests;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
+pub use andante_frontend::exit_code;
 use andante_frontend::{failure::Failure, output::Output, version, wording::Wording};
 use andante_server::feature::FEATURE_LEVEL;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
+pub use self::commands::spec_args::settings_of;
 use self::commands::{
     access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast,
     ingest, lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
 };
-pub use andante_frontend::exit_code;
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
 #[derive(Debug, Parser)]

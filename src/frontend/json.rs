@@ -117,7 +117,7 @@ pub fn each<T>(read: impl IntoIterator<Item = Result<T, String>>, mut take: impl
 /// Campaigns in any layout: an object, an array, one per line or over many lines; settings alone, or with what
 /// `get --json`, `list --json` and the requests of the contract have around them. An error names line and field.
 /// `moment` reads a start or an end from the campaign's time zone, if it has one, the field and the text.
-pub(crate) fn campaigns<'a>(
+pub fn campaigns<'a>(
     document: &'a Document<'a>,
     moment: impl Fn(Option<&str>, &str, &str) -> Result<u64, String> + 'a,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
@@ -193,4 +193,4 @@ fn read_state(node: Node<'_>) -> Result<CampaignState, String> {
 }
 
 #[cfg(test)]
-pub mod tests;
+mod tests;

@@ -8,6 +8,7 @@ mod machine;
 pub mod ports;
 pub mod served;
 pub mod skip;
+pub mod texts;
 pub mod trio;
 pub mod until;
 // The tests of andante-cluster use this file directly, so that they need not wait for the server to compile.

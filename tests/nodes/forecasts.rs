@@ -159,6 +159,13 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     assert_eq!((foreign.limit(), foreign.high_plays), (ForecastLimit::Blocked, 0));
     let like = v1::ForecastCampaignsRequest { like_track_id: "near".into(), ..planned("a", "far") };
     label.forecast_campaigns(Arc::from([like])).await.expect_err("the older track is not the label's");
+    // A track that the label may book but not see is forecast like the older one, whatever its own traffic is.
+    for hidden in ["near", "unregistered"] {
+        let like = v1::ForecastCampaignsRequest { like_track_id: "far".into(), ..planned("a", hidden) };
+        let one = forecast(&label, &[like]).await.forecasts.remove(0);
+        assert_ne!(one.limit(), ForecastLimit::Blocked);
+        assert_eq!(one.gaps.map(|gaps| (gaps.excluded_track_count, gaps.unseen_track_count)), Some((0, 1)), "{hidden}");
+    }
     let suggest = |owner: &str| v1::SuggestTracksRequest { owner: owner.into(), ..Default::default() };
     let suggested = operator.suggest_tracks(suggest("rival")).await.expect("suggests").tracks;
     assert_eq!((suggested.len(), &suggested[0].track_id[..], suggested[0].is_promoted), (1, "near", true));

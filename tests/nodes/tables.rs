@@ -81,6 +81,6 @@ async fn each_table_shows_how_full_it_is_and_has_a_remedy_in_the_manual() {
     let metrics = shown(&trio);
     let tables = metrics.lines().filter_map(|line| line.strip_prefix("andante_table_fill_ratio{table=\""));
     for (table, _) in tables.filter_map(|rest| rest.split_once('"')) {
-        assert!(include_str!("../../../deploy/alerts.md").contains(&format!("\n| `{table}` |")), "{table}");
+        assert!(include_str!("../../deploy/alerts.md").contains(&format!("\n| `{table}` |")), "{table}");
     }
 }

@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn an_event_is_the_same_however_it_is_saved() {
-        let mut variants = json::tests::saved(PLAIN);
+        let mut variants = andante_testkit::texts::saved(PLAIN);
         let texts = [
             ("request", format!("{{\"events\": [{PLAIN}]}}")),
             ("camelCase", PLAIN.replace("stream_ms", "streamMs")),

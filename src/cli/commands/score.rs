@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_request_is_the_same_however_it_is_saved() {
-        let mut variants = json::tests::saved(PLAIN);
+        let mut variants = andante_testkit::texts::saved(PLAIN);
         variants.extend([
             ("camelCase", with("listener_id", "listenerId")),
             ("camelCase of candidates", with("track_id", "trackId")),

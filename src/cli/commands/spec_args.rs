@@ -164,6 +164,23 @@ impl LocalTimes {
     }
 }
 
+/// The settings and the names of the fields that a line such as `create NAME --budget 5` gives. The console's tests read
+/// the commands that its pages show with this function.
+///
+/// # Errors
+/// The line or a file that it names is invalid.
+pub fn settings_of(words: &[&str]) -> anyhow::Result<(CampaignSpec, Vec<String>)> {
+    #[derive(clap::Parser)]
+    struct Verb {
+        name: String,
+        #[command(flatten)]
+        spec: SpecArgs,
+    }
+    let verb: Verb = clap::Parser::try_parse_from(words)?;
+    let settings = verb.spec.read()?;
+    Ok((CampaignSpec { name: verb.name, ..settings.spec }, settings.fields))
+}
+
 impl SpecArgs {
     /// The settings of a new campaign.
     pub(crate) fn read(self) -> anyhow::Result<Settings> {

@@ -172,7 +172,8 @@ fn is_table(text: &str) -> bool {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
+    use andante_testkit::texts::VALUE;
     use proptest::prelude::*;
 
     use super::*;
@@ -274,10 +275,6 @@ pub mod tests {
         let error = of_text(&format!("{name},{name}\n")).expect_err("the column comes twice");
         assert!(error.contains("the header names") && error.lines().count() <= ERROR_LINES_MAX, "{}", error.len());
     }
-
-    /// Pieces of the values that cells and inputs hold.
-    pub(crate) const VALUE: &str = "([0-9]{1,4}|[0-9]{18,21}|[-+.,:;/ 'eETZ=|€é\u{2212}\u{a0}\\[\\]{}]|2027-03-28|31/12/9999|02:30|\
-                                    pm| UTC|Jan|d|h|kr|none|all|v1@){0,6}";
 
     proptest! {
         #[test]

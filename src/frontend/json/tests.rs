@@ -1,12 +1,13 @@
 //! Campaigns as people and programs save them are read as what they mean, or refused with the cause.
 
+use andante_api::v1::BillableKind;
 use andante_files::text;
+use andante_testkit::texts::{pretty, saved};
 
 use super::*;
-use andante_api::v1::BillableKind;
 
 /// All campaigns of a text.
-pub fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
+fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
     let document = Document::new(text);
     all(campaigns(&document, |_, _, text| time::parse_at(text, time::command_ms()))?)
 }
@@ -24,35 +25,6 @@ fn read(bytes: &[u8]) -> Result<Vec<Given>, String> {
 
 fn plain() -> Given {
     read(PLAIN.as_bytes()).expect("is right").remove(0)
-}
-
-/// One member per line.
-fn pretty(text: &str) -> String {
-    let value: serde_json::Value = serde_json::from_str(text).expect("is JSON");
-    serde_json::to_string_pretty(&value).expect("writes")
-}
-
-fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-    text.encode_utf16().flat_map(bytes).collect()
-}
-
-/// A JSON object in the layouts and encodings in which programs save it.
-pub fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
-    let pretty = pretty(text);
-    let windows = pretty.replace('\n', "\r\n");
-    vec![
-        ("as it is", text.into()),
-        ("pretty", pretty.clone().into()),
-        ("array", format!("[{text}]").into()),
-        ("pretty array", format!("[\n{pretty}\n]\n").into()),
-        ("empty lines", format!("\n\n{text}\n\n").into()),
-        ("byte-order mark", format!("\u{feff}{text}").into()),
-        ("Windows", format!("\u{feff}{windows}").into()),
-        ("old Mac", pretty.replace('\n', "\r").into()),
-        ("UTF-16, Excel and Notepad", utf16(&format!("\u{feff}{windows}"), u16::to_le_bytes)),
-        ("UTF-16, big end first", utf16(&format!("\u{feff}{text}"), u16::to_be_bytes)),
-        ("UTF-16 without mark", utf16(text, u16::to_le_bytes)),
-    ]
 }
 
 /// The plain text with something written in another way.

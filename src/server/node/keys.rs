@@ -513,13 +513,23 @@ mod tests {
         assert!(drop_old(&switched, NOW + KEY_LEAD_MS + after.overlap_ms, after).is_some());
 
         let in_force = SettingsInForce::new(VersionedSettings { settings: settings.cluster(), revision: 1 });
+        let clock = NodeClock::new(
+            Arc::new(andante_cluster::env::SystemClock::default()),
+            SettingsInForce::fixed(settings.cluster()),
+        );
         assert_eq!(
-            drop_old(&switched, u64::MAX - 1, KeyLives::of(&settings, &in_force)),
+            drop_old(&switched, u64::MAX - 1, KeyLives::of(&settings, &in_force, &clock)),
             None,
             "the window may have been raised"
         );
         in_force.confirm();
-        assert!(drop_old(&switched, drops_ms, KeyLives::of(&settings, &in_force)).is_some());
+        assert_eq!(
+            drop_old(&switched, drops_ms, KeyLives::of(&settings, &in_force, &clock)),
+            None,
+            "the clock may be wrong"
+        );
+        clock.verify(clock.now_ms());
+        assert!(drop_old(&switched, drops_ms, KeyLives::of(&settings, &in_force, &clock)).is_some());
     }
 
     #[test]

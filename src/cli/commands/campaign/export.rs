@@ -89,9 +89,11 @@ fn write_one(
 
 #[cfg(test)]
 mod tests {
+    use andante_files::json::Document;
+    use andante_frontend::{json, time};
+
     use super::*;
     use crate::commands::campaign::tests::campaign;
-    use andante_frontend::json::tests::read_campaigns;
 
     fn written(format: Format, campaigns: &[Campaign]) -> String {
         let mut written = Vec::new();
@@ -110,7 +112,10 @@ mod tests {
         assert_eq!(written(Format::Json, &[]), "[\n]\n");
         let text = written(Format::Json, &[campaign(), campaign()]);
         assert_eq!(text.lines().count(), 4, "{text}");
-        let read = read_campaigns(&text).expect("an import reads it");
+        let document = Document::new(&text);
+        let read = json::campaigns(&document, |_, _, text| time::parse_at(text, 0))
+            .and_then(json::all)
+            .expect("an import reads it");
         assert_eq!(read.iter().map(|given| given.spec.budget_micros).collect::<Vec<_>>(), [50_000_000; 2]);
     }
 

@@ -1,10 +1,8 @@
 use andante_api::v1::BillableKind;
-use andante_frontend::campaign::file::tests::VALUE;
-use clap::Parser as _;
+use andante_testkit::texts::VALUE;
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::spec_args::SpecArgs;
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -53,20 +51,14 @@ fn new(changed: &[(&str, &str)]) -> Result<Plan, Errors> {
 
 /// The settings that the real parser finds in a command, and their names.
 fn parsed(command: &Command) -> (CampaignSpec, Vec<String>) {
-    #[derive(clap::Parser)]
-    struct Verb {
-        name: String,
-        #[command(flatten)]
-        spec: SpecArgs,
-    }
     andante_cli::check(["andante".to_owned()].into_iter().chain(command.arguments.clone()).map(Into::into)).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, command.input.clone().unwrap_or_default()).unwrap();
     let path = file.path().to_str().unwrap();
-    let verb =
-        Verb::parse_from(command.arguments[1..].iter().map(|word| if word == "-" { path } else { word.as_str() }));
-    let settings = verb.spec.read().unwrap();
-    (CampaignSpec { name: verb.name, ..settings.spec }, settings.fields)
+    andante_cli::settings_of(&Vec::from_iter(
+        command.arguments[1..].iter().map(|word| if word == "-" { path } else { word.as_str() }),
+    ))
+    .unwrap()
 }
 
 #[test]
