@@ -1,5 +1,5 @@
-# Runs .ci/run for each change and `.ci/run full` every night. For a tag, it also publishes the program and the Debian
-# package. After an edit, check this file with actionlint.
+# Runs .ci/run for each change and `.ci/run full` with the security advisories every night. For a tag, it also publishes
+# the program and the Debian package. After an edit, check this file with actionlint.
 name: CI
 
 on:
@@ -28,6 +28,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 150 || 350 }}
     env:
+      # A skipped check fails the run, unless it needs the maintainers' folder ../shared.
+      ANDANTE_STRICT: "1"
       TIER: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || '' }}
     container:
       # The image pins the toolchain, and is the Debian release that .ci/run is written for.
@@ -71,6 +73,21 @@ jobs:
           if-no-files-found: ignore
           retention-days: 14
 
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check the dependencies against the published security advisories
+        run: |
+          cargo install --locked cargo-deny@0.20.2
+          cargo deny --config .cargo/deny.toml --locked check advisories
+
   # A release is built without a cache, so that it depends only on the tagged sources.
   package:
     if: github.event_name == 'push' && github.ref_type == 'tag'
@@ -92,7 +109,7 @@ jobs:
           fi
       - name: Build the program and the Debian package
         run: |
-          cargo build --locked --profile dist --bin andante
+          cargo build --locked --profile dist -p andante
           package=$(deploy/package target/dist/andante)
           mkdir target/assets
           cp "$package" target/assets/
