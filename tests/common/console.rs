@@ -38,13 +38,13 @@ impl Guarded {
 }
 
 /// Every method and path that the console serves. They are read from its sources, so that the tests include a new route
-/// without being told.
+/// without being told. `lib.rs` adds only the static files.
 pub(crate) fn routes() -> BTreeSet<(&'static str, String)> {
     fn collect(folder: &Path, routes: &mut BTreeSet<(&'static str, String)>) {
         for path in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()) {
             if path.is_dir() {
                 collect(&path, routes);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("lib.rs") {
                 for call in fs::read_to_string(&path).expect("a source").split(".route(").skip(1) {
                     let quoted = call.trim_start().strip_prefix('"').and_then(|rest| rest.split_once('"'));
                     let (route, rest) = quoted.unwrap_or_else(|| panic!("{}: a route needs a literal", path.display()));

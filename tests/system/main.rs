@@ -14,6 +14,7 @@ mod failover;
 mod feed;
 mod ingest;
 mod java;
+mod joining;
 mod market;
 mod python;
 mod stops;

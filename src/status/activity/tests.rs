@@ -74,8 +74,7 @@ impl Member {
 fn merged(answering: &[&Member]) -> v1::GetActivityResponse {
     let (directory, now_ms) = (&answering[0].view.directory, answering[0].now_ms);
     let mut nodes: BTreeMap<_, _> = directory.nodes.keys().map(|node| (*node, Err("silent".to_owned()))).collect();
-    nodes
-        .extend(answering.iter().map(|node| super::on_clock(node.read(), now_ms)).map(|read| (read.node_id, Ok(read))));
+    nodes.extend(answering.iter().map(|node| on_clock(node.read(), now_ms)).map(|read| (read.node_id, Ok(read))));
     merge(directory, &nodes, now_ms)
 }
 
