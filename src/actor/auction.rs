@@ -108,7 +108,7 @@ impl Auction {
                 losers.push((*candidate, cell.key, reason, if has_competed { bid.score() } else { 0.0 }));
             }
         }
-        // Only the scores of the opt-ins on other nodes are known, and their caps are at least as high.
+        // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
         opt_ins.boost_cap = self.opt_in_offers.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
         Awarded { contest, protected, opt_ins, losers }
     }

@@ -65,7 +65,7 @@ impl Register {
         self.topology.host.directory().borrow().settings.contains_key(SETTING)
     }
 
-    /// Like [`Self::may_have_register`], but it also knows of a put that another node has just answered.
+    /// Like [`Self::may_have_register`], but it also sees tracks that were just added through another node.
     async fn may_have_register_now(&self, deadline: Instant) -> bool {
         if self.shards.feature_level() < feature::REGISTER {
             return false;

@@ -41,7 +41,7 @@ pub(super) const RETRY_AFTER_MS: u64 = 200;
 const COMMAND_COST: Duration = Duration::from_micros(150);
 const BYTE_COST: Duration = Duration::from_nanos(300);
 
-/// The one way from the management of campaigns to their shards.
+/// Reads from shards and proposes commands to them, on this node or on another one.
 #[derive(Clone)]
 pub(crate) struct ShardClient {
     pub(super) topology: Arc<Topology>,

@@ -385,7 +385,7 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
             ranker.use_mixed_cluster(i);
             until("the last hour to name the older nodes", || {
                 let activity = String::from_utf8(new_command(&cluster, &["cluster", "activity"]).stdout).ok()?;
-                // Programs from level 5 on record their last hour.
+                // From level 5 on, a node keeps a record of its activity in the last hour.
                 let silent = if released_level < 5 { 2 - i } else { 0 };
                 (!activity.is_empty() && activity.matches("runs an older version").count() == silent).then_some(())
             });

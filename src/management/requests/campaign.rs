@@ -193,7 +193,7 @@ pub async fn set_state(
         let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
         caller.owners_under_terms = under_terms.cloned().collect();
     }
-    // Apart from the state, requests differ only in whether they are forced.
+    // The hash tells a retry from another request with the same id. It only has to say whether the change is forced.
     let content = Content { hash: caller.accepted_loss_micros.is_some().into(), ..Content::default() };
     let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
     let view = management.campaigns.set_state(asked, name, state, expected, deadline).await?;

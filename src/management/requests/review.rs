@@ -21,7 +21,8 @@ pub struct Review {
     pub warnings: Vec<String>,
 }
 
-/// Validates new or changed settings, and returns their warnings. `has_run` says whether there may be placements.
+/// Validates new or changed settings, and returns their warnings.
+/// `has_run` says whether the campaign may already have made placements.
 pub(super) fn check(
     old: Option<&Spec>,
     new: &Spec,
