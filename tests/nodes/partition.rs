@@ -5,10 +5,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use andante_api::v1::{OutcomeStatus, Placement};
+use andante_campaign::{proto, token::campaign_key};
 use andante_server::campaigns::CampaignView;
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, Trio, request, streamed},
+    trio::{NODES, Trio, streamed},
 };
 use tokio::time::Instant;
 
@@ -29,14 +30,21 @@ struct Cut {
 
 /// A cluster with a campaign that is placing, and its leader.
 async fn placing() -> Cut {
-    let trio = Trio::start(2).await;
-    let created = trio.node(0).campaigns().create("create", spec(CAMPAIGN), trio.deadline()).await;
-    created.expect("creates");
+    let trio = Trio::start_alone(2).await;
+    // With this hold time, neither a token nor an allowance expires during a test.
+    let lasting = proto::Spec { hold_ms: 1_800_000, ..spec(CAMPAIGN) };
+    trio.node(0).campaigns().create("create", lasting, trio.deadline()).await.expect("creates");
+    let key = campaign_key(CAMPAIGN);
+    let shard = trio.node(0).host().shard_of(key);
+    trio.until("the preferred node leads", |trio| trio.lasting_leader(shard).is_some()).await;
+    let old = trio.lasting_leader(shard).expect("it leads for as long as it runs");
+    // The leader gets an allowance only for traffic of its own.
     let mut before = Vec::new();
-    for _ in 0..5 {
-        before.push(trio.place(0, CAMPAIGN).await);
+    for i in (0..NODES).chain([old, old]) {
+        before.push(trio.place(i, CAMPAIGN).await);
     }
-    let old = trio.leader(CAMPAIGN).expect("somebody leads");
+    let cell = trio.node(old).shard(shard).and_then(|shard| shard.cell(key)).expect("the leader has a cell");
+    trio.until("the leader has tokens", |_| cell.tokens().block().is_some_and(|block| block.has_left())).await;
     Cut { trio, old, before }
 }
 
@@ -60,7 +68,7 @@ async fn another_leads(cut: &Cut) -> (usize, Duration) {
 
 fn leads(trio: &Trio, i: usize) -> bool {
     let host = trio.node(i).host();
-    let shard = host.shard_of(andante_campaign::token::campaign_key(CAMPAIGN));
+    let shard = host.shard_of(campaign_key(CAMPAIGN));
     matches!(*host.leadership(shard).borrow(), andante_cluster::host::Leadership::Leader { .. })
 }
 
@@ -103,8 +111,7 @@ async fn a_leader_cut_off_settles_nothing_and_another_takes_over() {
     cut.trio.wires.isolate(cut.old, others(cut.old));
 
     // The client on the old leader's side: it still gets tokens of open allowances, but no acknowledgement.
-    let reply = cut.trio.node(cut.old).router().score(&request(CAMPAIGN, 1), cut.trio.deadline()).await;
-    assert!(!reply.placements.is_empty(), "an open allowance is still handed out: {reply:?}");
+    let elsewhere = cut.trio.place(cut.old, CAMPAIGN).await;
     let refused = report(&cut.trio, cut.old, &rest[0].token, SHORT).await;
     assert!(matches!(refused, OutcomeStatus::Unknown | OutcomeStatus::Unavailable), "{refused:?}");
 
@@ -115,7 +122,6 @@ async fn a_leader_cut_off_settles_nothing_and_another_takes_over() {
         settled.push(placement.clone());
     }
     // Tokens from the other side are as valid as any other token.
-    let elsewhere = reply.placements[0].clone();
     assert_eq!(report(&cut.trio, new, &elsewhere.token, Duration::from_secs(20)).await, OutcomeStatus::Billed);
     settled.push(elsewhere);
     cut.trio.wires.heal();
