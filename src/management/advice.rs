@@ -18,6 +18,25 @@ pub(crate) const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less o
 pub(crate) const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and claim only what it will show.";
 
+// An opt-in has no budget, price or guardrails, so it needs other advice.
+pub(crate) const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
+pub(crate) const OPT_IN_NO_LIMIT: &str =
+    "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
+
+/// The technical advice for the carrier of an opt-in, if it differs from that for a campaign.
+pub(crate) fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
+    use DeliveryCondition::*;
+    Some(match condition {
+        InFlight => "Wait until the next month's selection takes effect.",
+        ListenerCost => "Wait until they need less, or ask the operator for a higher limit.",
+        Price => "Nothing needs to change, because those campaigns promote the tracks.",
+        TrackQuality | WithinReach => "Opt in other tracks, which listeners like and do not hear anyway.",
+        PromotedShare => "Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
+        OffersClaimed => "Check that the ranker calls Claim.",
+        _ => return None,
+    })
+}
+
 /// What it means that a condition blocks the delivery, and what helps.
 #[derive(Clone, Copy, Debug)]
 pub struct Advice {

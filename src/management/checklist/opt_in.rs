@@ -6,6 +6,7 @@ use andante_campaign::explain::LostReason;
 use andante_files::value::percent;
 
 use super::checks::{Facts, advised};
+use crate::advice;
 
 /// Turns the checks of an ordinary campaign into those of an opt-in. `has_limit` says whether any of its surfaces has a
 /// limit on listener cost.
@@ -14,7 +15,7 @@ pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool
     let adapt = |ordinary: DeliveryCheck| {
         let (condition, result) = (ordinary.condition(), ordinary.result());
         let (blocks, is_known) = (result == CheckResult::Blocks, result != CheckResult::Unknown);
-        let blocked = |advice: &str| advised(condition, true, ordinary.finding.clone(), advice);
+        let advice = advice::of_opt_in(condition);
         Some(match condition {
             Condition::BudgetLeft | Condition::DailyCap | Condition::MoneyFree | Condition::EnoughTraffic => {
                 return None;
@@ -24,32 +25,21 @@ pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool
             Condition::InFlight if !blocks => {
                 advised(condition, false, "It renews each month until it is changed.", "")
             }
-            Condition::InFlight => blocked("Wait until the next month's selection takes effect."),
             Condition::BillableRequests if facts.off_target == Some(OffTarget::NoSlate) => {
                 let finding = format!("{} give no slate length.", if is_on_target { "Some requests" } else { "They" });
-                let advice = "Have the ranker send `slate_length` or `cutoff`.";
-                if blocks { ordinary } else { advised(condition, !is_on_target, finding, advice) }
+                if blocks { ordinary } else { advised(condition, !is_on_target, finding, advice::OPT_IN_NO_LENGTH) }
             }
             Condition::ListenerCost => of_limit(facts, has_limit, is_on_target).unwrap_or(ordinary),
             Condition::Price if is_known => {
                 let lost =
                     facts.diagnosis.map_or(0.0, |diagnosis| diagnosis.funnel.lost_share(LostReason::SharedTrack));
                 let finding = format!("{} of its bids lose their track to another campaign.", percent::<0>(lost));
-                advised(
-                    condition,
-                    blocks,
-                    finding,
-                    "Nothing needs to change, because those campaigns promote the tracks.",
-                )
+                advised(condition, blocks, finding, advice.unwrap_or_default())
             }
-            Condition::TrackQuality | Condition::WithinReach if blocks => {
-                blocked("Opt in other tracks, which listeners like and do not hear anyway.")
-            }
-            Condition::PromotedShare if blocks => {
-                blocked("Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.")
-            }
-            Condition::OffersClaimed if blocks => blocked("Check that the ranker calls Claim."),
-            _ => ordinary,
+            _ => match advice {
+                Some(advice) if blocks => advised(condition, true, ordinary.finding, advice),
+                _ => ordinary,
+            },
         })
     };
     checks.into_iter().filter_map(adapt).collect()
@@ -58,8 +48,7 @@ pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool
 /// Checks that a limit is set and that paid campaigns leave a part of it. The result is `None` if no traffic shows that.
 fn of_limit(facts: &Facts, has_limit: bool, is_on_target: bool) -> Option<DeliveryCheck> {
     let condition = Condition::ListenerCost;
-    let advice =
-        "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
+    let advice = advice::OPT_IN_NO_LIMIT;
     let is_also_unlimited = facts.off_target == Some(OffTarget::NoLimit);
     if !has_limit {
         return Some(advised(condition, true, "None of its surfaces has a limit on listener cost.", advice));
@@ -77,10 +66,5 @@ fn of_limit(facts: &Facts, has_limit: bool, is_on_target: bool) -> Option<Delive
     if is_also_unlimited {
         finding += " Its tracks are also requested on surfaces without a limit, where it does not bid.";
     }
-    Some(advised(
-        condition,
-        is_crowded_out,
-        finding,
-        "Wait until they need less, or ask the operator for a higher limit.",
-    ))
+    Some(advised(condition, is_crowded_out, finding, advice::of_opt_in(condition).unwrap_or_default()))
 }
