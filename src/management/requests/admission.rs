@@ -20,7 +20,7 @@ use andante_cluster::host::SettingError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::edit::{Draft, Edit, Verdict};
+pub(super) use self::edit::{Draft, Edit, Verdict, check_editable};
 use super::{error::ApiError, spec::to_wire};
 use crate::{Management, WriteError};
 

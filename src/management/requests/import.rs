@@ -13,7 +13,6 @@ use andante_base::{
     work::{self, checkpoint},
 };
 use andante_campaign::{
-    goal::Goal,
     proto::{self, Caller},
     request::Asked,
     spec::is_name,
@@ -31,7 +30,7 @@ use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    admission::{Admission, Draft, Edit, Verdict},
+    admission::{Admission, Draft, Edit, Verdict, check_editable},
     changes,
     error::{ApiError, budget_too_low},
     mask, review, spec, warnings,
@@ -411,13 +410,11 @@ async fn try_import(
             ..Default::default()
         })));
     }
-    if there.campaign.spec.as_ref().is_some_and(|spec| spec.goal() == Goal::OptIn) {
-        return Err(ApiError::invalid("spec.name", andante_campaign::book::carriers::NOT_ONE_BY_ONE));
-    }
+    let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
+    check_editable(old)?;
     if let Some(why) = why_closed(there.phase(now_ms)) {
         return Ok(Some(refused(reason::WRONG_STATE, why)));
     }
-    let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
     let given = given_settings(request, &admission.complete(wire, Some(old)), &there, now_ms)?;
     let draft = Draft { given: &given, current: Some(&there.campaign), base: request.base.as_ref(), lookup: None };
     let Edit { given, merged, verdict } =

@@ -56,17 +56,24 @@ pub(in crate::requests) struct Verdict {
     pub track_warnings: Vec<String>,
 }
 
+/// Refuses the carrier of an opt-in, which changes only with its selection.
+pub(in crate::requests) fn check_editable(spec: &Spec) -> Result<(), ApiError> {
+    match spec.goal() {
+        Goal::OptIn => Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE)),
+        Goal::Money(_) | Goal::Plays(_) => Ok(()),
+    }
+}
+
 impl Admission<'_> {
     /// Completes, resolves, merges and checks a draft. It changes nothing.
     pub(in crate::requests) async fn prepare(&self, draft: Draft<'_>, deadline: Instant) -> Result<Edit, ApiError> {
         let (management, now_ms) = (self.management, self.management.agreed_ms());
         let old = draft.current.and_then(|campaign| campaign.spec.as_ref());
         let given = self.complete(draft.given, old);
-        match old.map(Spec::goal) {
+        match old {
             // A wrong owner is named first, because it supplies no defaults.
             None => check_owner("spec.owner", &given.owner, self.caller)?,
-            Some(Goal::OptIn) => return Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE)),
-            Some(Goal::Money(_) | Goal::Plays(_)) => {}
+            Some(old) => check_editable(old)?,
         }
         let tracks = self.tracks_of(&given, old, draft.lookup, deadline).await?;
         let mut given = tracks.resolved(given);

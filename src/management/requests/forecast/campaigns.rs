@@ -9,7 +9,6 @@ use andante_api::{
 use andante_base::{register::Lookup, work::checkpoint};
 use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
-    goal::Goal,
     limits::MICROS_MAX,
     proto::{self, Caller, Spec},
     spec::is_name,
@@ -21,7 +20,7 @@ use super::{Asker, reply};
 use crate::{
     CampaignView, Forecast, Inquiry, Management,
     requests::{
-        admission::{Admission, Draft, Verdict},
+        admission::{Admission, Draft, Verdict, check_editable},
         error::ApiError,
         import::given_settings,
     },
@@ -129,9 +128,7 @@ async fn plan(
     let admission = Admission::new(asker.management, asker.caller);
     let old = there.as_ref().and_then(|there| there.campaign.spec.as_ref());
     let given = admission.complete(request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?, old);
-    if old.is_some_and(|old| old.goal() == Goal::OptIn) {
-        return Err(ApiError::invalid("spec.name", "carries an opt-in, so forecast its tracks as an opt-in"));
-    }
+    old.map(check_editable).transpose()?;
     let has_goal = there.is_some() || given.budget_micros > 0 || given.goal_plays > 0;
     let given = match &there {
         Some(there) => {
