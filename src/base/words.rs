@@ -1,7 +1,8 @@
 //! The values of a campaign's settings as people read them.
 //!
 //! The same message reaches a programmer, the command line and the console, and none of them rewrites it. A message
-//! therefore calls a setting by its title, and gives amounts and lengths of time in everyday units.
+//! therefore calls a setting by its title, and gives amounts and lengths of time in everyday units. Its first line is for
+//! everybody. Further lines are for those who run commands, and the console folds them away.
 
 use andante_api::settings::{Kind, Presence, Setting};
 use andante_files::value::{length_text, money_text};
@@ -30,6 +31,29 @@ pub fn amount(micros: u64) -> String {
     format!("{} ({micros} micro{})", money_text(micros), if micros == 1 { "" } else { "s" })
 }
 
+/// The same message without the micros that [`amount`] has added.
+pub fn without_micros(message: &str) -> String {
+    let mut plain = String::new();
+    for part in message.split_inclusive(')') {
+        let added = part.rsplit_once(" (").and_then(|(_, unit)| unit.split(' ').next()?.parse().ok());
+        match added.and_then(|micros| Some((part.strip_suffix(&amount(micros))?, micros))) {
+            Some((before, micros)) => plain.extend([before, &money_text(micros)]),
+            None => plain += part,
+        }
+    }
+    plain
+}
+
+/// A finding for everybody, followed by a remedy that names a command or a term.
+pub fn with_remedy(finding: &str, remedy: &str) -> String {
+    format!("{finding}.\n{remedy}")
+}
+
+/// The line of a message that is for everybody, and the rest.
+pub fn split_remedy(message: &str) -> (&str, &str) {
+    message.split_once('\n').unwrap_or((message, ""))
+}
+
 /// The limits of a length of time: `from 10 seconds to 1 hour`.
 pub fn lengths(min_ms: u64, max_ms: u64) -> String {
     if min_ms == 0 {
@@ -48,6 +72,12 @@ mod tests {
     use andante_api::settings::named;
 
     use super::*;
+
+    #[test]
+    fn only_the_micros_of_an_amount_are_removed() {
+        let message = format!("from {} to {} (in micros), in \"Live (5 micros)\"", amount(1), amount(100_000));
+        assert_eq!(without_micros(&message), "from 0.000001 to 0.10 (in micros), in \"Live (5 micros)\"");
+    }
 
     #[test]
     fn a_value_is_shown_by_its_kind() {

@@ -81,7 +81,10 @@ pub fn obstacles(selection: &Selection) -> Vec<String> {
         (has_tracks && !selection.stopped.is_empty()).then(|| format!("nothing is promoted: {}", selection.stopped));
     let some = (selection.stopped_tracks > 0).then(|| {
         let tracks = counted(selection.stopped_tracks, "track");
-        format!("{tracks} cannot be promoted now. `andante opt-in show --by track` says why")
+        andante_base::words::with_remedy(
+            &format!("{tracks} cannot be promoted now"),
+            "`andante opt-in show --by track` says why",
+        )
     });
     whole.into_iter().chain(some).collect()
 }

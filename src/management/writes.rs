@@ -184,7 +184,8 @@ impl Campaigns {
     /// Refuses settings that older nodes would drop from their books.
     fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
         let Some(setting) = feature::needed_by(spec, self.shards.feature_level()) else { return Ok(()) };
-        let detail = format!("{} needs feature level {}. {}", setting.title(), setting.level, feature::FINISH_UPGRADE);
+        let finding = format!("{} needs feature level {}", setting.title(), setting.level);
+        let detail = andante_base::words::with_remedy(&finding, feature::FINISH_UPGRADE);
         Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
     }
 

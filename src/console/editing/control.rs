@@ -1,6 +1,7 @@
 //! The inputs of a form, each with its label, hint and error.
 
-use andante_frontend::{failure::Failure, look::shortened, terms::TERMS};
+use andante_frontend::{failure::Failure, look::shortened};
+use andante_server::words;
 use askama::Template;
 
 use crate::text::sentence;
@@ -49,7 +50,7 @@ impl Control {
     }
 }
 
-/// A message of the API or of a command's code. Its sentences with a command or with the key of a term are folded away.
+/// A message of the API or of a command's code. All lines after the first are folded away.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Template)]
 #[template(path = "editing/message.html")]
 pub(crate) struct Message {
@@ -61,17 +62,9 @@ pub(crate) struct Message {
 
 impl Message {
     pub(crate) fn new(message: &str) -> Self {
-        let whole = sentence(&in_form(message));
-        let is_technical = |part: &&str| {
-            part.contains("\"andante ") || TERMS.iter().any(|term| part.contains(&format!("term {}", term.name)))
-        };
-        let (technical, plain): (Vec<&str>, Vec<&str>) = whole.split_inclusive(". ").partition(is_technical);
-        let [plain, technical] = [plain, technical].map(|parts| parts.concat().trim_end().to_owned());
-        if plain.is_empty() {
-            Self { plain: technical, ..Self::default() }
-        } else {
-            Self { input: "", plain, technical }
-        }
+        let message = in_form(message);
+        let (plain, technical) = words::split_remedy(&message);
+        Self { input: "", plain: sentence(plain), technical: sentence(technical) }
     }
 
     pub(crate) fn all(messages: &[String]) -> Vec<Self> {
@@ -82,12 +75,7 @@ impl Message {
 /// A message with quotation marks in place of the backticks that a terminal shows, and without the micros that follow an
 /// amount for programmers.
 pub(crate) fn in_form(message: &str) -> String {
-    let mut plain = String::new();
-    for part in message.split_inclusive(" micros)") {
-        let amount = part.strip_suffix(" micros)").and_then(|rest| rest.rsplit_once(" ("));
-        plain += amount.filter(|(_, micros)| micros.parse::<u64>().is_ok()).map_or(part, |(before, _)| before);
-    }
-    plain.replace('`', "\"")
+    words::without_micros(message).replace('`', "\"")
 }
 
 /// The list of errors above a form. It gets the focus, and links to the inputs.
@@ -106,7 +94,7 @@ impl Errors {
         }
     }
 
-    /// The error of an input, without its technical sentences.
+    /// The error of an input, without its technical lines.
     pub(crate) fn of(&self, name: &str) -> String {
         let entry = self.entries.iter().find(|(other, _)| *other == name);
         entry.map(|(_, error)| Message::new(error).plain).unwrap_or_default()
@@ -131,17 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_folded_away_unless_nothing_else_is_said() {
+    fn a_remedy_is_folded_away_and_the_first_line_never_is() {
         for (message, plain, technical) in [
             (
-                "there is no limit. Run `andante cluster settings`",
+                "there is no limit.\nRun `andante cluster settings`",
                 "There is no limit.",
                 "Run \"andante cluster settings\".",
-            ),
-            (
-                "too many. Raise the term max-opt-in-tracks. Or wait",
-                "Too many. Or wait.",
-                "Raise the term max-opt-in-tracks.",
             ),
             ("at most 0.10 (100000 micros) here (in micros)", "At most 0.10 here (in micros).", ""),
             ("run `andante status`", "Run \"andante status\".", ""),

@@ -97,7 +97,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     match (&sent.file, asked(&sent)) {
         _ if sent.is_too_large => {
             let larger = format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20);
-            errors.add("file", &format!("{larger}, so split it. The command `andante opt-in` reads larger files"));
+            errors.add("file", &format!("{larger}, so split it.\nThe command `andante opt-in` reads larger files"));
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),

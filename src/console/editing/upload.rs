@@ -53,7 +53,7 @@ const CAMPAIGNS_MAX: usize = 5_000;
 const LISTED_MAX: usize = 100;
 /// The wait for one call. A dry run checks hundreds of campaigns in each, so it gets longer than a page does.
 const CALL_MAX: Duration = Duration::from_secs(60);
-const USE_THE_COMMAND: &str = "Split the file. The command `andante campaign import` reads larger ones";
+const USE_THE_COMMAND: &str = "Split the file.\nThe command `andante campaign import` reads larger ones";
 
 /// The labels of the options that a failed record may need.
 const OPTION_LABELS: [(&str, &str); 2] =

@@ -203,10 +203,9 @@ async fn look_up_pasts(
 
 /// What somebody who wrote `PAUSED` into a table has to know.
 fn unpaused(line: u64, name: &str) -> String {
-    format!(
-        "line {line}, {name}: the campaign is paused in the file but active in the cluster. An import does not pause \
-         campaigns, so run `andante campaign pause {name}`"
-    )
+    let finding = format!("line {line}, {name}: the campaign is paused in the file but active in the cluster");
+    let remedy = format!("An import does not pause campaigns, so run `andante campaign pause {name}`");
+    andante_base::words::with_remedy(&finding, &remedy)
 }
 
 /// Imports or checks all parts, each by a call: an interruption repeats that one only.

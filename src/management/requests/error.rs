@@ -114,10 +114,8 @@ impl ApiError {
         if level >= needed {
             return Ok(());
         }
-        let text = format!(
-            "{what} need feature level {needed}, but the cluster uses level {level}. {}",
-            feature::FINISH_UPGRADE
-        );
+        let finding = format!("{what} need feature level {needed}, but the cluster uses level {level}");
+        let text = words::with_remedy(&finding, feature::FINISH_UPGRADE);
         Err(ApiError::FeatureLevel { level, text })
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{CampaignSpec, OptInTrack, OwnerTerms, SelectionAction, SelectionChange, SelectionDifference};
-use andante_base::{owners::terms, wire_spec, work::checkpoint};
+use andante_base::{owners::terms, wire_spec, words, work::checkpoint};
 use andante_campaign::{
     limits::{MICROS_MAX, OPT_IN_TRACKS_MAX},
     proto::{Caller, Spec},
@@ -207,13 +207,12 @@ impl Job<'_> {
         } else if count > OPT_IN_TRACKS_MAX {
             format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but this one would have {count}")
         } else if count > max {
-            format!(
-                "the terms of {owner:?} allow {max} opted-in tracks, but the selection would have {count}. Ask the \
-                 operator to raise the term max-opt-in-tracks"
-            )
+            let finding =
+                format!("the terms of {owner:?} allow {max} opted-in tracks, but the selection would have {count}");
+            words::with_remedy(&finding, "Ask the operator to raise the term max-opt-in-tracks")
         } else if !lists::has_cost_limit(management) {
             let remedy = "An operator sets one with `andante cluster settings --set listener_cost_limit=0.01`";
-            return Err(ApiError::Impossible(format!("{NO_LIMIT}. {remedy}")));
+            return Err(ApiError::Impossible(words::with_remedy(NO_LIMIT, remedy)));
         } else if before.recorded_bytes > recorded_max {
             "the selection has been changed too often, so tracks can only be withdrawn until older records have \
              expired. Ask the operator"
