@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use andante_cluster::{
-    Host, HostConfig, ShardId,
+    Host, HostConfig, ProposeError, ShardId,
     env::Env,
     host::{Join, Leadership, StartError},
     security::{Authority, JoinSecrets, JoinToken},
@@ -55,8 +55,14 @@ pub(crate) async fn token(host: &Host) -> JoinToken {
 
 /// A counter, as this node's replica has it after a linearizable read.
 pub(crate) async fn counter(host: &Host, shard: ShardId, name: u64) -> u64 {
-    // Adding nothing reads it.
-    value(&host.submit(shard, add(name, 0), soon()).await.expect("applied").reply)
+    // Adding nothing reads it. That is safe to repeat if a connection breaks, as one can just after a partition.
+    let deadline = soon();
+    loop {
+        match host.submit(shard, add(name, 0), deadline).await {
+            Err(ProposeError::Unknown(_)) if tokio::time::Instant::now() < deadline => {}
+            answer => return value(&answer.expect("applied").reply),
+        }
+    }
 }
 
 impl Trio {
