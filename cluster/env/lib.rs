@@ -9,6 +9,7 @@ mod blocking;
 mod clock;
 mod crash_point;
 mod network;
+mod opaque;
 mod queues;
 mod rng;
 
@@ -19,6 +20,7 @@ pub use blocking::{Blocking, OsThreads, lower_thread_priority};
 pub use clock::{Clock, SystemClock};
 pub use crash_point::{crash_point, enable_crash_points};
 pub use network::{Incoming, Io, Network, TcpNetwork};
+pub use opaque::Opaque;
 pub use queues::{limit_queues, queue_capacity};
 pub use rng::{Rng, SystemRng};
 

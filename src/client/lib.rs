@@ -97,6 +97,7 @@ mod unsupported;
 use std::{fmt, sync::Arc};
 
 use andante_env::CallerEnv;
+use andante_env::Opaque;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -130,7 +131,7 @@ const RELEASES_MAX: usize = 64;
 /// A client of one cluster. Clones share its connections.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<Opaque<Shared>>,
     deadlines: Deadlines,
     fail_fast: bool,
 }
@@ -193,7 +194,7 @@ impl Client {
         let health = followed.iter().map(follow).collect();
         let pool = Pool { endpoints, clock: env.clock, rng: env.rng };
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(Opaque::new(Shared {
                 pool,
                 head,
                 first_answers,
@@ -202,7 +203,7 @@ impl Client {
                 outage: Outage::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
                 _health: health,
-            }),
+            })),
             deadlines: config.deadlines,
             fail_fast: config.fail_fast,
         })

@@ -103,7 +103,7 @@ pub struct Host {
     identity: Identity,
     /// The shard of each bucket.
     buckets: Arc<[u16]>,
-    shared: Arc<Shared>,
+    shared: crate::env::Opaque<Arc<Shared>>,
     log: Arc<dyn LogStore>,
     state: Arc<dyn StateStore>,
     peer_addr: SocketAddr,

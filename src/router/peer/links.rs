@@ -8,6 +8,7 @@ use andante_base::{
     work::Job,
 };
 use andante_campaign::explain::LostReason;
+use andante_cluster::env::Opaque;
 use andante_cluster::{
     NodeId,
     env::{Clock, queue_capacity},
@@ -152,13 +153,13 @@ pub struct Links {
     /// For durations.
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    peers: RwLock<HashMap<NodeId, Arc<Peer>>>,
+    peers: Opaque<RwLock<HashMap<NodeId, Arc<Peer>>>>,
 }
 
 impl Links {
     /// `dial` must not block.
     pub fn new(dial: Dial, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
-        Self { dial, clock, metrics, peers: RwLock::default() }
+        Self { dial, clock, metrics, peers: Opaque::default() }
     }
 
     /// Offers of a node's campaigns. Also reports earlier losses to it.

@@ -15,7 +15,10 @@ use andante_base::{
     work::{Counted, Job},
 };
 use andante_campaign::proto::Caller;
-use andante_cluster::{env::Clock, peer::grpc_timeout};
+use andante_cluster::{
+    env::{Clock, Opaque},
+    peer::grpc_timeout,
+};
 use andante_management::{Management, requests::error::ApiError};
 use futures::{FutureExt as _, TryFutureExt as _};
 use prometheus_client::metrics::gauge::Gauge;
@@ -49,7 +52,7 @@ type Work<'a> = Pin<&'a mut (dyn Future<Output = Result<(), ApiError>> + Send + 
 
 /// State that all handlers share.
 pub(crate) struct Api {
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Opaque<Arc<Node>>,
     /// For durations; times of the domain come from the node.
     clock: Arc<dyn Clock>,
     /// True once the server drains.
@@ -84,7 +87,7 @@ impl Api {
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
-        Self { node, clock, draining }
+        Self { node: Opaque::new(node), clock, draining }
     }
 
     /// Admits `count` outcome events or refuses them at once.

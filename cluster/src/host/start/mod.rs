@@ -167,7 +167,7 @@ impl Host {
             running,
             closed: tokio::sync::Mutex::new(false),
             data: Mutex::new(Some(data.clone())),
-            shared,
+            shared: crate::env::Opaque::new(shared),
         };
         let fatal = host.shared.gate.fatal.clone();
         let fence = Fence::open(host.shared.clone(), identity.boot_id, marks)?;
