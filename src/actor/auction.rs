@@ -4,12 +4,16 @@
 //! 2. [`Auction::award`] lets the paid campaigns and then the opt-ins enter, and tells each cell how it has fared.
 //! 3. [`Auction::cost`] gives the surface's meter what the played winners cost the listener.
 
+use std::borrow::Cow;
+
 use andante_api::v1::DecisionReason;
+use andante_base::owners;
 use andante_campaign::{
     goal::GoalKind,
     listener_cost::{Ceiling, SlateCost},
     merge::Offer,
     opt_in::OptInSlate,
+    score::Intent,
     slate::{Contest, Organic},
 };
 
@@ -25,6 +29,8 @@ pub struct Lot<'a> {
     pub tracks: &'a [u64],
     /// The relevance of each candidate.
     pub relevances: &'a [f64],
+    /// Whether something beside the cell keeps a campaign from promoting the candidate at a position, such as a block.
+    pub is_barred: &'a dyn Fn(u32, &Cell) -> bool,
     /// Whether the cells must count nothing.
     pub is_dry_run: bool,
     /// Whether the result lists its losers.
@@ -57,7 +63,7 @@ pub struct Awarded {
 impl Auction {
     /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
     pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
-        let terms = SlateTerms { cutoff: organic.cutoff(), ceiling };
+        let terms = SlateTerms { cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
         Self { terms, protects_rivals, bids: Vec::new(), opt_in_offers: Vec::new() }
     }
 
@@ -91,7 +97,17 @@ impl Auction {
         offers: &[Offer],
         room: usize,
     ) -> Awarded {
-        let (contest, protected) = self.contest(lot, &cells, offers, room);
+        let (contest, protected) = self.fair_contest(lot, &cells, offers, room);
+        if lot.query.intent != Intent::Preview && !lot.is_dry_run {
+            for (position, _) in lot.organic.slate().rev().take(contest.contested()) {
+                let protector = protected.iter().find(|(candidate, _)| *candidate == position);
+                protector.inspect(|(_, place)| cells(position)[*place].as_ref().spare(lot.query));
+            }
+            for position in contest.displaced_by_paid() {
+                let track = lot.tracks[position as usize];
+                cells(position).iter().for_each(|cell| cell.as_ref().count_displaced(lot.query, track));
+            }
+        }
         let mut losers = Vec::new();
         let mut opt_ins = OptInSlate::default();
         for (candidate, place, bid) in &self.bids {
@@ -100,6 +116,8 @@ impl Auction {
                 let lacks_room = contest.winners.len() >= room && bid.can_win(self.terms);
                 let standing = (Standing::of_opt_in(&contest, *candidate), lacks_room);
                 cell.conclude_opt_in(lot.query, bid, standing, &mut opt_ins, lot.is_dry_run)
+            } else if is_moved_by_opt_in(&contest, cells(*candidate), *candidate, cell) {
+                cell.pass_to_opt_in(lot.query)
             } else {
                 cell.conclude(lot.query, bid, Standing::of(&contest, *candidate), lot.is_dry_run)
             };
@@ -113,6 +131,45 @@ impl Auction {
         Awarded { contest, protected, opt_ins, losers }
     }
 
+    /// Plays the contest without the offers for which a label would pay although it gains nothing. Those are the offers
+    /// for a candidate that its opt-in moves anyway, and all offers of a campaign that would displace a track of its own.
+    fn fair_contest<'c, C: AsRef<Cell> + 'c>(
+        &self,
+        lot: &Lot<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        offers: &[Offer],
+        room: usize,
+    ) -> (Contest, Vec<(u32, usize)>) {
+        let cell_of = |offer: &Offer| cells(offer.candidate)[offer.place as usize].as_ref();
+        let mut offers = Cow::Borrowed(offers);
+        let mut played = None;
+        if !self.opt_in_offers.is_empty() && !offers.is_empty() {
+            let mut free = self.opt_in_offers.clone();
+            free.sort_unstable_by_key(|offer| offer.candidate);
+            let has_opt_in = |paid: &Offer| {
+                let from = free.partition_point(|offer| offer.candidate < paid.candidate);
+                let mut rivals = free[from..].iter().take_while(|offer| offer.candidate == paid.candidate);
+                rivals.any(|offer| have_one_owner(cell_of(offer), cell_of(paid)))
+            };
+            if offers.iter().any(has_opt_in) {
+                let without: Vec<Offer> = offers.iter().filter(|paid| !has_opt_in(paid)).copied().collect();
+                let trial = self.contest(lot, &cells, &without, room);
+                offers.to_mut().retain(|paid| !(trial.0.is_opt_in(paid.candidate) && has_opt_in(paid)));
+                played = (offers.len() == without.len()).then_some(trial);
+            }
+        }
+        // Each round removes a campaign.
+        loop {
+            let (contest, protected) = played.take().unwrap_or_else(|| self.contest(lot, &cells, &offers, room));
+            let is_winner = |key: &u64| contest.paid_winners().iter().any(|winner| winner.campaign == *key);
+            let own = contest.displaced_by_paid().flat_map(&cells).map(|holder| holder.as_ref().key).find(is_winner);
+            match own {
+                Some(key) => offers.to_mut().retain(|offer| offer.campaign != key),
+                None => return (contest, protected),
+            }
+        }
+    }
+
     /// Plays both rounds, and returns the result with the protected candidates.
     fn contest<'c, C: AsRef<Cell> + 'c>(
         &self,
@@ -123,12 +180,16 @@ impl Auction {
     ) -> (Contest, Vec<(u32, usize)>) {
         let mut protected = Vec::new();
         let mut is_protected = |position: u32, counts: &dyn Fn(&Cell) -> bool| {
-            let protects = |cell: &Cell| counts(cell) && cell.protects(lot.query, lot.tracks[position as usize]);
+            let protects = |cell: &Cell| {
+                counts(cell)
+                    && cell.protects(lot.query, lot.tracks[position as usize])
+                    && !(lot.is_barred)(position, cell)
+            };
             let protector = cells(position).iter().map(C::as_ref).position(protects);
             protected.extend(protector.map(|place| (position, place)));
             protector.is_some()
         };
-        // A campaign never pays to displace a track of its own.
+        // Without the protection of rivals, a campaign still protects its tracks in the slates that it bids for.
         let mut bidders: Vec<u64> = Vec::new();
         if !self.protects_rivals {
             bidders.extend(offers.iter().map(|bid| bid.campaign));
@@ -152,7 +213,18 @@ impl Auction {
         let contest = &awarded.contest;
         SlateCost {
             opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..awarded.opt_ins },
+            exposure: contest.exposure(played),
             ..SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), contest.cost(relevances, played))
         }
     }
+}
+
+fn have_one_owner(one: &Cell, other: &Cell) -> bool {
+    owners::normal(&one.view().settings.owner) == owners::normal(&other.view().settings.owner)
+}
+
+/// Whether an opt-in of a paid campaign's owner has won a candidate. `cells` are those of the candidate.
+fn is_moved_by_opt_in<C: AsRef<Cell>>(contest: &Contest, cells: &[C], candidate: u32, paid: &Cell) -> bool {
+    let winner = contest.winner(candidate).filter(|_| contest.is_opt_in(candidate));
+    winner.is_some_and(|winner| have_one_owner(cells[winner.place as usize].as_ref(), paid))
 }

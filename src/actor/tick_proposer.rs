@@ -245,6 +245,7 @@ impl TickProposer {
             checkpoints: feature::checkpoints(level, checkpoints),
             freezes_terms: level >= feature::FROZEN_TERMS,
             keeps_terms: level >= feature::KEPT_TERMS,
+            follows_late_reports: level >= feature::LATE_REPORTS,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
         };
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());

@@ -74,7 +74,10 @@
 //!   The directory also holds the settings for automatic balancing ([`BALANCING`]), and checks for itself that serve-only
 //!   nodes wait for this level.
 //! - **6** This level is not released yet, so its content may still change. Nodes tell each other their verified time,
-//!   which needs no check because older programs ignore it.
+//!   the tracks that they have spared, and the protection that a campaign has earned. That needs no check, because older
+//!   programs ignore it. The directory holds the limit on the displaced share ([`DISPLACED_SHARE`]). In the book:
+//!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
+//!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -223,6 +226,12 @@ pub const NEW_AUTHORITY: u32 = 5;
 /// From this level on the directory holds `balance_after_ms` and `leader_zones`.
 pub const BALANCING: u32 = 5;
 
+/// From this level on a limit on listener cost also limits the displaced share, and carriers count their displaced tracks.
+pub const DISPLACED_SHARE: u32 = 6;
+
+/// From this level on a shard follows the reports that come in a late window.
+pub const LATE_REPORTS: u32 = 6;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";
@@ -326,7 +335,11 @@ pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) ->
         }
         _ => checkpoint,
     };
-    checkpoints.map(as_known).collect()
+    let without_count = |checkpoint: Checkpoint| match level < DISPLACED_SHARE {
+        true => Checkpoint { displaced: 0, ..checkpoint },
+        false => checkpoint,
+    };
+    checkpoints.map(as_known).map(without_count).collect()
 }
 
 /// The caller of a change, if a cluster of this level knows callers. No token is bound to owners before that.

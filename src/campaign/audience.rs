@@ -32,7 +32,7 @@ impl Audience {
 
 /// Uses the improved estimator of Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017), which
 /// needs no table of corrections. Its term for full registers is left out, because they need about 2^64 listeners.
-fn count(sketch: &Sketch) -> u64 {
+pub(crate) fn count(sketch: &Sketch) -> u64 {
     let registers = match sketch {
         Sketch::Codes(codes) => return codes.len() as u64,
         Sketch::Registers(registers) => registers,

@@ -39,6 +39,7 @@ pub mod opt_in;
 pub mod pacing;
 mod packed;
 pub mod propensity;
+pub mod protection;
 pub mod quality;
 pub mod quote;
 pub mod relevance;

@@ -4,13 +4,25 @@
 //! on all boosts steers it. After each slate, the ceiling's logarithm moves in proportion to the relative error. The
 //! errors therefore sum to almost nothing, so that the mean cost meets the limit.
 //!
+//! The *displaced share* is the share of the slates' unprotected tracks that promotion pushes out. Unlike listener cost, it
+//! does not depend on the scale of relevance, and it says who loses. The ceiling follows the tighter of the two limits.
+//!
 //! That ceiling reacts only to the cost of paid campaigns. [Opt-ins](crate::opt_in) have a second one, which reacts to
 //! the whole cost. They therefore yield before any paid campaign does.
 
+mod load;
+mod usage;
+
+use self::load::Load;
+pub use self::usage::Usage;
 use crate::{
     limits::BOOST_CAP_DEFAULT,
     opt_in::{Allotment, OptInSlate, OptInTerms},
+    slate::Exposure,
 };
+
+/// The default limit on the displaced share.
+pub const DISPLACED_SHARE_DEFAULT: f64 = 0.25;
 
 /// The change of the ceiling's logarithm after a slate that cost nothing. The ceiling then follows a change within a few
 /// hundred slates, and chance moves it by less than a tenth.
@@ -34,6 +46,22 @@ const CROWDING_SHARE: f64 = 0.9;
 /// The change of a ceiling's logarithm after a slate that cost this multiple of the limit. `slates` came before it.
 pub(crate) fn ceiling_change(slates: f64, cost_in_limits: f64) -> f64 {
     (STEP.max(1.0 / (slates + FIRST_STEPS)) * (1.0 - cost_in_limits)).max(-FALL_MAX)
+}
+
+/// What promotion may take on one surface.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Limits {
+    /// The listener cost.
+    pub cost: f64,
+    /// The displaced share.
+    pub displaced_share: f64,
+}
+
+impl Limits {
+    /// A limit on listener cost alone.
+    pub fn of_cost(cost: f64) -> Self {
+        Self { cost, displaced_share: 1.0 }
+    }
 }
 
 /// The highest boost of any campaign. It is proportional to the campaign's price.
@@ -71,16 +99,63 @@ pub struct SlateCost {
     pub price_micros: f64,
     /// The part that opt-ins had in it.
     pub opt_ins: OptInSlate,
+    /// What became of its unprotected tracks.
+    pub exposure: Exposure,
+    /// If the caller chooses among offers, what it reports about its earlier ones.
+    pub usage: Option<Usage>,
 }
 
-/// The listener cost and the ceiling of one surface on one node.
+/// Decayed sums over the slates of about the last five minutes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Recent {
+    /// The slates.
+    pub slates: f64,
+    /// Their cost.
+    pub cost: f64,
+    /// The opt-ins' part of it.
+    pub opt_in_cost: f64,
+    /// Their unprotected tracks.
+    pub tracks: f64,
+    /// Those of them that were displaced.
+    pub displaced: f64,
+}
+
+impl Recent {
+    /// The weight that a slate keeps after this time.
+    pub fn kept(elapsed_ms: u64) -> f64 {
+        (-(elapsed_ms as f64) / MEMORY_MS).exp()
+    }
+
+    /// These sums with a weight of `keep`, and the others.
+    #[must_use]
+    pub fn joined(self, keep: f64, other: Self) -> Self {
+        Self {
+            slates: self.slates * keep + other.slates,
+            cost: self.cost * keep + other.cost,
+            opt_in_cost: self.opt_in_cost * keep + other.opt_in_cost,
+            tracks: self.tracks * keep + other.tracks,
+            displaced: self.displaced * keep + other.displaced,
+        }
+    }
+
+    /// The mean of a sum over these slates.
+    pub fn mean(self, sum: f64) -> f64 {
+        sum / self.slates.max(f64::MIN_POSITIVE)
+    }
+
+    /// The displaced share.
+    pub fn displaced_share(self) -> f64 {
+        self.displaced / self.tracks.max(f64::MIN_POSITIVE)
+    }
+}
+
+/// The listener cost and the ceilings of one ranking model, on one surface and one node.
 #[derive(Clone, Debug, Default)]
 pub struct CostMeter {
-    /// The recent slates, their summed cost and the opt-ins' part of it, decayed until `at_ms`.
-    slates: f64,
-    cost: f64,
-    opt_in_cost: f64,
+    /// The recent slates, decayed until `at_ms`.
+    recent: Recent,
     at_ms: u64,
+    usage: Usage,
     /// The mean logarithm of the prices, and their number.
     log_price: f64,
     prices: f64,
@@ -89,7 +164,8 @@ pub struct CostMeter {
 
 #[derive(Clone, Copy, Debug)]
 struct Steering {
-    limit: f64,
+    limits: Limits,
+    load: Load,
     ceiling: f64,
     /// The slates under this limit, and those for which the ceiling may still rise.
     slates: f64,
@@ -98,12 +174,14 @@ struct Steering {
 }
 
 impl CostMeter {
-    /// Sets the limit, and returns the ceiling for the next slate.
-    pub fn ceiling(&mut self, limit: Option<f64>) -> Ceiling {
-        if self.limit() != limit {
+    /// Sets the limits, and returns the ceiling for the next slate.
+    pub fn ceiling(&mut self, limits: Option<Limits>) -> Ceiling {
+        if self.limits() != limits {
             let ceiling = self.steering.map_or(BOOST_CAP_DEFAULT, |steering| steering.ceiling);
             let opt_ins = self.steering.map(|steering| steering.opt_ins.restarted()).unwrap_or_default();
-            self.steering = limit.map(|limit| Steering { limit, ceiling, slates: 0.0, binding_slates: 0, opt_ins });
+            let load = self.steering.map(|steering| steering.load).unwrap_or_default();
+            self.steering =
+                limits.map(|limits| Steering { limits, load, ceiling, slates: 0.0, binding_slates: 0, opt_ins });
         }
         let usual_micros = if self.prices > 0.0 { self.log_price.exp() } else { 0.0 };
         self.steering.map_or(Ceiling::NONE, |steering| Ceiling { boost: steering.ceiling, usual_micros })
@@ -111,42 +189,50 @@ impl CostMeter {
 
     /// What opt-ins bid in the next slate. Without a limit they do not bid.
     pub fn opt_in_terms(&self) -> Option<OptInTerms> {
-        let paid_cost = (self.cost - self.opt_in_cost) / self.slates.max(1.0);
-        self.steering.map(|steering| steering.opt_ins.terms(paid_cost >= CROWDING_SHARE * steering.limit))
+        let Steering { limits, load, opt_ins, .. } = self.steering.as_ref()?;
+        let paid_cost = self.recent.mean(self.recent.cost - self.recent.opt_in_cost);
+        Some(opt_ins.terms((paid_cost / limits.cost).max(load.paid_use_of_share(*limits)) >= CROWDING_SHARE))
     }
 
-    /// Counts a slate, and moves the ceilings.
-    pub fn observe(&mut self, slate: SlateCost, monotonic_ms: u64) {
-        let keep = self.kept(monotonic_ms);
-        (self.slates, self.cost) = (self.slates * keep + 1.0, self.cost * keep + slate.cost);
-        self.opt_in_cost = self.opt_in_cost * keep + slate.opt_ins.cost;
+    /// Counts a slate, and moves the ceilings. Returns the cost with which the slate has counted.
+    pub fn observe(&mut self, mut slate: SlateCost, monotonic_ms: u64) -> f64 {
+        let mut played_share = 1.0;
+        if let Some(reported) = slate.usage {
+            self.usage.add(reported);
+            played_share = self.usage.played_share();
+            slate.cost *= self.usage.cost_factor();
+            slate.opt_ins.cost *= self.usage.cost_factor();
+        }
+        let latest = Recent {
+            slates: 1.0,
+            cost: slate.cost,
+            opt_in_cost: slate.opt_ins.cost,
+            tracks: slate.exposure.tracks.into(),
+            displaced: f64::from(slate.exposure.displaced) * played_share,
+        };
+        self.recent = self.recent.joined(Recent::kept(monotonic_ms.saturating_sub(self.at_ms)), latest);
         self.at_ms = self.at_ms.max(monotonic_ms);
         if slate.price_micros > 0.0 {
             self.prices = (self.prices + 1.0).min(PRICE_MEMORY);
             self.log_price += (slate.price_micros.ln() - self.log_price) / self.prices;
         }
-        let Some(Steering { limit, ceiling, slates, binding_slates, opt_ins }) = &mut self.steering else { return };
-        opt_ins.observe(slate.opt_ins, slate.cost / *limit);
+        let Some(Steering { limits, load, ceiling, slates, binding_slates, opt_ins }) = &mut self.steering else {
+            return slate.cost;
+        };
+        let [paid_load, whole_load] = load.observe(*limits, &slate, played_share);
+        opt_ins.observe(slate.opt_ins, whole_load);
         *binding_slates = if slate.is_lowered { BINDING_SLATES } else { binding_slates.saturating_sub(1) };
-        let change = ceiling_change(*slates, (slate.cost - slate.opt_ins.cost) / *limit);
+        let change = ceiling_change(*slates, paid_load);
         if change < 0.0 || *binding_slates > 0 {
             *ceiling = (*ceiling * change.exp()).max(CEILING_MIN);
         }
         *slates += 1.0;
+        slate.cost
     }
 
-    fn kept(&self, monotonic_ms: u64) -> f64 {
-        (-(monotonic_ms.saturating_sub(self.at_ms) as f64) / MEMORY_MS).exp()
-    }
-
-    /// The weight of the slates of about the last five minutes, and their mean cost.
-    pub fn recent(&self, monotonic_ms: u64) -> (f64, f64) {
-        (self.slates * self.kept(monotonic_ms), self.cost / self.slates.max(1.0))
-    }
-
-    /// The part of that mean cost that opt-ins caused.
-    pub fn recent_opt_in_cost(&self) -> f64 {
-        self.opt_in_cost / self.slates.max(1.0)
+    /// The recent slates at this time.
+    pub fn recent(&self, monotonic_ms: u64) -> Recent {
+        self.recent.joined(Recent::kept(monotonic_ms.saturating_sub(self.at_ms)), Recent::default())
     }
 
     /// The common boost of opt-ins, if one has bid lately.
@@ -154,9 +240,9 @@ impl CostMeter {
         self.steering?.opt_ins.active_ceiling()
     }
 
-    /// The limit that the latest slate had.
-    pub fn limit(&self) -> Option<f64> {
-        self.steering.map(|steering| steering.limit)
+    /// The limits that the latest slate had.
+    pub fn limits(&self) -> Option<Limits> {
+        self.steering.as_ref().map(|steering| steering.limits)
     }
 
     /// The ceiling at the usual price, if it has lowered a boost lately.
@@ -174,7 +260,8 @@ mod tests {
     fn mean_cost(meter: &mut CostMeter, limit: f64, wanted: f64, slates: u64) -> f64 {
         let mut sum = 0.0;
         for slate in 0..slates {
-            let (ceiling, need) = (meter.ceiling(Some(limit)).at(20), chance(slate, 1) as f64 / 2f64.powi(64));
+            let (ceiling, need) =
+                (meter.ceiling(Some(Limits::of_cost(limit))).at(20), chance(slate, 1) as f64 / 2f64.powi(64));
             let cost = if need < wanted.min(ceiling) { need / 10.0 } else { 0.0 };
             let is_lowered = ceiling < wanted;
             meter.observe(SlateCost { cost, is_lowered, price_micros: 20.0, ..SlateCost::default() }, slate);
@@ -206,7 +293,7 @@ mod tests {
     fn the_ceiling_is_proportional_to_the_price_and_goes_with_the_limit() {
         let mut meter = CostMeter::default();
         mean_cost(&mut meter, 0.01, 1.0, 500);
-        let ceiling = meter.ceiling(Some(0.01));
+        let ceiling = meter.ceiling(Some(Limits::of_cost(0.01)));
         assert!(
             (ceiling.at(40) / ceiling.at(20) - 2.0).abs() < 1e-9 && (ceiling.at(0) / ceiling.at(20) - 1.0).abs() < 1e-9
         );
@@ -214,11 +301,49 @@ mod tests {
     }
 
     #[test]
+    fn the_displaced_share_meets_its_limit_even_if_few_slates_have_an_unprotected_track() {
+        for exposed_every in [1, 3, 50] {
+            let mut meter = CostMeter::default();
+            let mut all = Exposure::default();
+            for slate in 0..3_000 * exposed_every {
+                let ceiling = meter.ceiling(Some(Limits { cost: 0.01, displaced_share: 0.25 })).boost;
+                let tracks = u32::from(slate % exposed_every == 0);
+                let displaced = tracks * u32::from((chance(slate, 1) as f64 / 2f64.powi(64)) < ceiling);
+                let exposure = Exposure { tracks, displaced, displaced_by_paid: displaced };
+                let cost = 0.001 * f64::from(displaced);
+                meter.observe(SlateCost { cost, is_lowered: true, exposure, ..SlateCost::default() }, slate);
+                all.tracks += tracks;
+                all.displaced += displaced;
+            }
+            let share = f64::from(all.displaced) / f64::from(all.tracks);
+            assert!((0.23..0.28).contains(&share), "{share} with one slate in {exposed_every}");
+        }
+    }
+
+    #[test]
+    fn offers_count_as_far_as_their_ranker_reports_using_them_and_slots_count_in_full() {
+        let half = Usage { offers: 2.0, offered_cost: 0.02, used: 1.0, used_cost: 0.01 };
+        let cost_after = |usages: &[Option<Usage>]| {
+            let mut meter = CostMeter::default();
+            for (hour, usage) in (0..).zip(usages) {
+                let slate = SlateCost { cost: 0.02, usage: *usage, ..SlateCost::default() };
+                (0..10_000).for_each(|_| _ = meter.observe(slate, hour * 3_600_000));
+            }
+            let recent = meter.recent(0);
+            (recent.mean(recent.cost) * 1_000.0).round()
+        };
+        assert_eq!(cost_after(&[Some(half)]), 10.0);
+        assert_eq!(cost_after(&[Some(half), None]), 20.0);
+        let silent = Some(Usage::default());
+        assert_eq!(cost_after(&[Some(half), silent, silent]), 20.0);
+    }
+
+    #[test]
     fn the_recent_cost_forgets_old_slates() {
         let mut meter = CostMeter::default();
         meter.observe(SlateCost { cost: 0.5, ..SlateCost::default() }, 0);
         meter.observe(SlateCost { cost: 0.1, ..SlateCost::default() }, 3_600_000);
-        let (slates, cost) = meter.recent(3_600_000);
+        let Recent { slates, cost, .. } = meter.recent(3_600_000);
         assert!((slates - 1.0).abs() < 1e-3 && (cost - 0.1).abs() < 1e-3, "{slates} {cost}");
     }
 }

@@ -3,8 +3,8 @@
 //! An opportunity is worth `v` (relevance on the scale of its source, x quality) and costs `z` (price), both normalised
 //! by running means. The campaign bids where `v > mu * z`. The multiplier `mu` is planned anew at each step:
 //!
-//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds are expected to bill,
-//!   over the traffic expected until the end. So settles, closings and outages correct the plan.
+//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds and [`late`] plays
+//!   are expected to bill, over the traffic expected until the end. So settles, closings and outages correct the plan.
 //!   A small budget is also pulled towards its plan, and any budget is throttled when it is ahead ([`plan`]).
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
 //!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
@@ -25,9 +25,10 @@
 use std::sync::Arc;
 
 use super::{
-    book::{self, CampaignState, LateReserve},
+    book::{self, CampaignState},
     explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS},
     opt_in::Uptake,
+    protection::Protection,
     proto::{Campaign, Control, Counters, Spec},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
@@ -38,12 +39,14 @@ mod billable;
 mod claims;
 mod estimates;
 mod input;
+mod late;
 mod life;
 mod plan;
 mod previews;
 mod ratios;
 mod surge;
 
+pub use late::{LatePlays, LateWatch};
 pub use life::allowance_life_ms;
 
 use billable::{BillableShare, PeakShare};
@@ -239,7 +242,7 @@ pub struct Pacer {
     /// How much the campaign starves, from 0 to 1.
     hunger: f32,
     quality: f64,
-    late_reserve: LateReserve,
+    protection: Protection,
     /// The nodes that bid for the campaign.
     nodes: usize,
     /// How long other nodes may wait before they report their traffic.
@@ -284,7 +287,7 @@ impl Pacer {
             mu: START_MU,
             hunger: 0.0,
             quality: 1.0,
-            late_reserve: LateReserve::default(),
+            protection: Protection::default(),
             nodes: 1,
             quiet_ms: 0,
             means: Means::default(),
@@ -341,9 +344,14 @@ impl Pacer {
         self.quality = quality;
     }
 
-    /// Sets the money that the plans leave unspent for late plays.
-    pub fn set_late_reserve(&mut self, reserve: LateReserve) {
-        self.late_reserve = reserve;
+    /// Sets the plays that were billed and not reversed. They earn protection.
+    pub fn set_paid_plays(&mut self, plays: u64) {
+        self.protection.paid_plays = plays;
+    }
+
+    /// The money that late plays are expected to bill: in all, and for the current day.
+    pub(crate) fn late_micros(&self) -> (u64, u64) {
+        (self.last.holds.late_micros, self.last.day.map_or(0, |day| day.holds.late_micros))
     }
 
     /// Sets how many nodes bid for the campaign, and how long the followers among them may wait before they report their
@@ -366,6 +374,8 @@ impl Pacer {
     pub fn step(&mut self, input: &StepInput) -> Weights {
         self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
+        self.share.expect(input.awaited);
+        self.protection.spared += input.spared;
         if self.settings.goal != Goal::OptIn {
             self.learn_rates(input);
         }
@@ -473,6 +483,7 @@ impl Pacer {
             probe_chance: self.probe_chance(),
             throttle: self.throttle(),
             floor_factor: self.uptake.floor_factor(),
+            spares: self.protection.spares_left(self.plays(self.expected_micros())) / self.uses_of_credit(),
         }
     }
 
@@ -485,6 +496,11 @@ impl Pacer {
         let plays_per_ms = self.plays(self.settings.goal.amount() as f64) / self.settings.flight_ms() as f64;
         let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
+    }
+
+    /// What the placements without a final report are expected to bill.
+    fn expected_micros(&self) -> f64 {
+        self.last.holds.expected_micros(self.share.mean()) + self.last.holds.late_micros as f64
     }
 
     /// The plays that this money pays for.
@@ -576,7 +592,7 @@ impl Pacer {
             planned: self.plays(self.planned_micros(now_ms) as f64),
             billed: self.plays(settled_micros as f64),
             pending: self.plays(holds.pending_micros()),
-            expected: self.plays(holds.expected_micros(self.share.mean())),
+            expected: self.plays(self.expected_micros()),
             billable_share: self.share.mean(),
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };

@@ -5,7 +5,9 @@
 //! 2. The book counts the recent [`plays`] of each track, with the skips that would have been usual for them.
 //! 3. A cell reads the resulting [`Qualities`]. It prefers a campaign's better tracks, and holds back a track whose
 //!    excess of skips is above the cluster's margin.
+//! 4. A campaign with few plays of a track goes by what other campaigns have made [`known`] about it.
 
+pub mod known;
 pub mod plays;
 pub mod usual;
 
@@ -28,11 +30,13 @@ pub struct Quality {
     pub factor: f32,
     /// By how much its share of skips is above the usual one, from 0 to 1.
     pub excess_skips: f32,
+    /// Whether it comes from the plays of another campaign.
+    pub is_inherited: bool,
 }
 
 impl Quality {
     /// The quality of a track without plays.
-    pub const NEUTRAL: Self = Self { factor: 1.0, excess_skips: 0.0 };
+    pub const NEUTRAL: Self = Self { factor: 1.0, excess_skips: 0.0, is_inherited: false };
 
     /// Estimates the quality from a track's plays.
     pub fn of(recent: &Recent) -> Self {
@@ -47,6 +51,7 @@ impl Quality {
         Self {
             factor: factor.clamp(FACTOR_BOUNDS.0, FACTOR_BOUNDS.1) as f32,
             excess_skips: if excess > noise { (excess / (recent.plays + EXCESS_PRIOR)) as f32 } else { 0.0 },
+            is_inherited: false,
         }
     }
 
@@ -97,7 +102,7 @@ impl FromIterator<(u64, Quality)> for Qualities {
     fn from_iter<I: IntoIterator<Item = (u64, Quality)>>(tracks: I) -> Self {
         let mut tracks: Vec<_> = tracks.into_iter().filter(|(_, quality)| *quality != Quality::NEUTRAL).collect();
         tracks.sort_unstable_by_key(|(track, _)| *track);
-        let digest = tracks.iter().fold(1, |digest, (track, Quality { factor, excess_skips })| {
+        let digest = tracks.iter().fold(1, |digest, (track, Quality { factor, excess_skips, .. })| {
             chance(chance(digest, *track), u64::from(factor.to_bits()) << 32 | u64::from(excess_skips.to_bits()))
         });
         Self((!tracks.is_empty()).then(|| Arc::new(Listed { digest, tracks: tracks.into() })))
@@ -190,7 +195,7 @@ mod tests {
                 record(&mut tracks, 1, change, usual_permille, at_ms);
             }
             for now_ms in [0, now_ms] {
-                let Quality { factor, excess_skips } = quality(&tracks, now_ms);
+                let Quality { factor, excess_skips, .. } = quality(&tracks, now_ms);
                 prop_assert!((0.1..=2.0).contains(&factor) && (0.0..1.0).contains(&excess_skips));
                 prop_assert!((0.1..=2.0).contains(&of_campaign(&tracks, now_ms)));
             }

@@ -35,6 +35,8 @@ pub struct Weights {
     pub throttle: Throttle,
     /// The factor on an opt-in's boost. See [`crate::opt_in`].
     pub floor_factor: f32,
+    /// How often a cell may spare the campaign's tracks until its next step. See [`crate::protection`].
+    pub spares: f32,
 }
 
 /// Limits the offers and slots that a cell may win until the pacer publishes new weights.
@@ -127,7 +129,19 @@ pub fn value_of_need(need: f64) -> f64 {
     TYPICAL_NEED / need
 }
 
+/// The boost of a small budget that has not measured its traffic yet. With the boost cap, its first play would cost
+/// listeners as much as several later ones.
+const FIRST_BOOST: f64 = 0.05;
+/// A budget counts as small if its throttle allows fewer wins than this.
+const FEW_WINS: f32 = 4.0;
+
 impl Weights {
+    /// The highest boost in a request that shows that better opportunities will come.
+    #[inline]
+    pub fn patient_boost(&self) -> f64 {
+        if self.offer_mu == 0.0 && self.throttle.credit < FEW_WINS { FIRST_BOOST } else { f64::INFINITY }
+    }
+
     /// The weights whose `mu` applies to this kind of request.
     #[inline]
     pub fn for_intent(self, intent: Intent) -> Self {
@@ -188,6 +202,7 @@ mod tests {
             probe_chance: 0.0,
             throttle: Throttle::OPEN,
             floor_factor: 1.0,
+            spares: 0.0,
         }
     }
 

@@ -4,11 +4,15 @@
 //! relevant organic track that is not protected, the next candidate displaces the next track, and so on. A candidate's
 //! *cutoff* is the value that it must beat after all other boosts.
 //!
+//! A winner takes the position of a displaced track, so that no other track moves down.
+//!
 //! Paid campaigns compete as if no opt-in existed. Opt-ins then compete in a second round for the tracks that are left.
 
 use std::cmp::Reverse;
 
 use crate::merge::Offer;
+
+const MANY_CANDIDATES: usize = 50;
 
 /// What a request says about its slate. A value of 0 means that the request does not say.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -41,6 +45,7 @@ pub struct Organic {
     slate: Vec<Rank>,
     /// The last candidate that is in the slate or within the organic depth.
     last: Option<Rank>,
+    candidates: usize,
 }
 
 impl Organic {
@@ -65,12 +70,17 @@ impl Organic {
         ranks.sort_unstable();
         let last = ranks.last().copied();
         ranks.truncate(length);
-        Self { rule, slate: ranks, last }
+        Self { rule, slate: ranks, last, candidates: relevances.len() }
     }
 
     /// Whether the request says where its slate ends.
     pub fn has_slate(&self) -> bool {
         self.rule.length > 0 || self.rule.cutoff > 0.0
+    }
+
+    /// Whether the request has as many candidates as a real ranker sends. A trial by hand has fewer.
+    pub fn has_many_candidates(&self) -> bool {
+        self.candidates >= MANY_CANDIDATES
     }
 
     /// The number of tracks that the caller will play.
@@ -79,7 +89,7 @@ impl Organic {
     }
 
     /// The position and the relevance of each candidate in the slate, best first.
-    pub fn slate(&self) -> impl Iterator<Item = (u32, f64)> {
+    pub fn slate(&self) -> impl DoubleEndedIterator<Item = (u32, f64)> {
         self.slate.iter().map(|rank| (rank.1, value_of(*rank)))
     }
 
@@ -124,8 +134,12 @@ impl Organic {
             }
         }
         let (places, relevance) = (vec![None; relevances.len()], self.relevance());
-        let mut contest = Contest { places, protected, relevance, ..Contest::default() };
-        contest.cutoffs = contest.fill(relevances, bids, displaceable.iter().map(|(_, relevance)| *relevance), room);
+        let unnamed = std::iter::repeat_n(self.rule.cutoff, self.unnamed());
+        let rising = unnamed.chain(self.slate.iter().rev().copied().map(value_of)).collect();
+        let mut contest =
+            Contest { places, protected, relevance, rising, unnamed: self.unnamed(), ..Contest::default() };
+        contest.cutoffs =
+            contest.fill(relevances, bids, displaceable.iter().map(|(_, relevance)| *relevance), room, false);
         Contest { paid: contest.winners.len(), opt_in_cutoffs: contest.cutoffs, displaceable, ..contest }
     }
 }
@@ -153,6 +167,22 @@ pub struct Contest {
     opt_in_cutoffs: [f64; 2],
     /// The summed relevance of the organic slate.
     relevance: f64,
+    /// The relevances of all its tracks, least relevant first. The first `unnamed` ones are no candidates.
+    rising: Vec<f64>,
+    unnamed: usize,
+    /// How many of the first of them are in the way of promotion.
+    contested: usize,
+}
+
+/// The unprotected tracks of a slate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Exposure {
+    /// Their number.
+    pub tracks: u32,
+    /// Those that promotion has displaced.
+    pub displaced: u32,
+    /// The part of them that paid campaigns have displaced.
+    pub displaced_by_paid: u32,
 }
 
 /// A track that must stay in the slate.
@@ -175,6 +205,7 @@ impl Contest {
         bids: &[Offer],
         displaceable: impl Iterator<Item = f64>,
         room: usize,
+        is_second_round: bool,
     ) -> [f64; 2] {
         // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
         let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
@@ -183,8 +214,11 @@ impl Contest {
         let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
         highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
 
-        let Self { winners, places, .. } = self;
+        let Self { winners, places, rising, contested, .. } = self;
         let (earlier, mut displaceable) = (winners.len(), displaceable.peekable());
+        let contenders = highest.iter().filter(|(_, bid)| places[bid.candidate as usize].is_none());
+        let pairs = contenders.zip(&rising[earlier..]).take(room.saturating_sub(earlier));
+        let unhindered = pairs.take_while(|((value, _), relevance)| value > *relevance).count();
         let (mut last_in, mut best_out) = (f64::INFINITY, 0.0f64);
         for &(value, bid) in &highest {
             if places[bid.candidate as usize].is_some() {
@@ -198,6 +232,15 @@ impl Contest {
             winners.push(bid);
             (last_in, best_out) = (value, relevance);
         }
+        let entered = winners.len() - earlier;
+        let in_the_way = match (is_second_round, unhindered > entered) {
+            // Opt-ins always have further candidates, and their ceiling does not allow for all of them.
+            (true, _) => earlier + unhindered.min(entered + 1),
+            // Each track that the next paid candidate beats has kept it out.
+            (false, true) => unhindered.max(rising.partition_point(|relevance| *relevance < best_out)),
+            (false, false) => unhindered,
+        };
+        *contested = in_the_way.max(*contested);
         // Every campaign whose own boost is enough competes for the track.
         for bid in bids {
             if let Some(place) = places[bid.candidate as usize].map(usize::from)
@@ -224,7 +267,8 @@ impl Contest {
         mut is_spared: impl FnMut(u32) -> bool,
     ) {
         self.spared = self.displaceable.iter().map(|(position, _)| position.is_some_and(&mut is_spared)).collect();
-        self.opt_in_cutoffs = self.fill(relevances, bids, self.opt_in_hurdles(relevances, room).into_iter(), room);
+        self.opt_in_cutoffs =
+            self.fill(relevances, bids, self.opt_in_hurdles(relevances, room).into_iter(), room, true);
     }
 
     /// The relevances of the tracks that the first, the second and each further paid winner displaces.
@@ -243,6 +287,34 @@ impl Contest {
     /// The indices of the displaceable tracks that opt-ins may displace after this many paid winners.
     fn open_to_opt_ins(&self, paid: usize) -> impl Iterator<Item = usize> + Clone {
         (paid..self.spared.len()).filter(|at| !self.spared[*at])
+    }
+
+    /// How many of the least relevant candidates in the organic slate are in the way of promotion. Protection has spared
+    /// those of them that stay.
+    pub fn contested(&self) -> usize {
+        self.contested.saturating_sub(self.unnamed)
+    }
+
+    /// The positions of the tracks that the paid winners displace.
+    pub fn displaced_by_paid(&self) -> impl Iterator<Item = u32> {
+        self.displaceable.iter().take(self.paid).filter_map(|(position, _)| *position)
+    }
+
+    /// The winners of the first round.
+    pub fn paid_winners(&self) -> &[Offer] {
+        &self.winners[..self.paid]
+    }
+
+    /// The tracks of the slate that neither round must spare, and what becomes of them if these winners are played.
+    pub fn exposure(&self, played: &[Offer]) -> Exposure {
+        let is_exposed = |at: &usize| !self.spared.get(*at).is_some_and(|is_spared| *is_spared);
+        let mut exposure =
+            Exposure { tracks: (0..self.displaceable.len()).filter(is_exposed).count() as u32, ..Exposure::default() };
+        for (bid, _) in self.exchanges(played).filter(|(_, out)| is_exposed(out)) {
+            exposure.displaced += 1;
+            exposure.displaced_by_paid += u32::from(!self.is_opt_in(bid.candidate));
+        }
+        exposure
     }
 
     /// The bid that has won a candidate.
@@ -305,16 +377,23 @@ impl Contest {
         tracks.into_iter().zip(1..).map(protection).collect()
     }
 
-    /// The positions of the slate's tracks if these winners are played, best first.
+    /// The positions of the slate's tracks in the order of play, if these winners are played. The winner with the highest
+    /// boosted value takes the first free place.
     pub fn slate(&self, relevances: &[f64], played: &[Offer]) -> Vec<u32> {
         let mut displaced = self.exchanges(played).map(|(_, out)| out).peekable();
-        let staying = self.displaceable.iter().enumerate().filter(|(at, _)| displaced.next_if_eq(at).is_none());
-        let staying = staying.filter_map(|(_, &(position, value))| Some((position?, value)));
-        let entering = played.iter().map(|bid| (bid.candidate, boosted(relevances, bid)));
-        let tracks = staying.chain(self.protected.iter().copied()).chain(entering);
-        let mut ranks: Vec<Rank> = tracks.map(|(position, value)| rank(position, value)).collect();
-        ranks.sort_unstable();
-        ranks.into_iter().map(|(_, position)| position).collect()
+        let mut places: Vec<(Rank, Option<u32>)> = Vec::with_capacity(self.rising.len());
+        for (at, &(position, value)) in self.displaceable.iter().enumerate() {
+            let is_free = displaced.next_if_eq(&at).is_some();
+            if is_free || position.is_some() {
+                places.push((rank(position.unwrap_or(u32::MAX), value), position.filter(|_| !is_free)));
+            }
+        }
+        places.extend(self.protected.iter().map(|&(position, value)| (rank(position, value), Some(position))));
+        places.sort_unstable();
+        let mut entering: Vec<Rank> = played.iter().map(|bid| rank(bid.candidate, boosted(relevances, bid))).collect();
+        entering.sort_unstable();
+        let mut entering = entering.into_iter().map(|(_, position)| position);
+        places.into_iter().filter_map(|(_, staying)| staying.or_else(|| entering.next())).collect()
     }
 }
 

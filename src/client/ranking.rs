@@ -40,7 +40,8 @@ impl RankedTrack {
 /// Candidates in the order of relevance × (1 + score), best first. [`Ranking::top`] gives the slate.
 ///
 /// A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
-/// Promoted tracks displace the least relevant other tracks. The offers of opt-ins get only what the paid ones leave.
+/// Promoted tracks displace the least relevant other tracks and take their positions, so no track moves down. The offers
+/// of opt-ins get only what the paid ones leave.
 ///
 /// Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
 /// once appears once, with its highest relevance.
@@ -50,18 +51,18 @@ impl RankedTrack {
 ///
 /// let offer = Offer { track_id: "c".into(), score: 0.5, ..Default::default() };
 /// let mut ranking = Ranking::new([("a", 1.0), ("b", 0.9), ("c", 0.8)], vec![offer.clone()]);
-/// assert_eq!(ranking.top(2)[0].track_id, "c");
+/// assert_eq!(ranking.top(2)[1].track_id, "c");
 /// assert_eq!(ranking.moved_into(2), [offer]);
 ///
 /// ranking.drop_lift("c");
-/// assert_eq!(ranking.top(2)[0].track_id, "a");
+/// assert_eq!(ranking.top(2)[1].track_id, "b");
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct Ranking {
     tracks: Vec<RankedTrack>,
     /// The protected tracks, each with whether it is protected only against opt-ins.
     protected: HashMap<String, bool>,
-    /// With protected tracks or opt-ins, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
+    /// With offers, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
     slates: Vec<OnceLock<Vec<RankedTrack>>>,
 }
 
@@ -110,7 +111,8 @@ impl Ranking {
     }
 
     /// The slate of `size` tracks, or all tracks if there are fewer. It has the protected tracks that would be in it
-    /// without promotion, the paid tracks that would be in it without opt-ins, and the best of the others.
+    /// without promotion, the paid tracks that would be in it without opt-ins, and the best of the others. The promoted
+    /// tracks have the positions of the displaced ones, best first.
     pub fn top(&self, size: usize) -> &[RankedTrack] {
         let Some(slate) = self.slates.get(size) else { return &self.tracks[..size.min(self.tracks.len())] };
         slate.get_or_init(|| {
@@ -127,7 +129,7 @@ impl Ranking {
             let stays = |track: &RankedTrack| {
                 first.contains(&track.candidate) && (is_paid(track) || protection(track).is_some())
             };
-            self.best_with(size, stays).cloned().collect()
+            self.slate_with(size, stays).into_iter().cloned().collect()
         })
     }
 
@@ -145,7 +147,7 @@ impl Ranking {
         if lost > gained { (lost - gained) / total } else { 0.0 }
     }
 
-    /// The unclaimed offers of all tracks in a slate of this size, best first.
+    /// The unclaimed offers of all tracks in a slate of this size, in its order.
     pub fn offers_in(&self, size: usize) -> Vec<Offer> {
         self.top(size).iter().filter_map(unclaimed).cloned().collect()
     }
@@ -199,13 +201,17 @@ impl Ranking {
         self.sort();
     }
 
-    /// The tracks that must stay and the best of the others, up to `size` in all, best first.
-    pub(super) fn best_with(
-        &self,
-        size: usize,
-        stays: impl Fn(&RankedTrack) -> bool,
-    ) -> impl Iterator<Item = &RankedTrack> {
-        best_with(self.tracks.iter(), size, stays)
+    /// The tracks that must stay and the best of the others, up to `size` in all, in the order of play.
+    pub(super) fn slate_with(&self, size: usize, stays: impl Fn(&RankedTrack) -> bool) -> Vec<&RankedTrack> {
+        let members: Vec<&RankedTrack> = best_with(self.tracks.iter(), size, stays).collect();
+        let organic = self.organic(members.len());
+        let in_organic = positions(organic.iter().copied());
+        let in_slate = positions(members.iter().copied());
+        let mut staying = members.iter().copied().filter(|track| in_organic.contains(&track.candidate));
+        let mut entering = members.iter().copied().filter(|track| !in_organic.contains(&track.candidate));
+        let next =
+            |track: &&RankedTrack| if in_slate.contains(&track.candidate) { staying.next() } else { entering.next() };
+        organic.iter().filter_map(next).collect()
     }
 
     /// The slate of this size without promotion.
@@ -223,7 +229,7 @@ impl Ranking {
     }
 
     fn sort(&mut self) {
-        let is_prefix = self.protected.is_empty() && !self.tracks.iter().any(RankedTrack::is_opt_in);
+        let is_prefix = self.tracks.iter().all(|track| track.offer.is_none());
         self.slates = vec![OnceLock::new(); if is_prefix { 0 } else { self.tracks.len() }];
         self.tracks.sort_unstable_by(|one, other| best_first(one, other, RankedTrack::lifted));
     }
@@ -295,7 +301,7 @@ mod tests {
         let ranking = ranking();
         assert_eq!(order(&ranking), "dcaeb");
         for (size, in_slate, moved) in
-            [(0, "", ""), (1, "d", "d"), (2, "dc", "dc"), (3, "dca", "d"), (4, "dcae", "e"), (9, "dcae", "")]
+            [(0, "", ""), (1, "d", "d"), (2, "dc", "dc"), (3, "cda", "d"), (4, "deca", "e"), (9, "dcae", "")]
         {
             assert_eq!(ids(&ranking.offers_in(size)), in_slate, "{size}");
             assert_eq!(ids(&ranking.moved_into(size)), moved, "{size}");

@@ -11,7 +11,7 @@ use super::{
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Slate {
-    /// The tracks, best first. Report an outcome for each one that has a placement.
+    /// The tracks, in the order of play. Report an outcome for each one that has a placement.
     pub tracks: Vec<RankedTrack>,
     /// The tracks that promotion pushed out of the slate, most relevant first.
     pub displaced: Vec<RankedTrack>,
@@ -50,5 +50,5 @@ pub(super) fn with_slots(request: &ScoreRequest, placements: &[Placement]) -> Ve
     let candidates = candidates.map(|(track_id, relevance)| (track_id, clamped(relevance)));
     let ranking = Ranking::new(candidates, placements.iter().map(offer).collect());
     let length = placements.len().max(request.slate_length as usize);
-    ranking.best_with(length, |track| track.offer.is_some()).map(|track| track.track_id.clone()).collect()
+    ranking.slate_with(length, |track| track.offer.is_some()).into_iter().map(|track| track.track_id.clone()).collect()
 }

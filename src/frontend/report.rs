@@ -207,6 +207,8 @@ pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
     let (has_tracks, has_audience) = (group_by.contains(&ReportDimension::Track), summary.audience.is_some());
     header.extend(["title", "artist"].into_iter().filter(|_| has_tracks).map(str::to_owned));
     header.extend(audience::CSV_COLUMNS.into_iter().filter(|_| has_audience).map(str::to_owned));
+    let has_displaced = summary.total.is_some_and(|total| total.displaced > 0);
+    header.extend(has_displaced.then(|| "displaced".to_owned()));
     let mut text = format!("{MARK}{}\n", cell::line(header, dialect));
     let dues = report.by_owner().flat_map(|(rows, due)| iter::repeat_n(due.amount_due.as_deref(), rows.len()));
     for (row, amount_due) in rows.iter().zip(dues.chain(iter::repeat(None))) {
@@ -253,6 +255,7 @@ pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
         if has_audience {
             cells.extend(row.audience.map(|audience| audience::csv_cells(&audience, dialect)).unwrap_or_default());
         }
+        cells.extend(has_displaced.then(|| f.displaced.to_string()));
         text += &cell::line(cells, dialect);
         text.push('\n');
     }

@@ -61,19 +61,27 @@ pub fn cordoned(cordon: &Cordon) -> String {
     format!("{state} by {}{until}{}", by(&cordon.owner), because(&cordon.reason))
 }
 
-/// A surface's name, its listener cost, its limit, and the effect of that limit.
-pub fn listener_cost(surface: &SurfaceCost) -> [String; 4] {
+/// A surface's name, its listener cost, its limit, its displaced share, the share of its requests that is not measured,
+/// and the effect of the limits.
+pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
     let opt_ins = (surface.opt_in_ceiling > 0.0).then(|| {
         format!("opt-ins use {} with a boost of {:.3}", percent::<2>(surface.opt_in_cost), surface.opt_in_ceiling)
     });
     let effect = match (surface.limit > 0.0, surface.is_limiting, opt_ins) {
         (false, ..) => String::new(),
+        _ if surface.slates == 0.0 => "none, because no request has a slate length".into(),
         (true, false, opt_ins) => opt_ins.unwrap_or_else(|| "not reached".into()),
         (true, true, None) => "lowers boosts".into(),
         (true, true, Some(opt_ins)) => format!("lowers boosts, and {opt_ins}"),
     };
     let limit = if surface.limit > 0.0 { percent::<2>(surface.limit) } else { "none".into() };
-    [surface.surface.clone(), percent::<2>(surface.cost), limit, effect]
+    let mut cost = percent::<2>(surface.cost);
+    if !surface.model_costs.is_empty() {
+        let models = surface.model_costs.iter().map(|(model, cost)| format!("{model:?}: {}", percent::<2>(*cost)));
+        cost += &format!(" ({})", Vec::from_iter(models).join(", "));
+    }
+    let [displaced, unmeasured] = [surface.displaced_share, surface.unmeasured_share].map(percent::<0>);
+    [surface.surface.clone(), cost, limit, displaced, unmeasured, effect]
 }
 
 /// A shard's leader, for a table.

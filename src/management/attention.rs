@@ -19,8 +19,9 @@ use andante_campaign::{
     book::CampaignState,
     explain::{
         attention::{can_judge, is_short},
-        projection::Basis,
+        projection::{Basis, Delivery},
     },
+    forecast::Interval,
     goal::Goal,
     pacing::Settings,
 };
@@ -60,8 +61,8 @@ pub(super) enum Trouble {
     Behind(f64),
     /// Its daily cap allows this share of its budget.
     LowCap(f64),
-    /// This revision of it is projected to deliver this share of its budget.
-    Short(u64, f64),
+    /// This revision of it was projected to fall short, with this forecast of its plays in each millisecond.
+    Short(u64, Option<Interval>),
 }
 
 /// The flagged campaigns of the shards that this node leads, by their [`id`].
@@ -118,6 +119,25 @@ fn may_fall_short(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool 
     }
 }
 
+fn scaled(plays: Interval, factor: f64) -> Interval {
+    Interval { low: plays.low * factor, expected: plays.expected * factor, high: plays.high * factor }
+}
+
+/// The share of its budget that a campaign is projected to deliver, with the basis of that, if it falls short. The outer
+/// result is `None` without a projection.
+fn shortfall(
+    campaign: &CampaignState,
+    delivery: &Delivery,
+    offered_per_ms: Option<Interval>,
+    was_short: bool,
+) -> Option<Option<(f64, Basis)>> {
+    let (at_end, basis) = delivery.project(offered_per_ms.map(|plays| scaled(plays, delivery.left_ms)))?;
+    let budget = plays(campaign, campaign.spec.budget_micros);
+    Some(
+        is_short(at_end.expected.midpoint(at_end.high), budget, was_short).then_some((at_end.expected / budget, basis)),
+    )
+}
+
 impl Campaigns {
     /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
     pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
@@ -159,7 +179,11 @@ impl Campaigns {
             Trouble::Quarantined => "It has stopped after a failure. Pause and resume it to restart it.".to_owned(),
             Trouble::Behind(part) => format!("It has delivered {} of its plan so far.{}", share(part), cause()),
             Trouble::LowCap(part) => format!("Its daily cap allows only {} of its {whole}.", share(part)),
-            Trouble::Short(_, part) => format!("It is expected to deliver {} of its {whole}.{}", share(part), cause()),
+            Trouble::Short(_, offered) => {
+                // The flag may be minutes old, so the figure comes from the present delivery, as in the checklist.
+                let (part, _) = shortfall(campaign, &self.delivery(campaign, shard, now_ms), offered, true)??;
+                format!("It is expected to deliver {} of its {whole}.{}", share(part), cause())
+            }
         };
         Some(Attention { kind: trouble.kind().into(), reason })
     }
@@ -200,7 +224,12 @@ impl Diagnoses {
         let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
-            let trouble = self.campaigns.trouble(&campaign, shard, now_ms);
+            let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);
+            if let Some(Trouble::Short(_, offered)) = trouble
+                && shortfall(&campaign, &self.campaigns.delivery(&campaign, shard, now_ms), offered, true) == Some(None)
+            {
+                trouble = None;
+            }
             flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
             let is_next =
                 if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
@@ -225,15 +254,15 @@ impl Diagnoses {
         let offered = self.offered_plays(&records, Instant::now() + FORECAST_WAIT).await;
         for ((campaign, shard), offered) in doubtful.into_iter().zip(offered) {
             checkpoint().await;
+            let delivery = self.campaigns.delivery(&campaign, shard, now_ms);
+            let offered = offered.map(|plays| scaled(plays, 1.0 / delivery.left_ms.max(1.0)));
+            let was_short = flags.contains_key(&id(shard, &campaign));
             // Without a projection, as while a node does not answer, the flag stays as it is.
-            let Some((plays_at_end, basis)) = self.delivery(&campaign, shard, now_ms).project(offered) else {
-                continue;
-            };
-            let budget = plays(&campaign, campaign.spec.budget_micros);
-            let was_short = flags.remove(&id(shard, &campaign)).is_some();
-            let is_credible = was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
-            if is_credible && is_short(plays_at_end.expected.midpoint(plays_at_end.high), budget, was_short) {
-                flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, plays_at_end.expected / budget));
+            let Some(shortfall) = shortfall(&campaign, &delivery, offered, was_short) else { continue };
+            flags.remove(&id(shard, &campaign));
+            let is_credible = |basis| was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
+            if shortfall.is_some_and(|(_, basis)| is_credible(basis)) {
+                flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, offered));
             }
         }
         *self.campaigns.flags.0.write() = flags;

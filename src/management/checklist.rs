@@ -72,19 +72,7 @@ impl Diagnoses {
     ) -> Result<Option<v1::ExplainCampaignResponse>, ReadError> {
         let name = campaign.spec.as_ref().map_or("", |spec| &spec.name);
         self.refresh_status(name, deadline).await;
-        let remote = |response: peer::v1::ReadCampaignsResponse| {
-            let checklist = v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()?;
-            Some((checklist, response.recent_delivery.map(projection::from_wire)))
-        };
-        let read = Read::Checklist(name.to_owned());
-        let found = Box::pin(self.shards.read_one(
-            self.shards.shard_of(name),
-            &read,
-            deadline,
-            || self.checklist_here(name),
-            remote,
-        ));
-        let Some((mut checklist, delivery)) = found.await? else { return Ok(None) };
+        let Some((mut checklist, delivery)) = self.checklist_of_leader(name, deadline).await? else { return Ok(None) };
         if let Some(delivery) = delivery.filter(Delivery::needs_forecast) {
             // The checklist must not fail or be late for the sake of the forecast.
             let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
@@ -93,6 +81,27 @@ impl Diagnoses {
             projection::add_projection(&mut checklist, campaign, delivery, offered.unwrap_or_default().pop().flatten());
         }
         Ok(Some(checklist))
+    }
+
+    /// What a campaign's leader knows of it. A scheduled or running campaign also has its delivery.
+    pub(crate) async fn checklist_of_leader(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Option<(v1::ExplainCampaignResponse, Option<Delivery>)>, ReadError> {
+        let remote = |response: peer::v1::ReadCampaignsResponse| {
+            let checklist = v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()?;
+            Some((checklist, response.recent_delivery.map(projection::from_wire)))
+        };
+        let read = Read::Checklist(name.to_owned());
+        Box::pin(self.shards.read_one(
+            self.shards.shard_of(name),
+            &read,
+            deadline,
+            || self.checklist_here(name),
+            remote,
+        ))
+        .await
     }
 
     /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
@@ -172,7 +181,7 @@ impl Diagnoses {
             shortfall: self.shortfall(&campaign, shard, now_ms),
             ..v1::ExplainCampaignResponse::default()
         };
-        let delivery = is_open.then(|| self.delivery(&campaign, shard, now_ms));
+        let delivery = is_open.then(|| self.campaigns.delivery(&campaign, shard, now_ms));
         if let Some(delivery) = delivery {
             // The node that answers the caller may replace this with a projection that uses the forecast.
             projection::add_projection(&mut checklist, &pacing.view.campaign, delivery, None);

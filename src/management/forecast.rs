@@ -6,10 +6,11 @@ use std::{
 };
 
 use andante_actor::cell::Cell;
-use andante_base::{blocked::Blocked, owners, settings::SettingsInForce, work::checkpoint};
+use andante_base::{blocked::Blocked, feature, owners, settings::SettingsInForce, work::checkpoint};
 use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Interval, Market, Question, market_code, predict},
     goal::GoalKind,
+    limits::TRACKS_MAX,
     proto::{self, CountedRows, Spec, State},
     request::admits,
     token::{surface_hash, track_key},
@@ -18,6 +19,7 @@ use andante_campaign::{
 use andante_cluster::NodeId;
 use andante_router::{
     counters::Counters,
+    listener_cost::ListenerCosts,
     peer::v1::ReadCounts,
     topology::{Entry, Topology},
 };
@@ -111,6 +113,7 @@ pub struct Forecasts {
     pub(super) cluster_settings: SettingsInForce,
     pub(super) blocked: Arc<Blocked>,
     pub(super) counters: Arc<Counters>,
+    pub(super) listener_costs: Arc<ListenerCosts>,
     pub(super) campaigns: Arc<Campaigns>,
     pub(super) models: Models,
 }
@@ -153,6 +156,16 @@ impl Forecasts {
         };
         let ledger = booked.map(|booked| (booked.settled_micros, booked.counters.unwrap_or_default()));
         let mut campaign = Campaign::new(spec, ledger.unwrap_or_default(), allowed, self.week(&spec.markets), now_ms);
+        if !campaign.bidder.is_opt_in && spec.tracks.len() <= TRACKS_MAX {
+            let is_own_opt_in = |cell: &Cell| {
+                let settings = &*cell.view().settings;
+                settings.goal == GoalKind::OptIn
+                    && settings.active
+                    && owners::normal(&settings.owner) == owners::normal(&spec.owner)
+            };
+            self.for_cells(&campaign.bidder.tracks, is_own_opt_in, |track, _| campaign.opted_in.push(track));
+            campaign.opted_in.sort_unstable();
+        }
         if booked.is_some_and(|booked| booked.state() != State::Active) {
             campaign.bidder.end_ms = campaign.bidder.start_ms;
         }
@@ -216,7 +229,9 @@ impl Forecasts {
         tracks.dedup();
         let answering = self.collect_counts(&answering, (&tracks, 0), &mut evidence, deadline).await;
         let settings = self.cluster_settings.get();
-        let limit = |surface: &str| Some((surface_hash(surface), settings.cost_limit(surface)?));
+        let level = feature::level(&self.topology.host.directory().borrow());
+        let limit = |surface: &str| Some((surface_hash(surface), settings.limits(surface, level)?));
+        let opt_in_ceiling = |surface: u64| Some((surface, self.listener_costs.opt_in_ceiling(surface)?));
         let mut market = Market {
             now_ms: self.topology.clock.agreed_ms(),
             question,
@@ -224,6 +239,7 @@ impl Forecasts {
             campaigns,
             bystanders: bystanders.into_values().collect(),
             cost_limits: evidence.surfaces().filter_map(limit).collect(),
+            opt_in_ceilings: evidence.surfaces().map(surface_hash).filter_map(opt_in_ceiling).collect(),
             protects_rivals: settings.protect_rivals,
             week: self.week(&[]),
         };
@@ -402,5 +418,5 @@ fn bystander(cell: &Cell) -> Bystander {
         relative_floor: settings.relative_floor,
         is_opt_in: settings.goal == GoalKind::OptIn,
     };
-    Bystander { bidder, boost }
+    Bystander { bidder, boost, protects: settings.goal == GoalKind::OptIn || weights.spares > 0.0 }
 }

@@ -62,7 +62,7 @@ impl Management {
         workload: Arc<Workload>,
         rng: Arc<dyn Rng>,
     ) -> Arc<Self> {
-        let Router { blocked, decision_log, counters, .. } = router;
+        let Router { blocked, decision_log, counters, listener_costs, .. } = router;
         let shards = ShardClient { topology: topology.clone() };
         let campaigns = Arc::new(Campaigns {
             topology: topology.clone(),
@@ -79,6 +79,7 @@ impl Management {
             cluster_settings: cluster_settings.clone(),
             blocked: blocked.clone(),
             counters: counters.clone(),
+            listener_costs: listener_costs.clone(),
             campaigns: campaigns.clone(),
             models: Default::default(),
         });

@@ -14,21 +14,22 @@ use andante_campaign::{
     forecast::Interval,
     history::Dimension,
     pacing::Settings,
-    proto::{self, Change},
+    proto::{self, Change, FieldChange},
 };
 use andante_router::peer::v1::RecentDelivery;
 use tokio::time::Instant;
 
-use super::{Diagnoses, daily_cap::LowCap, explanation::why_blocked, shard_client::part_of};
+use super::{Campaigns, Diagnoses, daily_cap::LowCap, explanation::why_blocked, shard_client::part_of};
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];
+const GOAL_FIELDS: [&str; 2] = ["budget_micros", "goal_plays"];
 
 /// A campaign's progress in plays, at its present price.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Progress {
     pub(super) billed: f64,
-    /// The placements that are expected to bill, and the usual late plays. Only the leader knows the former.
+    /// The placements that are expected to bill, in time or late. Only the leader knows them.
     pub(super) awaited: f64,
     pub(super) planned: f64,
     /// The plays that were billed when the plan began.
@@ -39,20 +40,18 @@ impl Progress {
     pub(super) fn of(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Self {
         let (spec, ledger) = (&campaign.spec, campaign.ledger);
         let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), now_ms);
-        let [billed, open, planned, before, budget, late] = [
-            ledger.settled_micros(),
-            ledger.open_micros(),
-            planned_micros,
-            campaign.plan_from_micros,
-            spec.budget_micros,
-            campaign.late_reserve.flight_micros,
-        ]
-        .map(|micros| plays(campaign, micros));
+        let may_bill_micros = match campaign.longest_late_window_ms {
+            0 => ledger.open_micros(),
+            _ => spec.budget_micros.saturating_sub(ledger.settled_micros()),
+        };
+        let [billed, may_bill, planned, before] =
+            [ledger.settled_micros(), may_bill_micros, planned_micros, campaign.plan_from_micros]
+                .map(|micros| plays(campaign, micros));
         let status = shard.cell(campaign.key).map(|cell| cell.status());
         // A status from before a change of the price counts in another unit.
         let status = status.filter(|status| status.at_ms >= campaign.updated_ms);
-        let pending = status.map_or(0.0, |status| (status.diagnosis.delivered_plays - billed).clamp(0.0, open));
-        Self { billed, awaited: pending + late * billed / (budget - late).max(billed).max(1.0), planned, before }
+        let awaited = status.map_or(0.0, |status| (status.diagnosis.delivered_plays - billed).clamp(0.0, may_bill));
+        Self { billed, awaited, planned, before }
     }
 }
 
@@ -70,21 +69,42 @@ pub(super) fn most_plays(campaign: &CampaignState, shard: &Shard, now_ms: u64) -
     plays(campaign, settled_micros) + low_cap.map_or(left, |cap| cap.allowed as f64)
 }
 
-impl Diagnoses {
+/// Whether a change of a setting leaves the earlier delivery a good guide. After a cut of the budget, the campaign needs
+/// no more than it has shown it can get.
+fn is_harmless(change: &FieldChange) -> bool {
+    let is_lower = || {
+        change
+            .after
+            .parse::<u64>()
+            .ok()
+            .zip(change.before.parse::<u64>().ok())
+            .is_some_and(|(after, before)| after < before)
+    };
+    HARMLESS_FIELDS.contains(&&*change.field) || GOAL_FIELDS.contains(&&*change.field) && is_lower()
+}
+
+impl Campaigns {
     /// What a scheduled or running campaign has delivered, from the local replica.
     pub(super) fn delivery(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Delivery {
         let (spec, week) = (&campaign.spec, shard.week(&campaign.spec.markets));
         let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
-        let from_ms = Settings::from(campaign).plan_starts_ms().max(campaign.created_ms);
-        let history = (from_ms < now_ms).then(|| shard.book().history_of(&spec.name, campaign.incarnation)).flatten();
+        let begun_ms = spec.start_ms.max(campaign.created_ms);
+        let mut from_ms = Settings::from(campaign).plan_starts_ms().max(campaign.created_ms);
+        let history = (begun_ms < now_ms).then(|| shard.book().history_of(&spec.name, campaign.incarnation)).flatten();
         let (recent, recent_ms) = history.map_or((0.0, 0.0), |history| {
             let (history, _) = history.read();
             let in_plays = |micros: i64| plays(campaign, micros.max(0).cast_unsigned());
             let hours = history.periods(Dimension::Hour).map(|hour| (hour.number, in_plays(hour.tally.micros)));
             let hours: Vec<(u32, f64)> = hours.collect();
-            let matters = |change: &&Change| change.fields.iter().any(|one| !HARMLESS_FIELDS.contains(&&*one.field));
+            let matters = |change: &&Change| !change.fields.iter().all(is_harmless);
             let edited_ms = history.changes.iter().rfind(matters).map_or(0, |change| change.at_ms);
-            let (time, billed, planned) = (from_ms..now_ms, billed - before, planned - before);
+            // A cut restarts the plan too. The log reaches back far enough if its first entry is from before the flight.
+            let is_whole = history.changes.first().is_some_and(|first| first.at_ms <= begun_ms || first.revision <= 2);
+            let mut before = before;
+            if is_whole && edited_ms <= begun_ms {
+                (from_ms, before) = (begun_ms, 0.0);
+            }
+            let (time, billed, planned) = (from_ms.min(now_ms)..now_ms, billed - before, planned - before);
             Observed { time, billed, awaited, planned, hours: &hours, edited_ms }.weighted(&week)
         });
         let cell = shard.cell(campaign.key);
@@ -107,7 +127,9 @@ impl Diagnoses {
             is_stopped: why_blocked(spec, &campaign.bars, &self.blocked).is_some(),
         }
     }
+}
 
+impl Diagnoses {
     /// The further plays that the traffic offers each of these campaigns, where the forecast knows them.
     ///
     /// Owners read the result. If there is a register, a campaign with a track that is not its owner's therefore gets no

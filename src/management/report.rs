@@ -367,7 +367,7 @@ impl<'a> Rows<'a> {
             return;
         }
         for (member, tally) in self.history.totals(dimension) {
-            self.add(&self.spec.owner, key_of(member), tally, 0);
+            self.add(&self.spec.owner, key_of(member), of_placements(tally), 0);
         }
         let opening = self.history.opening.as_ref().map(|opening| opening.tally).unwrap_or_default();
         self.add(&self.spec.owner, (ReportRowKind::Opening, String::new()), opening, 0);
@@ -478,6 +478,11 @@ fn is_one_campaign(row: &ReportRow) -> bool {
     !row.campaign.is_empty() && !row.opt_in
 }
 
+/// The counts that are known by track, surface, market and arm.
+fn of_placements(tally: Tally) -> Tally {
+    Tally { displaced: 0, ..tally }
+}
+
 /// Whether these outcomes add to an audience.
 fn has_listeners(tally: &Tally) -> bool {
     tally.streams > 0 || tally.saves > 0 || tally.unfunded > 0
@@ -499,6 +504,7 @@ fn figures(tally: Tally, planned: u64, counts_plays: bool) -> ReportFigures {
         held_out_streams: count(tally.held_out_streams),
         reversed: count(tally.reversed),
         unfunded: count(tally.unfunded),
+        displaced: count(tally.displaced),
         ..ReportFigures::default()
     };
     if counts_plays {
@@ -522,6 +528,6 @@ fn add_figures(sum: &mut ReportFigures, added: &ReportFigures) {
     }
     add!(
         spent_micros planned_micros billed goal_plays planned_plays impressions streams short_streams skips saves held_out
-        held_out_streams credited_micros reversed unfunded
+        held_out_streams credited_micros reversed unfunded displaced
     );
 }

@@ -18,7 +18,7 @@ use andante_campaign::{
     forecast::{Counts, PARTS, Request, request_weight},
     proto::{CountedRows, CountedTraffic, SurfaceOutcomes},
 };
-use andante_cluster::env::Blocking;
+use andante_cluster::env::{Blocking, Opaque};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Duration, sleep};
@@ -54,7 +54,7 @@ const FATES: usize = Fate::Unused as usize + 1;
 pub struct Counters {
     /// It is 0 if the node does not count.
     rows_max: usize,
-    counts: Mutex<Counts>,
+    counts: Opaque<Mutex<Counts>>,
     /// The requests since the last one that was counted, and the bits of [`Counts::thinning`].
     requests: AtomicU64,
     thinning: AtomicU32,
@@ -96,7 +96,7 @@ impl Counters {
         Arc::new(Self {
             rows_max,
             thinning: AtomicU32::new(counts.thinning().to_bits()),
-            counts: Mutex::new(counts),
+            counts: Opaque::new(Mutex::new(counts)),
             requests: AtomicU64::new(0),
             fates: (0..=SLOTS).map(|_| Default::default()).collect(),
             is_changed: AtomicBool::new(false),
@@ -162,7 +162,7 @@ impl Counters {
                 checkpoint().await;
                 self.counts.lock().rows(tracks, &mut found);
             }
-            if self.counts.lock().stored().epoch == epoch {
+            if self.counts.lock().epoch() == epoch {
                 break;
             }
         }
@@ -272,11 +272,11 @@ mod tests {
             room: 1,
         };
         counts.count(&request, 1.0, 1);
-        let (dir, stored) = (tempfile::tempdir().expect("a folder"), counts.stored().clone());
+        let (dir, stored) = (tempfile::tempdir().expect("a folder"), counts.stored());
         let file = dir.path().join(FILE);
         write(&file, &Mutex::new(counts)).expect("writes");
         let restored = read(&file, 1_000, 1_000).expect("reads");
-        assert_eq!((restored.stored(), restored.row_count()), (&stored, 2));
+        assert_eq!((restored.stored(), restored.row_count()), (stored, 2));
 
         let bytes = fs::read(&file).expect("reads");
         assert!(!bytes.windows(8).any(|window| window == listener.to_le_bytes()));

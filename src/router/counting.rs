@@ -39,6 +39,8 @@ impl Router {
         let fate = match (result.status(), event.kind()) {
             (OutcomeStatus::Billed, kind) if is_long || kind == OutcomeKind::Stream => Fate::Streamed,
             (OutcomeStatus::Billed, _) => Fate::BilledImpression,
+            // The play was billable, but no money was left for it.
+            (OutcomeStatus::RefusedClosed, _) if result.late => Fate::Streamed,
             (OutcomeStatus::Released, OutcomeKind::NotUsed) => Fate::Unused,
             (OutcomeStatus::Released, _) => Fate::Skipped,
             (OutcomeStatus::Recorded, OutcomeKind::Skip | OutcomeKind::Stream) if !is_long => Fate::Skipped,

@@ -159,6 +159,7 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::Skipped => "the listener has skipped the track",
         DecisionReason::BoostCap => "even the boost cap would not move the track into the slate",
         DecisionReason::NoSlateLength => "opt-ins bid only in requests with a slate length or a cutoff",
+        DecisionReason::OwnOptIn => "an opt-in of the same owner moves the track into the slate",
         DecisionReason::NoCostLimit => "opt-ins bid only on surfaces with a limit on listener cost",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }

@@ -57,7 +57,7 @@ impl Router {
         };
         let query = ScoreQuery { typical_relevance, skip_margin, opt_ins, seed: request.seed, ..query };
         let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
-        let terms = request.cutoff.map(|cutoff| SlateTerms { cutoff, ceiling });
+        let terms = request.cutoff.map(|cutoff| SlateTerms { cutoff, ceiling, has_choice: false });
         let catalog = self.topology.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);

@@ -82,7 +82,7 @@ pub struct Router {
     /// The sampled decisions that wait for their readers.
     pub decision_log: Arc<DecisionLog>,
     /// The meter of each surface.
-    pub listener_costs: ListenerCosts,
+    pub listener_costs: Arc<ListenerCosts>,
     /// The counts for forecasts.
     pub counters: Arc<Counters>,
     cluster_id: [u8; 16],
@@ -119,7 +119,7 @@ impl Router {
         let router = Arc::new(Self {
             blocked: Arc::new(Blocked::start(host.clone())),
             decision_log: Arc::new(DecisionLog::new(metrics.clone())),
-            listener_costs: ListenerCosts::default(),
+            listener_costs: Arc::default(),
             counters,
             cluster_id: identity.cluster_id,
             keys: ArcSwap::from_pointee(keys),

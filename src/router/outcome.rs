@@ -32,7 +32,7 @@ impl Router {
     pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
         let mut results = vec![OutcomeResult::default(); request.events.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
-        // The surface of each event that belongs to a real placement.
+        // The surface of each valid token that is no hold-out.
         let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
         let (keys, level) = (self.keys.load(), self.feature_level());
         for (i, event) in request.events.iter().enumerate() {
@@ -75,6 +75,9 @@ impl Router {
             match settled {
                 SettleResult::Applied { settled, retried } => {
                     for (i, Settled { status, billed_micros }) in positions.into_iter().zip(settled) {
+                        // A hold-out never bills, so its report cannot be too late for that.
+                        let is_released = status == proto::OutcomeStatus::ClosedUnknown && surfaces[i].is_none();
+                        let status = if is_released { proto::OutcomeStatus::Released } else { status };
                         results[i] = OutcomeResult { retried, billed_micros, ..applied(status) };
                     }
                 }

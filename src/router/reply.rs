@@ -31,10 +31,11 @@ impl Router {
         let odds = is_logged.then(|| odds(scoring, &placing, &decided));
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let (paid_offers, mut slate) = (offers.len(), Vec::new());
+        let mut listener_cost = 0.0;
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
             let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
             let has_slots = scoring.query.intent == Intent::Slots;
-            scoring.measure(self, auction, awarded, if has_slots { &placed } else { &placing.shown });
+            listener_cost = scoring.measure(self, auction, awarded, if has_slots { &placed } else { &placing.shown });
             if has_slots && scoring.request.cutoff == 0.0 {
                 slate = scoring.slate(awarded, &placed);
             }
@@ -71,6 +72,7 @@ impl Router {
             decisions,
             decisions_omitted: if scoring.request.explain { omitted } else { 0 },
             slate,
+            listener_cost,
         };
         if let Some(odds) = odds {
             self.log_score(scoring, (&decided, odds), omitted, &response);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use andante_actor::{
     auction::Auction,
-    cell::{Bid, OptInAccess, ScoreQuery, track_key},
+    cell::{Bid, OptInAccess, ScoreQuery, SlateTerms, track_key},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
 use andante_base::blocked::OwnerBlocks;
@@ -67,6 +67,8 @@ pub(super) struct Scoring<'a, L> {
     pub(super) organic: Organic,
     /// Present if the request says where its slate ends.
     pub(super) auction: Option<Auction>,
+    /// Present if it does not, and its surface has a ceiling.
+    unmeasured: Option<SlateTerms>,
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
     /// The cluster's promoted share, and how many more promoted tracks the listener may have.
@@ -79,7 +81,7 @@ pub(super) struct Scoring<'a, L> {
     /// With `explains`, the position and the campaigns of each blocked candidate.
     pub(super) blocked: Vec<(usize, TrackEntries)>,
     /// The blocks of single owners, if there are any.
-    owner_blocks: Option<Arc<OwnerBlocks>>,
+    pub(super) owner_blocks: Option<Arc<OwnerBlocks>>,
     pub(super) coverage: ShardCoverage,
     /// With `explains`, the candidate, the campaign and the reason of each bid that a cell did not make.
     pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
@@ -125,6 +127,9 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (None, None) => entry
                         .cell
                         .bid_as(query, track, relevance, is_dry_run)
+                        .and_then(|bid| {
+                            self.unmeasured.map_or(Ok(bid), |terms| entry.cell.limit_bid(query, terms, relevance, bid))
+                        })
                         .map(|bid| Some(offer(query, (i as u32, place), entry.key(), bid))),
                 };
                 match bid {
@@ -160,6 +165,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
+            unmeasured,
             skipped,
             promoted_share,
             listener_room,
@@ -179,6 +185,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
+            unmeasured,
             skipped,
             promoted_share,
             listener_room,
@@ -202,12 +209,13 @@ impl Router {
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
         let organic = slate::organic(request, &candidates.relevances);
-        let (auction, opt_ins) = if organic.has_slate() {
-            let limit = settings.cost_limit(&request.surface);
-            let (ceiling, opt_ins) = self.listener_costs.ceilings((surface.hash, &request.surface), limit);
-            (Some(Auction::new(&organic, ceiling, settings.protect_rivals)), opt_ins.into())
+        let source = slate::source(request, surface.hash);
+        let limits = settings.limits(&request.surface, self.feature_level());
+        let (auction, unmeasured, opt_ins) = if organic.has_slate() {
+            let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
+            (Some(Auction::new(&organic, ceiling, settings.protect_rivals)), None, opt_ins.into())
         } else {
-            (None, OptInAccess::NoSlate)
+            (None, self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), OptInAccess::NoSlate)
         };
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
@@ -245,6 +253,7 @@ impl Router {
             candidates,
             organic,
             auction,
+            unmeasured,
             skipped,
             promoted_share: settings.promoted_share,
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),

@@ -1,15 +1,20 @@
 //! Passes a request that says where its slate ends to the auction, and turns the result into parts of the reply.
 
-use andante_actor::auction::{Auction, Awarded, Lot};
+use andante_actor::{
+    auction::{Auction, Awarded, Lot},
+    cell::{Cell, SlateTerms},
+};
 use andante_api::v1;
+use andante_base::records::SurfaceCost;
 use andante_campaign::{
+    listener_cost::{Limits, Usage},
     merge::Offer,
     score::Intent,
     slate::{Organic, Protection, SlateRule},
 };
 
 use super::{Router, score::Scoring};
-use crate::topology::Entry;
+use crate::{listener_cost::Source, topology::Entry};
 
 /// The candidates that a request's listener hears without promotion.
 pub(super) fn organic(request: &v1::ScoreRequest, relevances: &[f64]) -> Organic {
@@ -17,10 +22,48 @@ pub(super) fn organic(request: &v1::ScoreRequest, relevances: &[f64]) -> Organic
     Organic::new(SlateRule { length: slate_length as usize, cutoff, organic_depth: organic_depth as usize }, relevances)
 }
 
+/// The meter of a request whose surface has this hash.
+pub(super) fn source(request: &v1::ScoreRequest, surface_hash: u64) -> Source<'_> {
+    Source { surface_hash, surface: &request.surface, model: &request.model }
+}
+
+impl Router {
+    /// The recent listener cost of each surface. This also updates their metrics.
+    pub fn sample_listener_costs(&self) -> Vec<SurfaceCost> {
+        let settings = &self.settings.load().settings;
+        let limits = |surface: &str| settings.limits(surface, self.feature_level());
+        self.listener_costs.sample(limits, self.topology.clock.monotonic_ms(), &self.topology.metrics)
+    }
+
+    /// The terms of a request that does not say where its slate ends. Its slots are judged as if its slate were as long as
+    /// the measured ones of its surface.
+    pub(super) fn unmeasured_terms(
+        &self,
+        source: Source,
+        limits: Option<Limits>,
+        intent: Intent,
+        relevances: &[f64],
+    ) -> Option<SlateTerms> {
+        let (ceiling, length) = self.listener_costs.unmeasured(source, limits, intent != Intent::Preview)?;
+        let cutoff = match intent {
+            Intent::Slots => Organic::new(SlateRule { length, ..SlateRule::default() }, relevances).cutoff(),
+            Intent::Offers | Intent::Preview => 0.0,
+        };
+        Some(SlateTerms { cutoff, ceiling, has_choice: false })
+    }
+}
+
 impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// Lets at most `room` winners enter the slate, if the request has an auction.
     pub(super) fn award(&self, offers: &[Offer], room: usize) -> Option<Awarded> {
+        let is_barred = |position: u32, cell: &Cell| {
+            let track = self.candidates.tracks[position as usize];
+            let blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
+            blocks.is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
+                || self.skipped.binary_search(&track).is_ok()
+        };
         let lot = Lot {
+            is_barred: &is_barred,
             query: &self.query,
             organic: &self.organic,
             tracks: self.candidates.tracks,
@@ -31,13 +74,19 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         Some(self.auction.as_ref()?.award(&lot, |candidate| self.entries(candidate as usize), offers, room))
     }
 
-    /// Counts the cost of the slate in which these winners are played.
-    pub(super) fn measure(&self, router: &Router, auction: &Auction, awarded: &Awarded, played: &[Offer]) {
-        if self.query.intent != Intent::Preview {
-            let slate = auction.cost(awarded, &self.candidates.relevances, played);
-            let surface = (self.surface.hash, self.request.surface.as_str());
-            router.listener_costs.observe(surface, slate, self.query.monotonic_ms);
+    /// Counts the slate in which these winners are played, and returns its cost.
+    pub(super) fn measure(&self, router: &Router, auction: &Auction, awarded: &Awarded, played: &[Offer]) -> f64 {
+        let mut slate = auction.cost(awarded, &self.candidates.relevances, played);
+        if self.query.intent == Intent::Offers {
+            let v1::OfferUsage { offers, offered_cost, used, used_cost } =
+                self.request.earlier_usage.unwrap_or_default();
+            slate.usage = Some(Usage { offers: offers.into(), offered_cost, used: used.into(), used_cost });
         }
+        if self.query.intent != Intent::Preview {
+            let source = source(self.request, self.surface.hash);
+            router.listener_costs.observe(source, slate, self.organic.length(), self.query.monotonic_ms);
+        }
+        slate.cost
     }
 
     /// The offers that keep the protected tracks in the slate while these winners enter it.

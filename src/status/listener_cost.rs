@@ -3,29 +3,71 @@
 use std::collections::BTreeMap;
 
 use andante_api::v1::{Remark, SurfaceCost};
+use andante_base::records;
 use andante_files::value::percent;
 
 use super::Condition;
 
-/// Adds up what the nodes have measured. The surfaces are sorted by name.
-pub(super) fn of_surfaces<'a>(conditions: impl Iterator<Item = &'a Condition>) -> Vec<SurfaceCost> {
-    let mut sums: BTreeMap<&str, (SurfaceCost, f64)> = BTreeMap::new();
-    for part in conditions.flat_map(|condition| &condition.listener_costs) {
-        let (sum, nodes_with_opt_ins) = sums.entry(&part.surface).or_default();
+/// One surface, summed over some nodes.
+#[derive(Default)]
+struct Sum<'a> {
+    shown: SurfaceCost,
+    nodes_with_opt_ins: f64,
+    unprotected_tracks: f64,
+    unmeasured: f64,
+    /// The slates and the mean cost of each ranking model.
+    models: BTreeMap<&'a str, (f64, f64)>,
+}
+
+/// Moves a mean that rests on the weight `all` after `weight` was added to it with this value.
+fn add_to_mean(mean: &mut f64, all: f64, value: f64, weight: f64) {
+    if weight > 0.0 {
+        *mean += (value - *mean) * weight / all;
+    }
+}
+
+impl<'a> Sum<'a> {
+    fn add(&mut self, part: &'a records::SurfaceCost) {
+        let shown = &mut self.shown;
         // The node with the most slates is the likeliest to have had one since the limit was changed.
-        if part.slates > sum.slates {
-            sum.limit = part.limit;
+        if part.slates >= shown.slates {
+            shown.limit = part.limit;
         }
-        sum.slates += part.slates;
-        sum.cost += (part.cost - sum.cost) * part.slates / sum.slates;
-        sum.opt_in_cost += (part.opt_in_cost - sum.opt_in_cost) * part.slates / sum.slates;
-        sum.is_limiting |= part.ceiling > 0.0;
+        shown.slates += part.slates;
+        add_to_mean(&mut shown.cost, shown.slates, part.cost, part.slates);
+        add_to_mean(&mut shown.opt_in_cost, shown.slates, part.opt_in_cost, part.slates);
+        self.unprotected_tracks += part.unprotected_tracks;
+        add_to_mean(&mut shown.displaced_share, self.unprotected_tracks, part.displaced_share, part.unprotected_tracks);
+        self.unmeasured += part.unmeasured;
+        shown.is_limiting |= part.ceiling > 0.0;
         if part.opt_in_ceiling > 0.0 {
-            *nodes_with_opt_ins += 1.0;
-            sum.opt_in_ceiling += (part.opt_in_ceiling - sum.opt_in_ceiling) / *nodes_with_opt_ins;
+            self.nodes_with_opt_ins += 1.0;
+            add_to_mean(&mut shown.opt_in_ceiling, self.nodes_with_opt_ins, part.opt_in_ceiling, 1.0);
+        }
+        for model in &part.models {
+            let (slates, cost) = self.models.entry(&model.model).or_default();
+            *slates += model.slates;
+            add_to_mean(cost, *slates, model.cost, model.slates);
         }
     }
-    sums.into_iter().map(|(surface, (sum, _))| SurfaceCost { surface: surface.into(), ..sum }).collect()
+
+    fn finish(self, surface: &str) -> SurfaceCost {
+        let unmeasured_share = self.unmeasured / (self.unmeasured + self.shown.slates).max(f64::MIN_POSITIVE);
+        let mut model_costs = BTreeMap::new();
+        if self.models.len() > 1 {
+            model_costs.extend(self.models.into_iter().map(|(model, (_, cost))| (model.to_owned(), cost)));
+        }
+        SurfaceCost { surface: surface.into(), unmeasured_share, model_costs, ..self.shown }
+    }
+}
+
+/// Adds up what the nodes have measured. The surfaces are sorted by name.
+pub(super) fn of_surfaces<'a>(conditions: impl Iterator<Item = &'a Condition>) -> Vec<SurfaceCost> {
+    let mut sums: BTreeMap<&str, Sum> = BTreeMap::new();
+    for part in conditions.flat_map(|condition| &condition.listener_costs) {
+        sums.entry(&part.surface).or_default().add(part);
+    }
+    sums.into_iter().map(|(surface, sum)| sum.finish(surface)).collect()
 }
 
 /// Advises a limit for the most costly surface that has none.
@@ -44,7 +86,6 @@ pub(super) fn advice(surfaces: &[SurfaceCost]) -> Option<Remark> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use andante_base::records;
 
     #[test]
     fn each_slate_counts_alike_and_only_a_surface_without_a_limit_gets_advice() {
@@ -56,6 +97,10 @@ mod tests {
             ceiling: limit,
             opt_in_cost: cost / 2.0,
             opt_in_ceiling: cost,
+            unprotected_tracks: 10.0,
+            displaced_share: cost,
+            unmeasured: 5.0,
+            models: vec![records::ModelCost { model: format!("m{slates}"), slates, cost }],
         };
         let nodes =
             [vec![part("radio", 30.0, 0.5, 0.5), part("mix", 1.0, 0.25, 0.0)], vec![part("radio", 10.0, 0.0, 0.5)]]
@@ -69,6 +114,9 @@ mod tests {
             is_limiting: true,
             opt_in_cost: 0.1875,
             opt_in_ceiling: 0.5,
+            displaced_share: 0.25,
+            unmeasured_share: 0.2,
+            model_costs: [("m10".into(), 0.0), ("m30".into(), 0.5)].into(),
         };
         assert_eq!((&surfaces[1], advice(&surfaces[1..])), (&radio, None));
         assert!(advice(&surfaces).is_some_and(|advice| advice.text.contains("listeners of mix 25.00")));

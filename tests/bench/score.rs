@@ -39,6 +39,7 @@ const WEIGHTS: Weights = Weights {
     probe_chance: 0.05,
     throttle: andante_campaign::score::Throttle::OPEN,
     floor_factor: 1.0,
+    spares: 0.0,
 };
 
 const QUERY: ScoreQuery = ScoreQuery {

@@ -59,7 +59,7 @@ final class Offers {
         Retries.check(order(ranking), "dcaeb");
         List<Integer> sizes = List.of(0, 1, 2, 3, 4, 9);
         List<String> inSlate = sizes.stream().map(size -> ids(ranking.offersIn(size))).toList();
-        Retries.check(inSlate, List.of("", "d", "dc", "dca", "dcae", "dcae"));
+        Retries.check(inSlate, List.of("", "d", "dc", "cda", "deca", "dcae"));
         List<String> moved = sizes.stream().map(size -> ids(ranking.movedInto(size))).toList();
         Retries.check(moved, List.of("", "d", "dc", "d", "e", ""));
         Retries.check(ids(ranking.withoutLift("d").movedInto(3)), "e");

@@ -32,6 +32,10 @@ async fn opt_in(node: &Node, tracks: &str) -> String {
     tracks.into()
 }
 
+fn paid_for(track: &str) -> v1::CampaignSpec {
+    v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 1 << 50, ..spec("paid") }
+}
+
 async fn set(node: &Node, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
     node.change_cluster_settings(change, None, deadline()).await.expect("changes");
 }
@@ -96,10 +100,52 @@ async fn until_blocked(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_campaign_does_not_pay_for_a_track_that_the_opt_in_of_its_owner_moves() {
+    let served = Served::start().await;
+    let node = &*served.node;
+    set(node, |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.5, 1.0)).await;
+    opt_in(node, "e").await;
+    until(node, &request(), |response| offers(response) == "~e").await;
+    served.create(v1::CampaignSpec { owner: campaign::spec("e").owner, ..paid_for("e") }).await;
+    let response =
+        until(node, &request(), |response| decision(response, "paid", "e").reason() == DecisionReason::OwnOptIn).await;
+    assert_eq!(offers(&response), "~e");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace() {
+    let served = Served::start().await;
+    opt_in(&served.node, "d").await;
+    served.create(v1::CampaignSpec { owner: "rival".into(), ..paid_for("e") }).await;
+    let rows = async |dimension: v1::ReportDimension| {
+        let asked = v1::GetReportRequest { group_by: vec![dimension.into()], ..Default::default() };
+        let mut parts = served.campaign().get_report(asked).await.expect("reports").into_inner();
+        let mut rows = Vec::new();
+        while let Some(part) = parts.message().await.expect("a part") {
+            rows.extend(part.rows);
+        }
+        rows
+    };
+    let (until, mut offered) = (deadline(), 0);
+    let displaced = loop {
+        offered += u64::from(offers(&served.node.router().score(&request(), deadline()).await) == "e");
+        let rows = rows(v1::ReportDimension::Campaign).await;
+        match rows.iter().find(|row| row.opt_in).and_then(|row| row.figures) {
+            Some(figures) => break figures.displaced,
+            None => assert!(Instant::now() < until, "{rows:?}"),
+        }
+    };
+    assert!((1..=offered).contains(&displaced), "{displaced} of {offered}");
+    assert_eq!(rows(v1::ReportDimension::Track).await, []);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leave() {
     let served = Served::start().await;
     let node = &*served.node;
-    set(node, |settings| settings.listener_cost_limit = 0.5).await;
+    set(node, |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.5, 1.0)).await;
     let artist = opt_in(node, "defg").await;
     let without_slate = v1::ScoreRequest { slate_length: 0, ..request() };
     until_blocked(&served, &without_slate, &artist, (DeliveryCondition::BillableRequests, "no slate length")).await;
@@ -122,7 +168,7 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
     assert!(explained.checks.iter().all(|check| check.condition() != DeliveryCondition::BudgetLeft));
 
     // A paid campaign gets the track that both have, and it displaces an opted-in one.
-    served.create(v1::CampaignSpec { track_ids: vec!["f".into()], budget_micros: 1 << 50, ..spec("paid") }).await;
+    served.create(v1::CampaignSpec { owner: "rival".into(), ..paid_for("f") }).await;
     let both = until(node, &request(), |response| offers(response) == "~e f").await;
     assert_eq!(decision(&both, &artist, "f").reason(), DecisionReason::Outbid);
     set(node, |settings| settings.listener_cap = 1).await;
@@ -151,7 +197,7 @@ async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_f
     // The node stops promoting when its leader is silent for five seconds.
     let mut trio = Trio::start_alone(2).await;
     // The limit allows e in every slate, but both tracks in only an eighth of them. That leaves f below the floor.
-    set(trio.node(0), |settings| settings.listener_cost_limit = 0.01).await;
+    set(trio.node(0), |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.01, 1.0)).await;
     opt_in(trio.node(0), "e").await;
     opt_in(trio.node(0), "f").await;
     let position = trio.add_serve_only().await;
@@ -180,6 +226,7 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
     let served = Served::start().await;
     let node = &*served.node;
     set(node, |settings| (settings.listener_cost_limit, settings.promoted_share) = (0.5, 0.75)).await;
+    set(node, |settings| settings.displaced_share_limit = 1.0).await;
     for name in ["ef", "fg"] {
         let track_ids = name.chars().map(String::from).collect();
         served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, ..spec(name) }).await;

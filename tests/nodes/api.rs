@@ -481,6 +481,7 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         skip_margin: Some(0.3),
         currency: String::new(),
         protect_rivals: Some(true),
+        displaced_share_limit: Some(0.25),
         ..Default::default()
     };
     assert_eq!(read.settings, Some(formed.clone()), "those of the node that formed the cluster");

@@ -1,6 +1,7 @@
 //! Requests that say where their slate ends, and the settings that limit what promotion costs listeners.
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_campaign::protection::FREE_SPARES_PER_DAY;
 use andante_server::settings::ClusterSettings;
 use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
 use tokio::time::Instant;
@@ -73,6 +74,47 @@ async fn only_tracks_that_enter_the_slate_get_paid_offers_and_running_campaigns_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_it_books() {
+    let served = with_campaigns(&["d"]).await;
+    let mut kept = 0;
+    for booking in 0..5 {
+        let (name, track_ids) = (format!("thrifty-{booking}"), vec!["c".into()]);
+        served.create(v1::CampaignSpec { owner: "thrifty".into(), track_ids, ..spec(&name) }).await;
+        for _ in 0..20 {
+            kept += u64::from(offers(&score(&served, request()).await) == "Cd");
+        }
+    }
+    // The day may end during the test.
+    assert!((FREE_SPARES_PER_DAY..=2 * FREE_SPARES_PER_DAY).contains(&kept), "{kept}");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_track_that_may_not_be_promoted_is_not_protected() {
+    let served = with_campaigns(&["c", "d"]).await;
+    assert_eq!(offers(&score(&served, request()).await), "Cd");
+    let skipped = v1::ScoreRequest { skipped_track_ids: vec!["c".into()], ..request() };
+    assert_eq!(offers(&score(&served, skipped).await), "d");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_without_a_slate_length_gets_the_ceiling_of_its_surface() {
+    let served = with_campaigns(&["d"]).await;
+    set(&served, |settings| settings.listener_cost_limit = 0.0001).await;
+    for _ in 0..300 {
+        score(&served, request()).await;
+    }
+    for _ in 0..100 {
+        let response = score(&served, v1::ScoreRequest { slate_length: 0, ..request() }).await;
+        assert!(response.offers.iter().all(|offer| offer.score < 0.3), "{response:?}");
+    }
+    let [radio] = &served.node.router().sample_listener_costs()[..] else { panic!("one surface has had requests") };
+    assert!((0.2..0.4).contains(&(radio.unmeasured / (radio.unmeasured + radio.slates))), "{radio:?}");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks() {
     let served = with_campaigns(&["ab", "cd"]).await;
     assert_eq!(offers(&score(&served, request()).await), "");
@@ -93,9 +135,7 @@ async fn a_request_with_slots_gets_the_finished_slate() {
             assert!(response.slate == ["a", "b", "c"] && Instant::now() < until, "{response:?}");
             tokio::task::yield_now().await;
         } else {
-            // Its position depends on the boost, which pacing may have lowered by now.
-            let expected = if 0.7 * (1.0 + response.placements[0].score) > 1.0 { "dac" } else { "adc" };
-            assert_eq!((placed, &*response.slate.concat()), (vec!["d"], expected));
+            assert_eq!((placed, &*response.slate.concat()), (vec!["d"], "adc"));
             break;
         }
     }

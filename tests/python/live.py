@@ -89,7 +89,7 @@ class Live(Blocking):
         relevances = {"first": 1.0, "second": 0.99, rival: 0.98, near: 0.97, self.name: 0.96}
         options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
         slate = until(lambda: self.andante.promote(relevances, 3, organic_depth=4, **options), lambda s: s.placements)
-        self.assertEqual((slate.tracks, slate.displaced), ([self.name, "first", rival], ["second"]))
+        self.assertEqual((slate.tracks, slate.displaced), (["first", self.name, rival], ["second"]))
         self.assertEqual({(o.track_id, o.protects) for o in slate.offers}, {(self.name, False), (rival, True)})
         self.assertAlmostEqual(slate.listener_cost, 0.03 / 2.97)
 
@@ -114,7 +114,7 @@ class Live(Blocking):
         relevances = {f"t{number}": 0.5 for number in range(600)} | {7: 1.0, "x" * 65: 1.0, "": None, self.name: 0.99}
         options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
         slate = until(lambda: self.andante.promote(relevances, 2, **options), lambda s: s.placements or s.error)
-        self.assertEqual((slate.tracks, slate.displaced, slate.error), ([self.name, 7], ["x" * 65], None))
+        self.assertEqual((slate.tracks, slate.displaced, slate.error), ([7, self.name], ["x" * 65], None))
         for field in ["market", "listener_id"]:
             slate = self.andante.promote(relevances, 2, **options | {field: ""})
             self.assertEqual((slate.tracks, list(slate.error.violations)), ([7, "x" * 65], [field]))

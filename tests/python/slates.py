@@ -50,6 +50,10 @@ def one_of_each_artist(artists, length):
     return choose
 
 
+def moved(organic, slate):
+    return [track for track in organic if track in slate and slate.index(track) != organic.index(track)]
+
+
 def pairs(ranked):
     """A rule under which `c` and `d` enter the slate only together."""
     return ["c", "d"] if set(list(ranked)[:2]) == {"c", "d"} else ["a", "b"]
@@ -67,7 +71,7 @@ class Rankings(unittest.TestCase):
         self.assertEqual(tracks(ranking.to_claim()), ["c"])
         self.assertEqual(ranking.slate().tracks, ["a", "b"], "nothing has been claimed yet")
         ranking.record(ranking.to_claim(), [placed("c")])
-        self.assertEqual((ranking.slate().tracks, list(ranking.slate().placements)), (["c", "a"], ["c"]))
+        self.assertEqual((ranking.slate().tracks, list(ranking.slate().placements)), (["a", "c"], ["c"]))
         self.assertEqual(ranking.to_claim(), [])
 
     def test_on_request_a_better_position_is_claimed_too(self):
@@ -100,7 +104,8 @@ class Rankings(unittest.TestCase):
             paid = [offer for offer in wanted if chance.random() < 0.7]
             ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
             slate = ranking.slate()
-            self.assertEqual(slate.tracks, choose(apply_offers(relevances, paid)))
+            self.assertCountEqual(slate.tracks, choose(apply_offers(relevances, paid)))
+            self.assertEqual(moved(choose(apply_offers(relevances, [])), slate.tracks), [])
             self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
             claimed += len(paid)
         self.assertGreater(claimed, 100)
@@ -138,8 +143,13 @@ class Rankings(unittest.TestCase):
         ranking.record(ranking.to_claim(), [placed("d")])
         self.assertEqual((ranking.slate().tracks, ranking.slate().displaced), (["d", "b"], ["a"]))
 
+    def test_an_offer_is_not_claimed_if_it_would_replace_an_unprotected_track_of_its_artist(self):
+        for artist in [1, 2]:
+            choose = one_of_each_artist({"a": 1, "b": 2, "c": artist, "d": 3, "e": 4}, 2)
+            self.assertEqual(tracks(Ranking(RELEVANCES, offers(c=1, d=0.4), choose).to_claim()), ["d"])
+
     def test_an_opt_in_never_costs_a_paid_offer_its_place_under_a_rule(self):
-        choose = one_of_each_artist({"a": 1, "b": 2, "c": 3, "d": 3, "e": 2}, 2)
+        choose = one_of_each_artist({"a": 1, "b": 2, "c": 3, "d": 3, "e": 4}, 2)
         opt_in = Offer(track_id="d", score=1, opt_in=True)
         self.assertEqual(tracks(Ranking(RELEVANCES, [*offers(c=0.5), opt_in], choose).to_claim()), ["c"])
         opted_in = Offer(track_id="b", protects=True, opt_in=True)
@@ -154,7 +164,7 @@ class Rankings(unittest.TestCase):
 
     def test_with_a_diversity_rule_protected_tracks_stay_whichever_claims_succeed(self):
         chance, passed_over = random.Random(3), 0
-        for _ in range(300):
+        for _ in range(500):
             relevances, runs = {f"t{number}": chance.random() for number in range(20)}, []
             rule = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
             organic = rule(apply_offers(relevances, []))
@@ -164,15 +174,16 @@ class Rankings(unittest.TestCase):
                 relevances, protecting(**kept) + paid, lambda r, runs=runs, rule=rule: runs.append(r) or rule(r)
             )
             wanted = ranking.to_claim()
-            self.assertLessEqual(len(runs), 4)
+            self.assertLessEqual(len(runs), 5 + 2 * len(paid))
             self.assertTrue(all(list(r.values()) == sorted(r.values(), reverse=True) for r in runs))
             paid = [offer for offer in wanted if chance.random() < 0.7]
             ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
             slate, ranked = ranking.slate(), apply_offers(relevances, paid)
             self.assertLessEqual(set(kept), set(slate.tracks))
-            self.assertEqual(slate.tracks, rule({track: ranked[track] for track in ranked if track in slate.tracks}))
+            self.assertCountEqual(slate.tracks, rule({track: ranked[track] for track in slate.tracks}))
+            self.assertEqual(moved(organic, slate.tracks), [])
             self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
-            passed_over += slate.tracks != rule(ranked)
+            passed_over += set(slate.tracks) != set(rule(ranked))
         self.assertGreater(passed_over, 30)
 
     def test_the_length_of_a_play_may_be_a_timedelta(self):
@@ -227,8 +238,18 @@ class Promote(Blocking):
         slate = client.promote(RELEVANCES, 2, **OPTIONS)
         self.assertEqual(requests[1].quotes, [b"c", b"d"])
         self.assertFalse(requests[1].measures_lift)
-        self.assertEqual(slate, andante.Slate(["d", "a"], {"d": placed("d").placement}, refused={"c": REFUSED}))
+        self.assertEqual(slate, andante.Slate(["a", "d"], {"d": placed("d").placement}, refused={"c": REFUSED}))
         self.assertEqual(len(requests), 2)
+
+    def test_a_rule_reports_with_its_next_request_what_it_has_used(self):
+        reply = ScoreResponse(offers=offers(c=1, d=1), listener_cost=0.2)
+        client, requests = self.serve(reply, ClaimResponse(results=[placed("d")]), ScoreResponse(), ScoreResponse())
+        for _ in range(3):
+            client.promote(RELEVANCES, one_of_each_artist({"a": 1, "b": 2, "c": 1, "d": 3, "e": 4}, 2), **OPTIONS)
+        usage = requests[2].earlier_usage
+        self.assertEqual((usage.offers, usage.offered_cost, usage.used), (2, 0.2, 1))
+        self.assertAlmostEqual(usage.used_cost, 0.2 / 1.9)
+        self.assertFalse(requests[0].HasField("earlier_usage") or requests[3].HasField("earlier_usage"))
 
     def test_no_call_is_made_without_need(self):
         client, requests = self.serve(ScoreResponse(offers=offers(a=1)))
@@ -257,7 +278,7 @@ class Promote(Blocking):
 
     def test_both_groups_make_the_same_claim_and_only_one_gets_the_lift(self):
         # Anna's point is 0.59 without a salt, and 0.72 with the salt "spring".
-        for salt, held_out, expected in [("spring", False, ["c", "a"]), ("", True, ["a", "b"])]:
+        for salt, held_out, expected in [("spring", False, ["a", "c"]), ("", True, ["a", "b"])]:
             result = placed("c", held_out)
             client, requests = self.serve(ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result]))
             slate = client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)

@@ -11,7 +11,7 @@ use andante_campaign::{
     merge::{Offer, chance},
     opt_in::OptInSlate,
     quote::quoted_score,
-    score::{bounded, need, scattered, value_of_need},
+    score::{Intent, bounded, need, scattered, value_of_need},
     slate::Contest,
 };
 
@@ -27,6 +27,8 @@ pub struct SlateTerms {
     pub cutoff: f64,
     /// The limit on the boosts of paid campaigns.
     pub ceiling: Ceiling,
+    /// Whether a new campaign with a small budget can count on better opportunities than its first one.
+    pub has_choice: bool,
 }
 
 /// A campaign's boost for one candidate that it may promote.
@@ -120,13 +122,14 @@ impl Standing {
 /// The score of a candidate with this factor, and the score without the ceiling of paid campaigns. Both fit into a quote
 /// exactly. A disliked track gets nothing from its artist's floor.
 #[inline]
-fn scores(view: &View, query: &ScoreQuery, (factor, is_disliked): (f64, bool), ceiling: Ceiling) -> [f64; 2] {
+fn scores(view: &View, query: &ScoreQuery, (factor, is_disliked): (f64, bool), terms: SlateTerms) -> [f64; 2] {
     let boosts = if view.settings.goal == GoalKind::OptIn {
         let floor_factor = if is_disliked { 1.0 } else { f64::from(view.weights.floor_factor) };
         [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
     } else {
         let boost = view.weights.for_intent(query.intent).boost(view.settings.price_micros);
-        [boost.min(ceiling.at(view.settings.money(view.settings.price_micros))), boost]
+        let boost = if terms.has_choice { boost.min(view.weights.patient_boost()) } else { boost };
+        [boost.min(terms.ceiling.at(view.settings.money(view.settings.price_micros))), boost]
     };
     boosts.map(|boost| quoted_score((boost * factor).min(view.weights.boost_cap)).into())
 }
@@ -146,7 +149,7 @@ impl Cell {
         let Admitted { quality, is_disliked, is_held_back } =
             self.admit(query, &view, (track, relevance), is_dry_run)?;
         let factor = scattered(quality, query.random(self.key, track));
-        let [score, wanted] = scores(&view, query, (factor, is_disliked), terms.ceiling);
+        let [score, wanted] = scores(&view, query, (factor, is_disliked), terms);
         let refusal = match is_held_back {
             true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
             // The checks cost more than the rest, and most candidates are out of reach.
@@ -211,13 +214,29 @@ impl Cell {
         }
     }
 
-    /// Whether the campaign is running, targets this request and contains the track. That still holds after its budget is
-    /// spent, because it would otherwise lose plays that it has paid for.
-    pub fn protects(&self, query: &ScoreQuery, track: u64) -> bool {
-        let settings = &*self.view.load().settings;
-        settings.delivers(query.now_ms)
-            && settings.off_target(query.market, query.surface).is_none()
-            && settings.tracks.binary_search(&track).is_ok()
+    /// Counts a candidate that its owner's opt-in has moved into the slate. That is no opportunity for a paid campaign.
+    pub fn pass_to_opt_in(&self, query: &ScoreQuery) -> DecisionReason {
+        self.refuse(query, (Some(LostReason::Organic), DecisionReason::OwnOptIn))
+    }
+
+    /// Applies the surface's ceiling to a bid of a request that does not say where its slate ends. A caller plays a slot
+    /// whatever its score, so a slot is refused unless the ceiling would lift its candidate above the cutoff.
+    ///
+    /// # Errors
+    /// The candidate is too far from the cutoff.
+    #[inline]
+    pub fn limit_bid(
+        &self,
+        query: &ScoreQuery,
+        terms: SlateTerms,
+        relevance: f64,
+        bid: Bid,
+    ) -> Result<Bid, DecisionReason> {
+        let ceiling = terms.ceiling.at(self.view.load().settings.money(bid.price_micros));
+        if query.intent == Intent::Slots && relevance * (1.0 + ceiling) < terms.cutoff {
+            return Err(self.refuse(query, (Some(LostReason::ListenerCost), DecisionReason::ListenerCost)));
+        }
+        Ok(Bid { score: bid.score.min(ceiling), ..bid })
     }
 
     /// What chance can make of an opportunity, for the decision log. Returns the probability that its track is not held
@@ -235,7 +254,7 @@ impl Cell {
             if is_disliked { (view.weights.probe_chance, 1.0) } else { (1.0, quality.factor.into()) };
         let score_at = move |draw| match terms {
             Some(terms) => {
-                let [score, _] = scores(&view, query, (scattered(quality, draw), is_disliked), terms.ceiling);
+                let [score, _] = scores(&view, query, (scattered(quality, draw), is_disliked), terms);
                 if score > need(relevance, terms.cutoff) { score } else { 0.0 }
             }
             None => {
@@ -255,8 +274,7 @@ impl Cell {
     pub fn steady_bid(&self, query: &ScoreQuery, track: u64, terms: SlateTerms) -> (f64, f64) {
         let view = self.view.load();
         let quality = view.qualities.get(track);
-        let [score, _] =
-            scores(&view, query, (quality.factor.into(), quality.is_held_back(query.skip_margin)), terms.ceiling);
+        let [score, _] = scores(&view, query, (quality.factor.into(), quality.is_held_back(query.skip_margin)), terms);
         (score, (terms.cutoff / (1.0 + score)).max(view.floor(query)).min(f64::MAX))
     }
 }

@@ -136,7 +136,7 @@ impl Cell {
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
     }
 
-    /// Whether the daily cap leaves nothing for another allowance, as the campaign's actor saw it at its latest step.
+    /// Whether the daily cap or late plays leave nothing for another allowance, as the campaign's actor saw it at its latest step.
     pub(super) fn is_capped(&self, now_ms: u64) -> bool {
         now_ms < self.capped_until_ms()
     }

@@ -11,6 +11,7 @@ use andante_campaign::{
         schedule::{Moment, Quiet},
         sharing::Report,
     },
+    pacing::StepInput,
     proto::{Holder, Shrink},
 };
 
@@ -68,7 +69,7 @@ impl<'a> Follower<'a> {
             tokens.seal();
         }
         let runs_out = may_hold && schedule.runs_out(at);
-        let seen = schedule.begin_step(at.monotonic_ms, 0);
+        let seen = StepInput { now_ms: at.now_ms, ..schedule.begin_step(at.monotonic_ms, 0) };
         Report {
             holder,
             current: tokens.block().map(|block| block.current()),
@@ -95,7 +96,7 @@ impl<'a> Follower<'a> {
         self.0.set_capped_until(answer.capped_until_ms);
         self.0.publish_weights(answer.weights);
         if let Some(qualities) = answer.qualities {
-            self.0.publish_qualities(qualities);
+            self.0.publish_qualities(qualities, report.seen.now_ms);
         }
         let tokens = self.0.tokens();
         match answer.actor {

@@ -98,9 +98,13 @@ impl<'a> Inbox<'a> {
             Some(earlier) => earlier.merge(&report),
             None => reports.push(report),
         }
+        let spared: u64 = reports.iter().map(|report| report.seen.spared).sum();
         drop(reports);
         let schedule = self.0.schedule();
-        if report.runs_out || schedule.is_busy() {
+        if spared > 0 && spared as f32 >= self.0.view().weights.spares {
+            // Until the actor steps, each answer would hand out the same spares again.
+            schedule.request_step();
+        } else if report.runs_out || schedule.is_busy() {
             schedule.wake_now();
         } else if report.seen.opportunities + report.seen.takes + report.seen.previews > 0
             || !report.seen.lost.is_empty()

@@ -14,6 +14,8 @@ use andante_cluster::ShardId;
 use andante_machine::mutant;
 use parking_lot::Mutex;
 
+use super::NodeMemory;
+
 /// Cells issue tokens for this long after the shard's leader last answered their node. An election ends much sooner.
 pub const LEADER_SILENCE_MS: u64 = 5_000;
 
@@ -81,12 +83,20 @@ pub struct LocalShard {
     issued: Mutex<Vec<IssuedToken>>,
     /// The monotonic time of the first take since the supervisor's previous tick, or 0 if there was none.
     unseen_take_ms: AtomicU64,
+    /// What it shares with the other shards of its node.
+    pub(super) memory: Arc<NodeMemory>,
 }
 
 impl LocalShard {
     /// A shard without a known leader.
     pub fn new(id: ShardId, tick_ms: u64) -> Arc<Self> {
+        Self::of_node(id, tick_ms, Arc::default())
+    }
+
+    /// The same for a node with several shards.
+    pub(crate) fn of_node(id: ShardId, tick_ms: u64, memory: Arc<NodeMemory>) -> Arc<Self> {
         Arc::new(Self {
+            memory,
             id,
             tick_ms,
             hosts_actors: AtomicBool::new(false),

@@ -7,6 +7,7 @@
 //! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
 //! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
 //! | [`Cell::conclude_opt_in`] | Count an opt-in's bid towards its artist's floor. | the router |
+//! | [`Cell::protects`], [`Cell::spare`] | Keep a track in its slate, and pay for that. | the router |
 //! | [`Cell::claim`] | Issue a token for a quote. | the router |
 //! | [`Funds`] | Know whether the campaign has money left. | `apply`, the exchange |
 //! | [`Tokens`] | Track the holder and its allowance, and return unissued tokens. | the actor, its supervisor |
@@ -27,9 +28,11 @@ mod frequency_cap;
 mod funds;
 mod inbox;
 mod local_shard;
+mod node_memory;
 mod opt_in;
 mod pending_messages;
 mod preload;
+mod protection;
 mod schedule;
 mod scoring;
 mod settings;
@@ -55,6 +58,7 @@ pub use self::{
     funds::Funds,
     inbox::{Inbox, LeaderAnswer},
     local_shard::{IssuedToken, LEADER_SILENCE_MS, LocalShard, WakeReason},
+    node_memory::NodeMemory,
     opt_in::OptInAccess,
     schedule::Schedule,
     scoring::{Bid, OffTarget, ScoreQuery, TakeRefused, Taken},
@@ -69,6 +73,7 @@ use andante_campaign::{
     proto::Spec,
     quality::Qualities,
     score::Weights,
+    traffic::HOUR_MS,
 };
 
 /// A campaign's settings and weights, which the score path reads together.
@@ -118,7 +123,14 @@ impl Cell {
     /// Creates a dormant cell for a campaign in this node's book.
     pub fn new(shard: Arc<LocalShard>, campaign: &CampaignState, weights: Weights) -> Self {
         let settings = Arc::new(CellSettings::new(campaign));
-        let view = View { settings, weights, qualities: Qualities::of(&campaign.tracks, 0) };
+        let own = Qualities::of(&campaign.tracks, 0);
+        let played_ms = campaign.tracks.iter().map(|plays| u64::from(plays.hour) * HOUR_MS).max().unwrap_or(0);
+        let mut known = shard.memory.skips.lock();
+        known.observe(campaign.key, &Qualities::default(), &own, played_ms);
+        let now_ms = played_ms.max(campaign.updated_ms);
+        let qualities = known.inherit(campaign.key, own, &settings.tracks, &campaign.tracks, now_ms);
+        drop(known);
+        let view = View { settings, weights, qualities };
         let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
         cell.funds.follow_book(campaign);
         cell
@@ -243,10 +255,19 @@ impl Cell {
     }
 
     /// Replaces the qualities of the tracks.
-    pub(crate) fn publish_qualities(&self, qualities: Qualities) {
+    pub(crate) fn publish_qualities(&self, qualities: Qualities, now_ms: u64) {
         if self.view.load().qualities != qualities {
-            self.view.rcu(|view| View { qualities: qualities.clone(), ..View::clone(view) });
+            let before = self.view.rcu(|view| View { qualities: qualities.clone(), ..View::clone(view) });
+            self.shard.memory.skips.lock().observe(self.key, &before.qualities, &qualities, now_ms);
         }
+    }
+
+    /// Publishes the qualities that the campaign's `own` plays show, completed by what the node knows of its tracks.
+    pub(crate) fn publish_own_qualities(&self, own: Qualities, campaign: &CampaignState, now_ms: u64) {
+        let view = self.view.load_full();
+        let tracks = &view.settings.tracks;
+        let qualities = self.shard.memory.skips.lock().inherit(self.key, own, tracks, &campaign.tracks, now_ms);
+        self.publish_qualities(qualities, now_ms);
     }
 
     pub(crate) fn publish_status(&self, status: PacingStatus) {

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
-    controller::schedule::Moment,
+    controller::{AWAITS_LATE_PLAYS, schedule::Moment},
     explain::LostReason,
     goal::GoalKind,
     guardrails::Capped,
@@ -248,7 +248,16 @@ impl Cell {
 
     #[inline]
     pub(super) fn why_paced(&self, query: &ScoreQuery) -> DecisionReason {
-        if self.is_capped(query.now_ms) { DecisionReason::DailyCap } else { DecisionReason::Pacing }
+        self.why_capped(query).unwrap_or(DecisionReason::Pacing)
+    }
+
+    /// Why the actor requests no allowance although the ledger has free money.
+    #[inline]
+    fn why_capped(&self, query: &ScoreQuery) -> Option<DecisionReason> {
+        match self.capped_until_ms() {
+            AWAITS_LATE_PLAYS => Some(DecisionReason::BudgetReserved),
+            until_ms => (query.now_ms < until_ms).then_some(DecisionReason::DailyCap),
+        }
     }
 
     /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens.
@@ -281,10 +290,9 @@ impl Cell {
         }
         // The leader may have tokens again since its latest answer.
         self.needs_answer(query);
-        let reason = match (self.funds.is_nothing_free(), self.is_capped(query.now_ms)) {
-            (true, _) => DecisionReason::BudgetReserved,
-            (false, true) => DecisionReason::DailyCap,
-            (false, false) => DecisionReason::NoAllowance,
+        let reason = match self.funds.is_nothing_free() {
+            true => DecisionReason::BudgetReserved,
+            false => self.why_capped(query).unwrap_or(DecisionReason::NoAllowance),
         };
         Err((Some(LostReason::NoAllowance), reason))
     }

@@ -34,6 +34,7 @@ fn cell_of(targeting: Spec) -> Cell {
         probe_chance: 0.05,
         throttle: andante_campaign::score::Throttle::OPEN,
         floor_factor: 1.0,
+        spares: 0.0,
     };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();

@@ -20,6 +20,8 @@ pub struct Traffic {
     takes: AtomicU64,
     taken_micros: AtomicU64,
     floor_due_bits: AtomicU64,
+    spared: AtomicU64,
+    displaced: AtomicU64,
     /// The offers and slots that were won with the current throttle. A step does not reset this.
     wins: AtomicU64,
     lost: [AtomicU64; LostReason::COUNTED],
@@ -66,6 +68,19 @@ impl Traffic {
     /// Counts the placements that the floor promises an opt-in for one opportunity.
     pub(super) fn due(&self, placements: f64) {
         add_f64(&self.floor_due_bits, placements);
+    }
+
+    pub(super) fn count_spare(&self) {
+        self.spared.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_displaced(&self) {
+        self.displaced.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The tracks that the campaign's protection has spared since the previous step.
+    pub(super) fn spared(&self) -> u64 {
+        self.spared.load(Ordering::Relaxed)
     }
 
     /// Counts an offer that is sent to a caller.
@@ -145,6 +160,8 @@ impl Traffic {
             takes: take(&self.takes),
             taken_micros: take(&self.taken_micros),
             floor_due: f64::from_bits(take(&self.floor_due_bits)),
+            spared: take(&self.spared),
+            displaced: take(&self.displaced),
             lost: Losses::new(self.lost.each_ref().map(take)),
             ..StepInput::default()
         }

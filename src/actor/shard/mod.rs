@@ -19,7 +19,7 @@ use std::{
     },
 };
 
-use andante_cluster::ShardId;
+use andante_cluster::{ShardId, env::Opaque};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
@@ -34,7 +34,7 @@ pub use self::{
     spacing::Spacing,
 };
 use crate::{
-    cell::{Cell, CellSettings, HolderState, LocalShard},
+    cell::{Cell, CellSettings, HolderState, LocalShard, NodeMemory},
     weeks::MarketWeeks,
 };
 use andante_campaign::{
@@ -68,6 +68,7 @@ pub struct ShardTable {
     tick_ms: u64,
     weeks: Arc<MarketWeeks>,
     usual_skips: Arc<Mutex<UsualSkips>>,
+    memory: Arc<NodeMemory>,
     observer: Arc<dyn CellObserver>,
     books: Option<Arc<dyn BookObserver>>,
 }
@@ -80,13 +81,23 @@ impl ShardTable {
         observer: Arc<dyn CellObserver>,
         books: Option<Arc<dyn BookObserver>>,
     ) -> Self {
-        Self { shards: Mutex::default(), tick_ms, weeks, usual_skips: Arc::default(), observer, books }
+        Self {
+            shards: Mutex::default(),
+            tick_ms,
+            weeks,
+            usual_skips: Arc::default(),
+            memory: Arc::default(),
+            observer,
+            books,
+        }
     }
 
     /// The shard of this id; created empty on first use.
     pub fn get(&self, id: ShardId) -> Arc<Shard> {
-        let new =
-            || Shard::of_node(id, self.tick_ms, self.weeks.clone(), self.usual_skips.clone(), self.observer.clone());
+        let new = || {
+            let local = LocalShard::of_node(id, self.tick_ms, self.memory.clone());
+            Shard::of_node(local, self.weeks.clone(), self.usual_skips.clone(), self.observer.clone())
+        };
         self.shards.lock().entry(id).or_insert_with(new).clone()
     }
 
@@ -100,7 +111,7 @@ impl ShardTable {
 pub struct Shard {
     /// Its id.
     pub id: ShardId,
-    book: RwLock<Book>,
+    book: Opaque<RwLock<Book>>,
     cells: papaya::HashMap<u64, Arc<Cell>, KeyState>,
     /// The state that its cells share.
     pub local: Arc<LocalShard>,
@@ -144,21 +155,20 @@ pub struct Shard {
 impl Shard {
     /// An empty shard, whose campaigns expect typical weeks.
     pub fn new(id: ShardId, tick_ms: u64, observer: Arc<dyn CellObserver>) -> Arc<Self> {
-        Self::of_node(id, tick_ms, Arc::default(), Arc::default(), observer)
+        Self::of_node(LocalShard::new(id, tick_ms), Arc::default(), Arc::default(), observer)
     }
 
     /// An empty shard that shares `weeks` and `usual_skips` with the other shards of its node.
     fn of_node(
-        id: ShardId,
-        tick_ms: u64,
+        local: Arc<LocalShard>,
         weeks: Arc<MarketWeeks>,
         usual_skips: Arc<Mutex<UsualSkips>>,
         observer: Arc<dyn CellObserver>,
     ) -> Arc<Self> {
-        let local = LocalShard::new(id, tick_ms);
+        let id = local.id;
         Arc::new(Self {
             id,
-            book: RwLock::default(),
+            book: Opaque::default(),
             cells: papaya::HashMap::default(),
             local,
             due_dirty: AtomicBool::new(true),

@@ -1699,6 +1699,10 @@ pub struct ReportFigures {
     /// The number of late plays that could not bill, because no money was free.
     #[prost(uint64, tag = "15")]
     pub unfunded: u64,
+    /// How often a paid campaign's offer or slot has displaced an opted-in track from a slate. The count lags by up to a
+    /// quarter of an hour. It is 0 by track, artist, surface, market and arm.
+    #[prost(uint64, tag = "16")]
+    pub displaced: u64,
 }
 /// The request of BookAdjustment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5772,8 +5776,8 @@ pub struct SurfaceCost {
     /// The number of recent slates. A slate's weight falls to about a third within five minutes.
     #[prost(double, tag = "2")]
     pub slates: f64,
-    /// The share of a slate's summed relevance that promotion gives up, averaged over these slates. Every paid offer counts
-    /// as played.
+    /// The share of a slate's summed relevance that promotion gives up, averaged over these slates. Every offer counts as
+    /// played, unless the ranker reports its `OfferUsage`.
     #[prost(double, tag = "3")]
     pub cost: f64,
     /// The surface's limit on that cost, or 0 if it has none.
@@ -5788,6 +5792,18 @@ pub struct SurfaceCost {
     /// The common boost of opt-ins, averaged over the nodes. It is 0 if no opt-in has bid lately.
     #[prost(double, tag = "7")]
     pub opt_in_ceiling: f64,
+    /// The share of these slates' unprotected tracks that promotion has displaced.
+    #[prost(double, tag = "8")]
+    pub displaced_share: f64,
+    /// The share of the surface's recent requests that do not say where their slate ends. Their cost is not measured.
+    #[prost(double, tag = "9")]
+    pub unmeasured_share: f64,
+    /// If the requests name several ranking models, the listener cost of each. The limits apply to each model by itself.
+    #[prost(btree_map = "string, double", tag = "10")]
+    pub model_costs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        f64,
+    >,
 }
 /// One schedule of backups, as its scheduler last reported it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -6099,6 +6115,10 @@ pub struct ClusterSettings {
     /// a zone without a node that can hold shards. If the list is empty, all nodes lead.
     #[prost(string, repeated, tag = "14")]
     pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The largest share of the slates' unprotected tracks that promotion may displace on a surface with a limit on listener
+    /// cost, above 0 and at most 1. In an update, not set means 0.25.
+    #[prost(double, optional, tag = "15")]
+    pub displaced_share_limit: ::core::option::Option<f64>,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8443,6 +8463,31 @@ pub struct ScoreRequest {
     /// Up to 500 tracks that this listener has skipped. They are not promoted. Ids that are not candidates are ignored.
     #[prost(string, repeated, tag = "20")]
     pub skipped_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What became of the offers in earlier responses for this surface and model. Send it if rules of your own reject offers
+    /// or displace other tracks than the least relevant ones. Without it, the listener cost counts every offer as played.
+    #[prost(message, optional, tag = "21")]
+    pub earlier_usage: ::core::option::Option<OfferUsage>,
+}
+/// Sums over some responses with offers, and over the slates that were built from them. Report each response once.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OfferUsage {
+    /// The offers without `protects`.
+    #[prost(uint32, tag = "1")]
+    pub offers: u32,
+    /// The sum of the responses' `listener_cost`.
+    #[prost(double, tag = "2")]
+    pub offered_cost: f64,
+    /// The promoted tracks in the slates.
+    #[prost(uint32, tag = "3")]
+    pub used: u32,
+    /// The sum of the shares of their relevance that the slates gave up. Each share is at most 1.
+    #[prost(double, tag = "4")]
+    pub used_cost: f64,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -8485,7 +8530,7 @@ pub struct ScoreResponse {
     /// request's candidates. A candidate that no campaign contains has no entry.
     #[prost(message, repeated, tag = "6")]
     pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
-    /// With `slots` and `slate_length` but no `cutoff`, the ids of the tracks to play, best first. It includes all
+    /// With `slots` and `slate_length` but no `cutoff`, the ids of the tracks to play, in order. It includes all
     /// placements.
     #[prost(string, repeated, tag = "7")]
     pub slate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -8493,6 +8538,10 @@ pub struct ScoreResponse {
     /// Ask about fewer candidates to see the others.
     #[prost(uint32, tag = "8")]
     pub decisions_omitted: u32,
+    /// With `slate_length` or `cutoff`, the share of the slate's summed relevance that is lost if all offers or placements
+    /// replace the least relevant unprotected tracks.
+    #[prost(double, tag = "9")]
+    pub listener_cost: f64,
 }
 /// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8793,6 +8842,8 @@ pub enum DecisionReason {
     NoSlateLength = 25,
     /// The campaign carries an opt-in, and the surface has no limit on listener cost.
     NoCostLimit = 26,
+    /// An opt-in of the campaign's owner moves the candidate into the slate, so the campaign need not pay for it.
+    OwnOptIn = 27,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8828,6 +8879,7 @@ impl DecisionReason {
             Self::BoostCap => "DECISION_REASON_BOOST_CAP",
             Self::NoSlateLength => "DECISION_REASON_NO_SLATE_LENGTH",
             Self::NoCostLimit => "DECISION_REASON_NO_COST_LIMIT",
+            Self::OwnOptIn => "DECISION_REASON_OWN_OPT_IN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8860,6 +8912,7 @@ impl DecisionReason {
             "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
             "DECISION_REASON_NO_SLATE_LENGTH" => Some(Self::NoSlateLength),
             "DECISION_REASON_NO_COST_LIMIT" => Some(Self::NoCostLimit),
+            "DECISION_REASON_OWN_OPT_IN" => Some(Self::OwnOptIn),
             _ => None,
         }
     }

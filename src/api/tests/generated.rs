@@ -254,6 +254,7 @@ const PRINTED: &[&str] = &[
 const READ: &[(&str, &str)] = &[
     ("CampaignSpec", "derive(serde::Serialize, serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("Candidate", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
+    ("OfferUsage", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("OutcomeEvent", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
     ("ScoreRequest", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
 ];

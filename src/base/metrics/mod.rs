@@ -150,6 +150,10 @@ metrics! {
         "Slates behind that mean, by surface. Use them to weight the nodes";
     surface_limit: ShareBy<String> = "surface_cost_limit", "ratio",
         "Limit on the listener cost, by surface. It is 0 without a limit";
+    displaced_share: ShareBy<String> = "displaced_share", "ratio",
+        "Share of the slates' unprotected tracks that promotion displaces, by surface";
+    unmeasured_share: ShareBy<String> = "unmeasured_requests", "ratio",
+        "Share of the recent requests that do not say where their slate ends, by surface";
     boost_ceiling: ShareBy<String> = "boost_ceiling", "ratio",
         "Highest boost at the usual price, by surface. It is 0 unless the limit lowers boosts";
     opt_in_cost: ShareBy<String> = "opt_in_listener_cost", "ratio",
@@ -448,12 +452,18 @@ impl Metrics {
             &self.boost_ceiling,
             &self.opt_in_cost,
             &self.opt_in_ceiling,
+            &self.displaced_share,
+            &self.unmeasured_share,
         ];
         for name in shown.drain(..).filter(|old| costs.binary_search_by(|new| new.surface.cmp(old)).is_err()) {
             gauges.iter().for_each(|gauges| _ = gauges.remove(&[("surface", name.clone())]));
         }
-        for SurfaceCost { surface, slates, cost, limit, ceiling, opt_in_cost, opt_in_ceiling } in costs {
-            for (gauges, value) in gauges.iter().zip([cost, slates, limit, ceiling, opt_in_cost, opt_in_ceiling]) {
+        for part in costs {
+            let SurfaceCost { surface, slates, cost, limit, ceiling, opt_in_cost, opt_in_ceiling, .. } = part;
+            let unmeasured_share = part.unmeasured / (part.unmeasured + slates).max(f64::MIN_POSITIVE);
+            let values =
+                [cost, slates, limit, ceiling, opt_in_cost, opt_in_ceiling, &part.displaced_share, &unmeasured_share];
+            for (gauges, value) in gauges.iter().zip(values) {
                 gauges.get_or_create(&[("surface", surface.clone())]).set(*value);
             }
             shown.push(surface.clone());

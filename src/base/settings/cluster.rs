@@ -18,12 +18,13 @@ use self::setting::{Field, Restored, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
-    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, GUARDRAILS},
+    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DISPLACED_SHARE, GUARDRAILS},
     records,
 };
 use andante_api::v1;
 pub use andante_campaign::limits::SKEW_MARGIN_MAX_MS;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
+use andante_campaign::listener_cost::{DISPLACED_SHARE_DEFAULT, Limits};
 use andante_cluster::host::Balancing;
 
 /// Shortest skew margin: with less, ordinary clock corrections would make a clock untrusted.
@@ -91,6 +92,11 @@ cluster_settings! {
     surface_cost_limits: BySurface = BySurface::new(),
         number: 10, kind: Kind::BySurface, level: ALLOCATION, restored: BackupIfSet;
 
+    /// The largest share of the slates' unprotected tracks that promotion may displace, on each surface that has a limit
+    /// on listener cost.
+    displaced_share_limit: f64 = DISPLACED_SHARE_DEFAULT,
+        number: 15, kind: Kind::Share, level: DISPLACED_SHARE, restored: BackupIfSet;
+
     /// The most promoted tracks that one listener gets from all campaigns, in the period for which the ranker counts
     /// them. 0 means no limit.
     listener_cap: u64 = 0,
@@ -134,6 +140,12 @@ impl ClusterSettings {
             .get(surface)
             .copied()
             .or((self.listener_cost_limit > 0.0).then_some(self.listener_cost_limit))
+    }
+
+    /// What promotion may take on a surface of a cluster with this feature level, if that is limited.
+    pub fn limits(&self, surface: &str, level: u32) -> Option<Limits> {
+        let displaced_share = if level >= DISPLACED_SHARE { self.displaced_share_limit } else { 1.0 };
+        self.cost_limit(surface).map(|cost| Limits { cost, displaced_share })
     }
 
     /// Every field that is out of its limits.

@@ -72,6 +72,8 @@ pub(super) enum Note {
 impl Note {
     const COUNT: usize = Self::ALL.len();
     pub(super) const ALL: [Self; 5] = [Self::Impression, Self::Stream, Self::ShortStream, Self::Skip, Self::Save];
+    /// The kinds that a tail records.
+    pub(super) const REMEMBERED: [Self; 4] = [Self::Stream, Self::ShortStream, Self::Skip, Self::Save];
 
     /// The campaign's count of such outcomes.
     pub(super) fn counter(self, counters: &mut Counters) -> &mut u64 {
@@ -104,6 +106,15 @@ pub(super) struct Marks {
 }
 
 impl Marks {
+    pub(super) fn new(state: TokenState, notes: impl Iterator<Item = Note>) -> Self {
+        Self { state, notes: notes.fold(0, |bits, note| bits | 1 << note as u8) }
+    }
+
+    /// Whether the play was reported as skipped or short.
+    pub(super) fn is_skipped(self) -> bool {
+        self.has(Note::Skip) || self.has(Note::ShortStream)
+    }
+
     /// Whether this kind of outcome was recorded.
     pub(super) fn has(self, note: Note) -> bool {
         self.notes & 1 << note as u8 != 0
@@ -271,7 +282,7 @@ impl Allowance {
     }
 
     /// Its terms and the fates of its tokens, for the rest of its late window. `min_stream_ms` is the campaign's.
-    pub(super) fn remembered(&self, min_stream_ms: u64) -> Remembered {
+    pub(super) fn remembered(&self, min_stream_ms: u64, keeps_notes: bool) -> Remembered {
         let Day { number: day, ends_ms } = self.first_day();
         let mut remembered = Remembered {
             number: self.number,
@@ -283,7 +294,11 @@ impl Allowance {
             until_s: (self.promised_until_ms() + self.late_window_ms).div_ceil(1_000),
             states: vec![0; self.n.div_ceil(4) as usize],
             measured_streams: self.measured_streams.clone(),
+            notes: Default::default(),
         };
+        if keeps_notes {
+            remembered.notes = Note::REMEMBERED.map(|note| self.notes[note as usize].clone());
+        }
         (0..self.n).for_each(|sequence| remembered.set_fate(sequence, self.fate(sequence)));
         remembered
     }

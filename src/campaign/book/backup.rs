@@ -135,6 +135,7 @@ impl CampaignState {
             counters.held_out,
             counters.held_out_streams,
             counters.unfunded,
+            counters.displaced,
         ];
         if outcomes.into_iter().chain(counts).any(|count| count >= COUNT_MAX) {
             return Err("one of its counts is too high".into());

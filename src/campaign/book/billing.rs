@@ -37,6 +37,8 @@ struct Rules<'a> {
     archives: bool,
     /// Whether histories count tracks and listeners by month and by week.
     by_period: bool,
+    /// Whether late plays count for their tracks, and a tail records the outcomes that do not bill.
+    follows_late_reports: bool,
     /// The names of the surfaces by number.
     surfaces: &'a BTreeMap<u32, String>,
     /// The command, if it is a reversal.
@@ -94,6 +96,7 @@ impl Book {
             recording: Recording { overflows, pages_plays },
             archives,
             by_period: by_period && archives,
+            follows_late_reports: self.silences.is_some(),
             surfaces,
             reversal,
         }

@@ -80,6 +80,8 @@ impl Book {
         let closing = Due::closing(key, &allowance);
         let (expired, price_micros) = (allowance.outstanding(), allowance.price_micros);
         let late_micros = (allowance.late_window_ms > 0).then(|| allowance.outstanding_micros());
+        let silent = if allowance.late_window_ms > 0 { expired - allowance.skipped() } else { 0 };
+        let issued_ms = allowance.granted_ms.midpoint(allowance.issue_until_ms.min(closed_ms));
         state.counters.expired += u64::from(expired);
         Arc::make_mut(&mut allowance).closed_ms = closed_ms;
         let forgetting = Due::forgetting(key, &allowance);
@@ -87,6 +89,10 @@ impl Book {
         self.change_ledger(at, |ledger| ledger.give_back(expired, price_micros));
         if let Some(micros) = late_micros {
             self.change_cut_reserves(at, number, micros.cast_signed());
+        }
+        if let Some(silences) = self.silences.as_mut().filter(|_| silent > 0) {
+            silences.begin(silent, issued_ms, closed_ms);
+            self.changes.meta = true;
         }
         assert!(self.closings.remove(&closing), "open allowances are due to close");
         self.closed_expiries.insert(forgetting);
@@ -113,7 +119,8 @@ impl Book {
         let allowance = state.closed.remove(&due.number).expect("only closed allowances are forgotten");
         let (incarnation, min_stream_ms) = (state.incarnation, state.spec.min_stream_ms);
         if allowance.late_window_ms > 0 && allowance.n > 0 {
-            self.tails.add((due.campaign, incarnation), allowance.remembered(min_stream_ms), &mut self.archive);
+            let remembered = allowance.remembered(min_stream_ms, self.silences.is_some());
+            self.tails.add((due.campaign, incarnation), remembered, &mut self.archive);
         }
         self.changes.remove_allowance(due.campaign, incarnation, due.number);
         self.queue_for_packing(at);

@@ -15,13 +15,13 @@ use crate::{
     proto::{LateCounts, Spec},
 };
 
-const PERIOD_MS: u64 = 6 * 3_600_000;
+pub(crate) const PERIOD_MS: u64 = 6 * 3_600_000;
 /// The periods of the longest window and hold time.
-const PERIODS: usize = 142;
+pub(crate) const PERIODS: usize = 142;
 /// Counts lose this fraction in each period, so they halve in three weeks.
 const FADE: u64 = 128;
 /// The weight of a new play.
-const PLAY: u64 = 1_000;
+pub(crate) const PLAY: u64 = 1_000;
 /// Each rate begins as if this many plays had been punctual, so that a few early plays do not decide it.
 const PRIOR_PLAYS: u64 = 20;
 /// The reserve exceeds the expected late plays by this many standard deviations. A larger margin leaves fewer plays
@@ -42,30 +42,10 @@ pub struct LateReserve {
 impl LateCounts {
     /// Counts a billable play of a token with a late window.
     pub(crate) fn observe(&mut self, issued_ms: u64, now_ms: u64, is_late: bool) {
-        self.advance(now_ms / PERIOD_MS);
-        let age = (self.period.saturating_sub(issued_ms / PERIOD_MS) as usize).min(PERIODS - 1);
-        // The play weighs as much as the other plays of its period do by now.
-        let weight = (0..age).fold(PLAY, |weight, _| faded(weight));
+        advance(&mut self.period, now_ms, &mut self.on_time, &mut [&mut self.late]);
+        let (age, weight) = age_and_weight(self.period, issued_ms);
         let count = if is_late { &mut self.late[age] } else { &mut self.on_time[age] };
         *count = count.saturating_add(weight);
-    }
-
-    fn advance(&mut self, period: u64) {
-        if period == self.period && self.on_time.len() == PERIODS && self.late.len() == PERIODS {
-            return;
-        }
-        self.on_time.resize(PERIODS, 0);
-        self.late.resize(PERIODS, 0);
-        for _ in 0..period.saturating_sub(self.period).min(PERIODS as u64) {
-            let oldest = self.on_time.pop().unwrap_or(0);
-            self.on_time.insert(0, 0);
-            self.on_time[PERIODS - 1] = self.on_time[PERIODS - 1].saturating_add(oldest);
-            self.on_time.iter_mut().chain(&mut self.late).for_each(|count| *count = faded(*count));
-        }
-        // Leaders' clocks differ a little. Only a clock that was far ahead moves the period back.
-        if period + 1 != self.period {
-            self.period = period;
-        }
     }
 
     /// The reserve of a campaign with these settings that spends nothing before `from_ms`. A start that lies further
@@ -98,6 +78,30 @@ impl LateCounts {
         let plays = (micros / spec.price_micros) as f64;
         let expected = plays * after_the_end / (1.0 + all_late);
         (expected + MARGIN * expected.sqrt()).min(RESERVE_SHARE_MAX * plays) as u64 * spec.price_micros
+    }
+}
+
+/// The periods since a token was issued, and the weight that the other tokens of its period have by now.
+pub(super) fn age_and_weight(period: u64, issued_ms: u64) -> (usize, u64) {
+    let age = (period.saturating_sub(issued_ms / PERIOD_MS) as usize).min(PERIODS - 1);
+    (age, (0..age).fold(PLAY, |weight, _| faded(weight)))
+}
+
+/// Moves on to the period of `now_ms`. The counts `by_age` grow older, and all counts fade.
+pub(super) fn advance(current: &mut u64, now_ms: u64, by_age: &mut Vec<u64>, by_delay: &mut [&mut Vec<u64>]) {
+    let period = now_ms / PERIOD_MS;
+    by_age.resize(PERIODS, 0);
+    by_delay.iter_mut().for_each(|counts| counts.resize(PERIODS, 0));
+    for _ in 0..period.saturating_sub(*current).min(PERIODS as u64) {
+        let oldest = by_age.pop().unwrap_or(0);
+        by_age.insert(0, 0);
+        by_age[PERIODS - 1] = by_age[PERIODS - 1].saturating_add(oldest);
+        let delayed = by_delay.iter_mut().flat_map(|counts| counts.iter_mut());
+        by_age.iter_mut().chain(delayed).for_each(|count| *count = faded(*count));
+    }
+    // Leaders' clocks differ a little. Only a clock that was far ahead moves the period back.
+    if period + 1 != *current {
+        *current = period;
     }
 }
 

@@ -85,7 +85,7 @@ mod hold_back;
 mod journal;
 pub mod key_hash;
 pub(crate) mod keys;
-mod late;
+pub(crate) mod late;
 pub mod ledger;
 pub(crate) mod limits;
 mod periods;
@@ -98,6 +98,7 @@ pub mod request;
 mod restore;
 mod rights;
 pub(crate) mod safe;
+mod silences;
 mod stored;
 mod tails;
 mod tick;
@@ -154,6 +155,8 @@ pub struct Book {
     feed: feed::Feed,
     /// How many plays come late.
     late: LateCounts,
+    /// It is present if the shard follows late reports.
+    silences: Option<crate::proto::Silences>,
     register: register::Register,
 
     // ---- derived from it
@@ -220,6 +223,7 @@ impl Book {
             archive: archive::Archive::default(),
             feed: feed::Feed::default(),
             late: LateCounts::default(),
+            silences: None,
             register: register::Register::default(),
             barred: BTreeSet::new(),
             tails: tails::Tails::default(),

@@ -352,6 +352,7 @@ impl Book {
             restoration: self.restoration.clone(),
             feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),
             late: Some(&self.late).filter(|late| late.period > 0 || !late.late.is_empty()).cloned(),
+            silences: self.silences.clone(),
         }
     }
 }

@@ -134,6 +134,7 @@ impl Reader {
         book.fence = meta.fence;
         book.opt_in_fences = meta.opt_in_fences;
         book.keeps_labels = meta.keeps_labels;
+        book.silences = meta.silences;
         book.register = Register::load(meta.rights_stamp, &book.archive)?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);

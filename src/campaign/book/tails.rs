@@ -11,6 +11,7 @@ use prost::Message as _;
 
 use crate::{
     book::{
+        allowance::Note,
         archive::{Archive, CHECKED, CampaignId, Key},
         limits::CLOSINGS_PER_COMMAND_MAX,
         tails::remembered::{Fate, Remembered},
@@ -43,6 +44,11 @@ impl Found {
         self.write(archive);
     }
 
+    pub(super) fn note(&mut self, note: Note, sequence: u32, archive: &mut Archive) {
+        assert!(self.allowances[self.position].note(note, sequence), "a kind is noted once");
+        self.write(archive);
+    }
+
     /// Counts a token's stream for lift. Returns false if it has been counted before.
     pub(super) fn measure_stream(&mut self, sequence: u32, archive: &mut Archive) -> bool {
         let is_new = self.allowances[self.position].measured_streams.set(sequence);
@@ -67,6 +73,11 @@ pub(super) fn find(id: CampaignId, number: u32, archive: &Archive) -> Option<Fou
 /// All allowances of a campaign's tail. Each record is decoded when the iterator reaches it.
 pub(super) fn all(id: CampaignId, archive: &Archive) -> impl Iterator<Item = Remembered> {
     archive.range(keys_of(id)).flat_map(|(_, bytes)| decode(bytes).expect(CHECKED))
+}
+
+/// The same in the opposite order.
+pub(super) fn latest_first(id: CampaignId, archive: &Archive) -> impl Iterator<Item = Remembered> {
+    archive.range(keys_of(id)).rev().flat_map(|(_, bytes)| decode(bytes).expect(CHECKED).into_iter().rev())
 }
 
 /// The lowest allowance number in a campaign's tail, or `u32::MAX` if it is empty.

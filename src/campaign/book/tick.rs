@@ -8,6 +8,8 @@ use crate::{
         Book, Due, Effect,
         allowance::{Allowance, Terms, Times},
         apply::refused,
+        day::HOUR_MS,
+        history::{Tally, recent::Entry},
         limits::*,
         records::Part,
         tails,
@@ -15,15 +17,22 @@ use crate::{
     proto::{self, Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
 };
 
+/// One checkpoint adds at most this many displaced tracks, so that no command can overflow the count.
+const DISPLACED_AT_ONCE_MAX: u64 = 1 << 30;
+
 impl Book {
     pub(super) fn tick(&mut self, tick: &Tick) -> Reply {
+        if tick.follows_late_reports && self.silences.is_none() {
+            self.silences = Some(proto::Silences::default());
+            self.changes.meta = true;
+        }
         for shrink in &tick.shrinks {
             self.shrink(shrink);
         }
         let now_ms = self.time(tick.now_ms);
         let grants = tick.grants.iter().map(|grant| self.grant(grant, now_ms, tick)).collect();
         for checkpoint in &tick.checkpoints {
-            self.checkpoint(checkpoint);
+            self.checkpoint(checkpoint, now_ms);
         }
         Reply { grants, ..Reply::default() }
     }
@@ -149,14 +158,40 @@ impl Book {
         }
     }
 
-    fn checkpoint(&mut self, checkpoint: &Checkpoint) {
+    fn checkpoint(&mut self, checkpoint: &Checkpoint, now_ms: u64) {
         let Some(at) = self.position(checkpoint.campaign, checkpoint.incarnation) else { return };
+        if checkpoint.displaced > 0 {
+            self.count_displaced(at, checkpoint.displaced, now_ms);
+        }
         let Some(control) = &checkpoint.control else { return };
         if !control.mu.is_finite() || control.estimates.len() > ESTIMATES_BYTES_MAX {
             return;
         }
         self.state_mut(at).control = Some(Arc::new(control.clone()));
         self.mark(at, Part::Control);
+    }
+
+    /// Raises a carrier's count of displaced tracks to this total. The rise counts for the current hour and day.
+    fn count_displaced(&mut self, at: u32, total: u64, now_ms: u64) {
+        let state = self.state(at);
+        let added = total.saturating_sub(state.counters.displaced).min(DISPLACED_AT_ONCE_MAX);
+        if added == 0 || state.spec.opt_in.is_none() {
+            return;
+        }
+        self.state_mut(at).counters.displaced += added;
+        self.mark(at, Part::Ledger);
+        let entry = Entry {
+            hour: (now_ms / HOUR_MS) as u32,
+            day: Day::in_utc(now_ms).number,
+            track: 0,
+            surface: "",
+            market: 0,
+            arm: 0,
+            tally: Tally { displaced: added.cast_signed(), ..Tally::default() },
+            late_in_hour: None,
+            by_period: true,
+        };
+        self.record_outcome(at, None, &entry, Some(now_ms));
     }
 
     /// The position of this incarnation of a campaign.

@@ -6,7 +6,7 @@ use crate::{
     day::Today,
     goal::Goal,
     limits::{CLOSED_ALLOWANCES_MAX, OPEN_ALLOWANCES_MAX},
-    pacing::{DaySpend, Holds, Pacer, StepInput},
+    pacing::{DaySpend, Holds, LatePlays, Pacer, StepInput},
     proto::{Grant, Holder},
 };
 
@@ -28,6 +28,7 @@ pub(super) fn money(
     campaign: &CampaignState,
     today: Option<Today>,
     currents: impl Iterator<Item = Current> + Clone,
+    late: LatePlays,
     traffic: StepInput,
 ) -> StepInput {
     let day =
@@ -35,10 +36,42 @@ pub(super) fn money(
             starts_ms,
             ends_ms: day.ends_ms,
             settled_micros,
-            holds: holds(campaign, currents.clone(), Some(day.number)),
+            holds: Holds { late_micros: late.today_micros, ..holds(campaign, currents.clone(), Some(day.number)) },
         });
     let (settled_micros, open_micros) = (campaign.ledger.settled_micros(), campaign.ledger.open_micros());
-    StepInput { settled_micros, open_micros, holds: holds(campaign, currents, None), day, ..traffic }
+    let holds = Holds { late_micros: late.micros, ..holds(campaign, currents, None) };
+    StepInput { settled_micros, open_micros, holds, day, ..traffic }
+}
+
+/// The money that grants may reserve.
+#[derive(Clone, Copy)]
+pub(super) struct Grantable {
+    /// What the budget leaves beside the expected late plays, and what the daily cap leaves.
+    pub(super) budget_micros: u64,
+    pub(super) day_micros: u64,
+}
+
+impl Grantable {
+    /// The book would grant the money of silent tokens again. This keeps it, whatever billable share the pacer believes.
+    pub(super) fn new(pacer: &Pacer, campaign: &CampaignState, today: Option<Today>) -> Self {
+        let (late_micros, late_today_micros) = pacer.late_micros();
+        // Without this tolerance, a small budget or cap would mostly end one play short.
+        let kept = |micros: u64| micros.saturating_sub(campaign.spec.price_micros / 4);
+        let budget_micros = campaign.ledger.free_micros().saturating_sub(kept(late_micros));
+        let day_micros = today.map_or(u64::MAX, |Today { day, settled_micros, .. }| {
+            let used_micros = settled_micros + campaign.open_micros_on(day.number) + kept(late_today_micros);
+            let left_micros = match campaign.spec.daily_cap_micros {
+                0 => u64::MAX,
+                cap_micros => cap_micros.saturating_sub(used_micros),
+            };
+            left_micros.min(campaign.free_micros_on(day.number, settled_micros))
+        });
+        Self { budget_micros: budget_micros.min(campaign.free_micros()), day_micros }
+    }
+
+    pub(super) fn micros(self) -> u64 {
+        self.budget_micros.min(self.day_micros)
+    }
 }
 
 /// Sums the money of the tokens that were issued from open allowances. `currents` are the allowances that are still
@@ -77,7 +110,7 @@ pub(super) fn grant(
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
     let tokens =
         if spec.goal() == Goal::OptIn { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };
-    let n = grant_size(campaign.grantable_micros(today), spec.price_micros, tokens);
+    let n = grant_size(Grantable::new(pacer, campaign, today).micros(), spec.price_micros, tokens);
     (n > 0).then(|| Grant {
         campaign: campaign.key,
         incarnation: campaign.incarnation,

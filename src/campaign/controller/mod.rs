@@ -7,6 +7,7 @@
 //! |---|---|
 //! | Which candidates does the campaign bid for? | the [`Pacer`] |
 //! | How far does an opt-in raise its boost, and how many takes does it expect? | [`crate::opt_in`] |
+//! | How often may its tracks be spared? | [`crate::protection`] |
 //! | When does the leader request an allowance? When is the actor idle? When is a checkpoint due? | this file |
 //! | How large is the leader's allowance, and how long does it last? | [`grants`] |
 //! | Which other nodes get allowances, and how large are they? | [`sharing`] |
@@ -28,19 +29,22 @@ use crate::{
     book::CampaignState,
     day::{DAY_MS, Today},
     explain::{Diagnosis, Hindrances, LostReason},
-    pacing::{Pacer, Settings, StepInput},
+    pacing::{LatePlays, Pacer, Settings, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder},
     quality::{self, Qualities},
     score::{Throttle, Weights},
     traffic::{HOUR_MS, Shape},
 };
-use grants::{Current, grant, money};
+use grants::{Current, Grantable, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Report, Sharing};
 
 /// A campaign may get an allowance this long before its flight, so that its first request finds tokens. The time is
 /// long enough for a full shard whose flights all begin at once.
 pub const GRANT_AHEAD_MS: u64 = 60_000;
+
+/// The value of [`Decision::capped_until_ms`] while expected late plays take the rest of the budget.
+pub const AWAITS_LATE_PLAYS: u64 = u64::MAX;
 
 /// Shortest time between two checkpoints of the pacing state.
 const CHECKPOINT_EVERY_MS: u64 = 30_000;
@@ -108,6 +112,8 @@ pub struct Observation {
     pub reports: Vec<Report>,
     /// When the cell's [`PacingStatus`] was last updated, in UTC milliseconds.
     pub status_at_ms: u64,
+    /// What the campaign's silent tokens are expected to bill.
+    pub late: LatePlays,
 }
 
 /// The result of a step.
@@ -123,7 +129,8 @@ pub struct Decision {
     pub seal: bool,
     /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
     pub grants: Vec<Grant>,
-    /// If the daily cap leaves nothing for another grant, this is when the next day begins. Otherwise it is 0.
+    /// If the daily cap leaves nothing for another grant, this is when the next day begins. It can also be
+    /// [`AWAITS_LATE_PLAYS`], and is 0 otherwise.
     pub capped_until_ms: u64,
     /// The pacing state to store in the book.
     pub checkpoint: Option<Checkpoint>,
@@ -204,6 +211,8 @@ pub struct Controller {
     last_checkpoint_ms: u64,
     /// Opportunities since the last checkpoint, and the lost candidates of steps that had none.
     unsaved: u64,
+    /// How often paid campaigns have displaced the tracks of this opt-in.
+    displaced: u64,
 }
 
 impl Controller {
@@ -233,6 +242,7 @@ impl Controller {
                 None => (time.now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS),
             },
             unsaved: 0,
+            displaced: campaign.counters.displaced,
         }
     }
 
@@ -246,7 +256,7 @@ impl Controller {
         let now_ms = time.now_ms;
         let traffic = self.learn_traffic(time, campaign, seen);
         let qualities = self.learn_qualities(now_ms, campaign);
-        let weights = self.pace(time, campaign, seen.allowance, traffic);
+        let weights = self.pace(time, campaign, seen, traffic);
         let has_traffic = saved_candidates(&traffic) > 0;
         let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
@@ -254,9 +264,6 @@ impl Controller {
             self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
-        let is_used_up = |today: &Today| {
-            campaign.free_micros_on(today.day.number, today.settled_micros) < campaign.spec.price_micros
-        };
         let grants = self.plan_grants(time, campaign, need);
         let (quiet_ms, token_throttle) = (self.quiet_ms(now_ms, campaign), self.pacer.token_throttle());
         Decision {
@@ -265,7 +272,7 @@ impl Controller {
             guidance: Guidance { quiet_ms, refused: self.sharing.refused(), token_throttle },
             seal: seen.allowance.is_some() && usable.is_none(),
             grants,
-            capped_until_ms: time.today.filter(is_used_up).map_or(0, |today| today.day.ends_ms),
+            capped_until_ms: self.capped_until_ms(time, campaign),
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
             wake_ms: usable.map_or(idle_at_ms, |allowance| wake_ms(campaign, time.today, allowance.issue_until_ms + 1)),
             idle: now_ms >= idle_at_ms && usable.is_none(),
@@ -284,12 +291,24 @@ impl Controller {
         (self.unsaved > 0).then(|| self.checkpoint(now_ms))
     }
 
+    /// Tells the cells when no grant can come although the ledger has free money.
+    fn capped_until_ms(&self, time: StepTime, campaign: &CampaignState) -> u64 {
+        let price_micros = campaign.spec.price_micros;
+        let grantable = Grantable::new(&self.pacer, campaign, time.today);
+        match time.today {
+            Some(today) if grantable.day_micros < price_micros => today.day.ends_ms,
+            _ if grantable.budget_micros < price_micros && campaign.free_micros() >= price_micros => AWAITS_LATE_PLAYS,
+            _ => 0,
+        }
+    }
+
     /// Adds up the traffic of all nodes, and updates each node's share of it.
     fn learn_traffic(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> StepInput {
         let now_ms = time.now_ms;
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
         self.unsaved += saved_candidates(&traffic);
+        self.displaced = self.displaced.saturating_add(traffic.displaced).max(campaign.counters.displaced);
         if traffic.opportunities > 0 {
             self.last_traffic_ms = now_ms;
         }
@@ -301,7 +320,7 @@ impl Controller {
             }
         }
         self.is_first_step = false;
-        if campaign.grantable_micros(time.today) < campaign.spec.price_micros {
+        if Grantable::new(&self.pacer, campaign, time.today).micros() < campaign.spec.price_micros {
             // A cell only knows that it had no token. The ledger shows why.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
         }
@@ -319,22 +338,17 @@ impl Controller {
     }
 
     /// Gives the pacer the traffic, the new outcomes and the ledger, and returns its weights.
-    fn pace(
-        &mut self,
-        time: StepTime,
-        campaign: &CampaignState,
-        own: Option<OwnAllowance>,
-        traffic: StepInput,
-    ) -> Weights {
+    fn pace(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation, traffic: StepInput) -> Weights {
         if campaign.revision != self.revision {
             (self.revision, self.revision_since_ms) = (campaign.revision, time.now_ms);
             self.pacer.set(Settings::from(campaign));
         }
         let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
-        self.pacer.set_late_reserve(campaign.late_reserve);
+        self.pacer.set_paid_plays(paid_plays(campaign));
         self.pacer.set_nodes(self.sharing.nodes(), self.quiet_ms(time.now_ms, campaign));
         let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
-        let expired = if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { 0 };
+        let (expired, silent) =
+            if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { (0, 0) };
         self.closed_until_ms = time.shard_time_ms;
         if time.now_ms < campaign.spec.start_ms {
             // The pacer must not take the silence before the flight for low traffic.
@@ -346,27 +360,39 @@ impl Controller {
         let not_billing = after.released.saturating_sub(before.released) + expired + skipped;
         let unbilled = not_billing.saturating_sub(self.skips_counted);
         self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
-        let currents = own.map(|own| own.current).into_iter().chain(self.sharing.currents());
-        let billed = after.billed.saturating_sub(before.billed);
+        let currents = seen.allowance.map(|own| own.current).into_iter().chain(self.sharing.currents());
+        // A late play has counted already, with the chance that it had when its token expired.
+        let in_time = |counters: Counters| counters.billed.saturating_sub(counters.billed_late);
+        let billed = in_time(after).saturating_sub(in_time(before));
+        let awaited = silent.min(unbilled) as f64 * seen.late.share;
         self.pacer.count_pause(time.now_ms, &before, campaign.updated_ms);
         self.pacer.step(&money(
             campaign,
             time.today,
             currents,
-            StepInput { now_ms: time.now_ms, billed, unbilled, ..traffic },
+            seen.late,
+            StepInput { now_ms: time.now_ms, billed, unbilled, awaited, ..traffic },
         ))
     }
 
-    /// Counts the issued tokens that expired since the previous step.
+    /// Counts the issued tokens that expired since the previous step, and those of them that were not skipped.
     ///
     /// Running processes have returned their unissued tokens before the closing. An allowance of a lost process closes
     /// with all its tokens, whether they were issued or not, so only its skipped tokens count.
-    fn expired(&self, campaign: &CampaignState) -> u64 {
+    fn expired(&self, campaign: &CampaignState) -> (u64, u64) {
         let Holder { node_id, boot_id, .. } = self.holder;
         let runs =
             |holder: &Holder| (holder.node_id, holder.boot_id) == (node_id, boot_id) || self.sharing.knows(holder);
         let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms);
-        closed.map(|a| u64::from(if runs(&a.holder) { a.outstanding() } else { a.skipped() })).sum()
+        let mut skipped = 0;
+        let mut silent = 0;
+        for allowance in closed {
+            skipped += u64::from(allowance.skipped());
+            if runs(&allowance.holder) {
+                silent += u64::from(allowance.outstanding().saturating_sub(allowance.skipped()));
+            }
+        }
+        (skipped + silent, silent)
     }
 
     fn plan_grants(&mut self, time: StepTime, campaign: &CampaignState, need: Need) -> Vec<Grant> {
@@ -431,7 +457,12 @@ impl Controller {
     fn checkpoint(&mut self, now_ms: u64) -> Checkpoint {
         (self.last_checkpoint_ms, self.unsaved) = (now_ms, 0);
         let control = Control { learned: Some(self.counters), ..self.pacer.checkpoint() };
-        Checkpoint { campaign: self.campaign, incarnation: self.incarnation, control: Some(control) }
+        Checkpoint {
+            campaign: self.campaign,
+            incarnation: self.incarnation,
+            control: Some(control),
+            displaced: self.displaced,
+        }
     }
 
     fn status(&mut self, now_ms: u64, campaign: &CampaignState) -> PacingStatus {
@@ -457,12 +488,22 @@ fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 
 }
 
 /// The candidates of a step that are a reason for a checkpoint. A campaign that loses all of them before they become
-/// opportunities needs checkpoints too, because they keep its hindrances.
+/// opportunities needs checkpoints too, because they keep its hindrances and its spares.
 fn saved_candidates(traffic: &StepInput) -> u64 {
     match traffic.opportunities {
-        0 => traffic.lost[LostReason::RelevanceFloor] + traffic.lost[LostReason::Organic],
+        0 => {
+            traffic.lost[LostReason::RelevanceFloor]
+                + traffic.lost[LostReason::Organic]
+                + traffic.spared
+                + traffic.displaced
+        }
         opportunities => opportunities,
     }
+}
+
+/// The plays that were billed and not reversed.
+fn paid_plays(campaign: &CampaignState) -> u64 {
+    campaign.counters.billed.saturating_sub(campaign.counters.reversed)
 }
 
 /// The skipped tokens whose money is still reserved.
@@ -485,7 +526,7 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
         Some(control) => Pacer::restore(settings, week, control),
         None => Pacer::new(settings, week),
     };
-    pacer.set_late_reserve(campaign.late_reserve);
+    pacer.set_paid_plays(paid_plays(campaign));
     // The plays have faded up to their latest outcome. The first step lets them fade until now.
     pacer.set_quality(quality::of_campaign(&campaign.tracks, 0));
     pacer
@@ -500,7 +541,8 @@ pub fn take_over(
     holder: Holder,
     life_max_ms: u64,
 ) -> (Weights, Option<Grant>) {
-    let weights = pacer.step(&money(campaign, today, std::iter::empty(), StepInput { now_ms, ..StepInput::default() }));
+    let traffic = StepInput { now_ms, ..StepInput::default() };
+    let weights = pacer.step(&money(campaign, today, std::iter::empty(), LatePlays::default(), traffic));
     (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
 }
 

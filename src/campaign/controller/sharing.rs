@@ -180,7 +180,8 @@ impl Sharing {
         let mut grants = Vec::new();
         let price_micros = campaign.spec.price_micros.max(1);
         let own_micros = own.map_or(0, |grant| u64::from(grant.n) * price_micros);
-        let free = campaign.grantable_micros(today).saturating_sub(own_micros) / price_micros;
+        let free =
+            super::grants::Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
         let holders = self.nodes() as u64;
         for other in &mut self.others {

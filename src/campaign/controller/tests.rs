@@ -150,7 +150,10 @@ fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues(
     let (weights, checkpoint) = (stage.controller.pacer.weights(), stage.controller.checkpoint(now_ms));
     let settings = Settings::from(stage.campaign());
     let next = Pacer::restore(settings, Arc::new(Shape::flat()), &checkpoint.control.expect("has one"));
-    assert!(weights.floor_factor > 1.0 && next.weights() == weights, "{weights:?}");
+    assert!(
+        weights.floor_factor > 1.0 && Weights { spares: weights.spares, ..next.weights() } == weights,
+        "{weights:?}"
+    );
     assert_eq!(next.pace_share_tokens(1), stage.controller.pacer.pace_share_tokens(1));
     stage.controller.entry_done();
     assert_eq!(stage.step(now_ms + DAY_MS, &empty_cell(1)).grants[0].n, 8);

@@ -109,6 +109,20 @@ impl Delivery {
         Some((more.with(most, |more, most| (done + more).min(most)), basis))
     }
 
+    /// The plays beyond the billed ones that an edited campaign can get. The forecast offers it `before` without the edit,
+    /// and `after` with it. The projection changes in the same proportion, so an edit that changes nothing agrees with it.
+    pub fn after_edit(&self, before: Interval, after: Interval) -> Interval {
+        let left = (self.most - self.billed - self.awaited).max(0.0);
+        let projected = self.further_plays(left, Some(before)).filter(|_| before.expected > 0.0 && left >= 1.0);
+        let further = match projected {
+            // A campaign that keeps pace shows only that there is enough.
+            Some((_, Basis::Pace)) if before.expected >= left => after,
+            Some((further, _)) => further.with(further, |plays, _| plays * after.expected / before.expected),
+            None => after,
+        };
+        further.with(further, |plays, _| self.awaited + plays)
+    }
+
     /// Whether a forecast could change the projection much.
     pub fn needs_forecast(&self) -> bool {
         let is_settled = || match self.project(None) {
@@ -241,6 +255,19 @@ mod tests {
             let projected = delivery.project(forecast).map(|(plays, basis)| (plays.expected.round() as u64, basis));
             assert_eq!(projected, expected, "{case}");
         }
+    }
+
+    #[test]
+    fn an_edit_scales_the_projection_by_the_change_of_the_forecast() {
+        for (delivery, offered) in [(at(0.5, 150.0), 300.0), (at(0.25, 245.0), 300.0), (at(0.001, 0.0), 600.0)] {
+            let (projected, _) = delivery.project(offers(offered)).unwrap();
+            let [before, halved] = [offered, offered / 2.0].map(|plays| offers(plays).unwrap());
+            let further = projected.expected - delivery.billed;
+            assert!((delivery.after_edit(before, before).expected - further).abs() < 1e-6);
+            assert!((delivery.after_edit(before, halved).expected - further / 2.0).abs() < 1e-6);
+        }
+        let plenty = offers(9_000.0).unwrap();
+        assert_eq!(at(0.25, 245.0).after_edit(plenty, plenty), plenty);
     }
 
     #[test]

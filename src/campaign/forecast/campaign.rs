@@ -6,6 +6,7 @@ use crate::{
     day::DAY_MS,
     goal::Goal,
     guardrails::FrequencyLimit,
+    listener_cost::Limits,
     markets::served_as,
     proto::{Counters, Kind, Spec},
     token::{surface_hash, track_key},
@@ -65,6 +66,8 @@ pub struct Campaign {
     pub bidder: Bidder,
     /// The tracks that it has but may not promote.
     pub excluded: Vec<u64>,
+    /// Those of its tracks that its owner has also opted in, sorted.
+    pub opted_in: Vec<u64>,
     /// The track whose counts stand in for those with too few.
     pub like: Option<u64>,
     /// The plays that its budget still pays for. It can be infinite.
@@ -104,7 +107,9 @@ impl Campaign {
             |ms: u64| spec.daily_cap_micros.saturating_mul(spec.end_ms.saturating_sub(ms).div_ceil(DAY_MS));
         let capped_micros = capped_from(spec.start_ms).saturating_sub(settled_micros).min(capped_from(now_ms));
         let bills_impressions = spec.billable() == Kind::Impression;
-        let ended = counters.released.saturating_sub(counters.held_out) + counters.expired;
+        // With a late window, an expired token may still bill.
+        let expired = if spec.late_window_ms > 0 { 0 } else { counters.expired };
+        let ended = counters.released.saturating_sub(counters.held_out) + expired;
         let skipped = if bills_impressions { 0 } else { counters.skips.max(counters.short_streams) };
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         Self {
@@ -121,6 +126,7 @@ impl Campaign {
                 is_opt_in: spec.goal() == Goal::OptIn,
             },
             excluded: keys(false),
+            opted_in: Vec::new(),
             like: None,
             goal_plays: plays(spec.budget_micros.saturating_sub(settled_micros)),
             capped_plays: if spec.daily_cap_micros == 0 { f64::INFINITY } else { plays(capped_micros) },
@@ -142,6 +148,8 @@ pub struct Bystander {
     pub bidder: Bidder,
     /// The boost that its pacer wants now. At 0 it only protects its tracks.
     pub boost: f64,
+    /// Whether it has earned the protection of its tracks.
+    pub protects: bool,
 }
 
 /// What a forecast is for.
@@ -168,9 +176,11 @@ pub struct Market {
     pub campaigns: Vec<Campaign>,
     /// The other campaigns with tracks in the sampled slates.
     pub bystanders: Vec<Bystander>,
-    /// The limits on listener cost, by the hash of their surface.
-    pub cost_limits: BTreeMap<u64, f64>,
-    /// Whether the tracks of running campaigns are never displaced.
+    /// The limits on what promotion takes, by the hash of their surface.
+    pub cost_limits: BTreeMap<u64, Limits>,
+    /// The present boost of opt-ins, by the hash of their surface.
+    pub opt_in_ceilings: BTreeMap<u64, f64>,
+    /// Whether campaigns respect each other's protection.
     pub protects_rivals: bool,
     /// The weekly pattern of all markets.
     pub week: Arc<Shape>,

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     day::{DAY_MS, HOUR_MS},
-    limits::BOOST_CAP_MAX,
+    history::sketch::{self, Sketch},
+    limits::{BOOST_CAP_DEFAULT, BOOST_CAP_MAX},
     merge::chance,
     proto::{CountedRows, CountedSource, CountedTraffic, CountedWindow, RepeatSketch, SampledSlate, SurfaceOutcomes},
     score::{bounded, need},
@@ -65,7 +66,7 @@ pub struct Request<'a> {
     pub now_ms: u64,
     /// A random number.
     pub seed: u64,
-    /// The hash of the listener. It only enters sums.
+    /// The hash of the listener. It only enters sketches.
     pub listener: u64,
     /// The surface.
     pub surface: &'a str,
@@ -200,7 +201,11 @@ impl CountedTraffic {
         self.epoch += 1;
         self.decays.push(decay as f32);
         self.decays.drain(..self.decays.len().saturating_sub(DECAYS_KEPT));
-        self.listeners.iter_mut().chain(&mut self.candidates).for_each(|sketch| sketch.fade(decay));
+        self.listeners
+            .iter_mut()
+            .chain(&mut self.candidates)
+            .chain(&mut self.tracks)
+            .for_each(|sketch| sketch.fade(decay));
         self.sources.retain(|_, source| {
             source.markets.values_mut().for_each(|weight| *weight *= decay);
             source.markets.retain(|_, weight| *weight > 0.1);
@@ -233,20 +238,25 @@ fn sampled_size(sources: &BTreeMap<u64, CountedSource>) -> usize {
 pub struct Counts {
     traffic: CountedTraffic,
     table: Table,
+    /// The `distinct_listeners` of the traffic, which are encoded only when it is read.
+    listeners: [Sketch; 2],
 }
 
 impl Counts {
     /// Creates empty counts with room for this many rows.
     pub fn new(rows_max: usize) -> Self {
-        Self { traffic: CountedTraffic::default(), table: Table::new(rows_max) }
+        Self { traffic: CountedTraffic::default(), table: Table::new(rows_max), listeners: Default::default() }
     }
 
     /// Continues stored counts, whose rows [`Counts::restore_rows`] adds. The time in between is not observed. The result
     /// is `None` if the counts have another form than this program's.
-    pub fn restore(traffic: CountedTraffic, rows_max: usize, now_ms: u64) -> Option<Self> {
+    pub fn restore(mut traffic: CountedTraffic, rows_max: usize, now_ms: u64) -> Option<Self> {
         let is_whole = [0, WINDOWS].contains(&traffic.windows.len())
             && traffic.windows.iter().all(|window| window.hours.len() == HOURS);
-        is_whole.then(|| Self { traffic: CountedTraffic { until_ms: now_ms, ..traffic }, table: Table::new(rows_max) })
+        let stored = std::mem::take(&mut traffic.distinct_listeners);
+        let listeners = [0, 1].map(|week| Sketch::from_proto(stored.get(week)).unwrap_or_default());
+        let traffic = CountedTraffic { until_ms: now_ms, ..traffic };
+        is_whole.then(|| Self { traffic, table: Table::new(rows_max), listeners })
     }
 
     /// Adds rows from [`Counts::stored_rows`]. A smaller table prefers the frequent ones.
@@ -261,8 +271,14 @@ impl Counts {
     }
 
     /// Everything but the rows, for storing it.
-    pub fn stored(&self) -> &CountedTraffic {
-        &self.traffic
+    pub fn stored(&self) -> CountedTraffic {
+        let distinct_listeners = self.listeners.iter().map(|week| week.to_proto().unwrap_or_default()).collect();
+        CountedTraffic { distinct_listeners, ..self.traffic.clone() }
+    }
+
+    /// The number of windows that have ended.
+    pub fn epoch(&self) -> u32 {
+        self.traffic.epoch
     }
 
     /// The rows of one of the [`PARTS`], for storing them.
@@ -301,6 +317,7 @@ impl Counts {
         });
         let ageing = Ageing { epoch: self.traffic.epoch, decays: &self.traffic.decays };
         let candidates = self.traffic.candidates.get_or_insert_with(RepeatSketch::empty);
+        let tracks = self.traffic.tracks.get_or_insert_with(RepeatSketch::empty);
         for ((position, &track), &relevance) in (0..).zip(request.tracks).zip(request.relevances) {
             let band = if organic.contains(position, relevance) {
                 ORGANIC
@@ -317,9 +334,13 @@ impl Counts {
                     slate.tracks.push(track);
                     slate.values.push(value(relevance));
                 }
+                // Only the candidates that promotion can move say how often a cap applies.
+                if !has_slate || needed < BOOST_CAP_DEFAULT as f32 {
+                    candidates.add(listener, track);
+                    tracks.add(track, 0);
+                }
                 band_of(step(needed))
             };
-            candidates.add(listener, track);
             if let Some(row) = self.table.enter(track ^ source, weight, ageing, || draw(seed, track)) {
                 row.add(band, market, weight, || draw(!seed, track));
             }
@@ -332,7 +353,12 @@ impl Counts {
     /// Counts a request apart from its candidates. Returns the key of its source, and whether to keep its slate.
     fn count_request(&mut self, request: &Request, weight: f64, requests: u64) -> (u64, bool) {
         let traffic = &mut self.traffic;
+        let week = traffic.observed_ms / HALF_LIFE_MS as u64;
         traffic.observe_until(request.now_ms);
+        if traffic.observed_ms / HALF_LIFE_MS as u64 > week {
+            self.listeners[1] = std::mem::take(&mut self.listeners[0]);
+        }
+        self.listeners[0].add(std::iter::once(sketch::code(request.listener)));
         traffic.windows.resize_with(WINDOWS, CountedWindow::empty);
         traffic.recent_requests += requests as f64;
         traffic.windows[WINDOWS - 1].requests += requests as f64;
@@ -373,7 +399,7 @@ impl Counts {
 
     /// The traffic for a forecast, with sampled slates of about `candidates_max` candidates.
     pub fn summary(&self, now_ms: u64, candidates_max: usize) -> CountedTraffic {
-        let mut traffic = self.traffic.clone();
+        let mut traffic = self.stored();
         let share = candidates_max as f64 / sampled_size(&traffic.sources).max(1) as f64;
         for source in traffic.sources.values_mut() {
             source.slates.truncate((source.slates.len() as f64 * share).ceil() as usize);

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use super::{
     grid::BANDS,
+    repeats::Sketches,
     row::{ROW_BYTES, Row, WINDOWS},
 };
 use crate::{
     day::{DAY_MS, HOUR_MS},
+    history::sketch::Sketch,
     proto::{CountedRows, CountedSource, CountedTraffic, CountedWindow, RepeatSketch, SurfaceOutcomes},
     traffic::{Shape, hour_of_week},
 };
@@ -25,6 +27,8 @@ const MOMENT_VARIANCE: f64 = 0.35 * 0.35;
 const SIGNIFICANT: f64 = 9.0;
 /// The rate of a track that has just come out is as uncertain as one from this many samples.
 const NEW_TRACK_SAMPLES: f64 = 2.0;
+/// A track is new if it has had less than this part of its recent share of the requests in the older times.
+const NEW_TRACK_SHARE: f64 = 0.6;
 /// A node's recent rate counts in full once it has observed this time.
 const WARM_UP_MS: f64 = 60_000.0;
 /// An assumed share weighs as much as this many observations.
@@ -136,11 +140,16 @@ impl Evidence {
     }
 
     /// The sketches of listeners and of candidates.
-    pub(super) fn repeats(&self) -> [RepeatSketch; 2] {
-        let mut pooled = [RepeatSketch::empty(), RepeatSketch::empty()];
+    pub(super) fn sketches(&self) -> Sketches {
+        let [listeners, candidates, tracks] = [(); 3].map(|()| RepeatSketch::empty());
+        let mut pooled = Sketches { listeners, candidates, tracks, distinct: Sketch::default() };
         for node in &self.nodes {
-            node.listeners.iter().for_each(|sketch| pooled[0].pool(sketch));
-            node.candidates.iter().for_each(|sketch| pooled[1].pool(sketch));
+            node.listeners.iter().for_each(|sketch| pooled.listeners.pool(sketch));
+            node.candidates.iter().for_each(|sketch| pooled.candidates.pool(sketch));
+            node.tracks.iter().for_each(|sketch| pooled.tracks.pool(sketch));
+            for sketch in &node.distinct_listeners {
+                pooled.distinct.merge(&Sketch::from_proto(Some(sketch)).unwrap_or_default());
+            }
         }
         pooled
     }
@@ -280,6 +289,16 @@ impl History {
     /// The number of samples behind a track's counts.
     pub(super) fn samples(&self, counts: [f32; WINDOWS]) -> f64 {
         self.windows.iter().zip(counts).map(|(window, count)| f64::from(count) / window.sample_weight()).sum()
+    }
+
+    /// Whether a track with these counts has come out or taken off so recently that its future is hard to tell.
+    pub(super) fn is_new(&self, counts: [f32; WINDOWS]) -> bool {
+        let [older, latest, current] = &self.windows;
+        let recent = f64::from(counts[1] + counts[2]);
+        let as_now = recent * older.weight / (latest.weight + current.weight).max(1.0);
+        let missing = as_now - f64::from(counts[0]);
+        let variance = as_now * older.sample_weight() + as_now * as_now * current.sample_weight() / recent.max(1.0);
+        missing > (1.0 - NEW_TRACK_SHARE) * as_now && missing * missing > SIGNIFICANT * variance
     }
 
     /// Averages the rates of the windows. The faster the traffic changes, the more weight the recent windows get.

@@ -89,6 +89,8 @@ pub struct TrackPrediction {
     pub is_known: bool,
     /// Whether it was forecast like another track.
     pub is_like: bool,
+    /// Whether its traffic has begun or risen too recently to tell how it goes on.
+    pub is_new: bool,
 }
 
 /// What one campaign gets in the rest of its flight.
@@ -104,6 +106,23 @@ pub struct Prediction {
     pub tracks: Vec<TrackPrediction>,
 }
 
+impl Prediction {
+    /// Replaces the supply of a `campaign` with a better estimate, and adapts all that follows from it.
+    pub fn correct(&mut self, supply: Interval, campaign: &Campaign) {
+        let Some(before) = self.supply.filter(|before| before.expected > 0.0) else { return };
+        let supply = supply.up_to(campaign.capped_plays);
+        let factor = supply.expected.min(campaign.goal_plays) / before.expected.min(campaign.goal_plays).max(1.0);
+        self.tracks.iter_mut().for_each(|track| track.plays *= factor);
+        self.deliverable_plays = (self.deliverable_plays * supply.low / before.low.max(1.0)).floor();
+        self.limit = match self.limit {
+            _ if supply.expected >= campaign.goal_plays => Limit::Budget,
+            Limit::Budget => Limit::Traffic,
+            other => other,
+        };
+        self.supply = Some(supply);
+    }
+}
+
 /// The result of a forecast.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
@@ -113,6 +132,8 @@ pub struct Answer {
     pub losses: Vec<f64>,
     /// For a booking, the plays that the bystanders lose together.
     pub bystander_loss: f64,
+    /// For a booking, the supply of each replaced campaign as it is booked now.
+    pub unedited: Vec<Option<Interval>>,
 }
 
 /// Predicts what the asked campaigns of a market get. The evidence must have the rows of all campaigns' tracks.
@@ -139,6 +160,10 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
         prediction
     };
     let mut answer = Answer { predictions: (0..market.asked).map(prediction).collect(), ..Answer::default() };
+    if let Some(without) = &without {
+        let replaced = (market.asked..market.campaigns.len()).filter(|number| market.campaigns[*number].is_replaced);
+        answer.unedited = replaced.map(|number| predict_one(&solver, without, number, has_traffic).supply).collect();
+    }
     // The losses of others rest on the same samples as the plays of the new campaigns.
     let is_known = has_traffic && answer.predictions.iter().any(|prediction| prediction.supply.is_some());
     if let Some(without) = without.filter(|_| is_known) {
@@ -191,13 +216,14 @@ fn ratio(part: f64, whole: f64) -> f64 {
 fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic: bool) -> Prediction {
     let (campaign, supply) = (&solver.market.campaigns[number], &solver.supplies[number]);
     let (standing, above_floor) = (&solution.standings[number], solver.replay.above_floor[number]);
-    let new = |&(samples, is_like): &(f64, bool)| TrackPrediction {
+    let new = |(&(samples, is_like), &is_new): (&(f64, bool), &bool)| TrackPrediction {
+        is_new: is_new && !is_like,
         is_seen: samples > 0.0,
         is_known: has_traffic && (is_like || samples >= SAMPLES_MIN),
         is_like,
         ..TrackPrediction::default()
     };
-    let mut tracks: Vec<TrackPrediction> = supply.samples.iter().map(new).collect();
+    let mut tracks: Vec<TrackPrediction> = supply.samples.iter().zip(&supply.is_new).map(new).collect();
     let is_known = tracks.iter().any(|track| track.is_known)
         || has_traffic && supply.samples.iter().map(|(samples, _)| samples).sum::<f64>() >= SAMPLES_MIN;
     let stopped = match campaign.bidder.end_ms <= campaign.bidder.start_ms {

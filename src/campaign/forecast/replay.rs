@@ -190,6 +190,9 @@ pub(super) struct Played {
     cutoffs: [f32; 2],
     /// The listener cost of each round.
     pub(super) costs: [f32; 2],
+    /// The tracks that no round must spare, and those of them that each round has displaced.
+    pub(super) exposed: u32,
+    pub(super) displaced: [u32; 2],
     /// The strength and the position of each winning bid.
     pub(super) winners: Vec<(f32, usize)>,
     hurdles: Vec<(f32, bool)>,
@@ -226,6 +229,8 @@ impl Slate {
                 first => played.hurdles.push((*value, first == Some(2))),
             }
         }
+        played.exposed = played.hurdles.iter().filter(|(_, is_spared)| !is_spared).count() as u32;
+        played.displaced = [0; 2];
         let mut last_in = f32::INFINITY;
         for round in 1..=rounds {
             let earlier = played.winners.len();
@@ -256,9 +261,10 @@ impl Slate {
             let entering = contenders.iter().zip(hurdles).take_while(|(bid, hurdle)| bid.0 > hurdle.0).count();
             let (mut best_out, mut lost) = (contenders.get(entering).map_or(0.0, |bid| bid.0), 0.0f32);
             last_in = f32::INFINITY;
-            for (&(strength, at), &(hurdle, _)) in contenders.iter().zip(hurdles).take(entering) {
+            for (&(strength, at), &(hurdle, is_spared)) in contenders.iter().zip(hurdles).take(entering) {
                 let candidate = self.bids[at].candidate as usize;
                 played.rounds[candidate] = round;
+                played.displaced[usize::from(round) - 1] += u32::from(!is_spared);
                 lost += hurdle - self.outside[candidate];
                 (last_in, best_out) = (strength, best_out.max(hurdle));
             }

@@ -7,11 +7,11 @@ use super::{
     campaign::{Bidder, Market, Question},
     evidence::{Evidence, History},
     grid::{Curve, Reach, STEPS, TOP, at, boost_for, position},
-    repeats::{allowed_share, audience},
+    repeats::Listeners,
     replay::{Bid, Needs, Played, Replay},
     supply::{Lot, Source, Supply},
 };
-use crate::proto::RepeatSketch;
+use crate::{listener_cost::Limits, protection::SPARES_PER_PLAY};
 
 /// The most passes, and the fewer ones of a market with very many lots.
 const PASSES_MAX: usize = 16;
@@ -26,6 +26,8 @@ const OPEN: f32 = 100.0 * TOP;
 const OPT_IN_START: f32 = 0.1;
 /// The competition for all tracks weighs as much as this many wins of a campaign's own bids.
 const OWN_WINS_PRIOR: f32 = 15.0;
+/// About this share of a slate's tracks is in the way of promotion, and needs a spare to stay.
+const CONTESTED_SHARE: f64 = 0.1;
 
 /// Who takes part.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,12 +101,32 @@ struct State {
     response: Dial,
 }
 
+/// What promotion has taken on one surface in a pass. All amounts are weighted by the slates' share of all requests.
+#[derive(Clone, Copy, Default)]
+struct Taken {
+    slates: f64,
+    exposed: f64,
+    /// The cost and the displaced tracks of each round.
+    costs: [f64; 2],
+    displaced: [f64; 2],
+    /// The ceiling above which nothing changes.
+    highest: f32,
+}
+
+impl Taken {
+    /// For each of the two limits, the part of it that each round has used.
+    fn loads(&self, limits: Limits) -> [[f64; 2]; 2] {
+        let displaceable = limits.displaced_share * self.exposed;
+        let has_limit = limits.displaced_share < 1.0 && displaceable > 0.0;
+        let of_share = self.displaced.map(|tracks| if has_limit { tracks / displaceable } else { 0.0 });
+        [self.costs.map(|cost| cost / (limits.cost * self.slates)), of_share]
+    }
+}
+
 /// What one pass has measured.
 struct Pass {
     reaches: Vec<Reach>,
-    /// For each surface, its share of all requests, the costs of both rounds in that share, and the ceiling above which
-    /// nothing changes.
-    surfaces: Vec<(f64, [f64; 2], f32)>,
+    surfaces: Vec<Taken>,
     /// For each campaign, the bids that its highest boost would have won.
     wins: Vec<f32>,
     bystanders: [f64; 2],
@@ -122,9 +144,11 @@ pub(super) struct Solver<'a> {
     bidders: Vec<&'a Bidder>,
     /// Each bidder's price as a multiple of the usual one.
     prices: Vec<f32>,
-    /// For each source, the first source of its surface, and the limit on its listener cost.
-    surfaces: Vec<(usize, Option<f64>)>,
-    repeats: [RepeatSketch; 2],
+    /// For each source, the first source of its surface, and its limits.
+    surfaces: Vec<(usize, Option<Limits>)>,
+    /// For each bidder, whether it earns the protection of its tracks.
+    is_protected: Vec<bool>,
+    listeners: Listeners,
 }
 
 impl<'a> Solver<'a> {
@@ -144,8 +168,15 @@ impl<'a> Solver<'a> {
             (first, market.cost_limits.get(&source.surface).copied())
         };
         let (prices, surfaces) = (bidders.iter().map(price).collect(), sources.iter().map(surface).collect());
-        let (alone, repeats) = (Reach::alone(), evidence.repeats());
-        Self { market, history, sources, supplies, replay, alone, bidders, prices, surfaces, repeats }
+        let mut is_protected = Vec::new();
+        for (campaign, supply) in market.campaigns.iter().zip(&supplies) {
+            let organic: f64 = supply.tracks.iter().map(|track| f64::from(track.organic)).sum();
+            is_protected.push(SPARES_PER_PLAY * (campaign.billed + campaign.goal_plays) >= CONTESTED_SHARE * organic);
+        }
+        is_protected.extend(market.bystanders.iter().map(|bystander| bystander.protects));
+        let alone = Reach::alone();
+        let listeners = Listeners::fit(&evidence.sketches());
+        Self { market, history, sources, supplies, replay, alone, bidders, prices, surfaces, is_protected, listeners }
     }
 
     /// Settles the market, beginning with the boosts of a `similar` one. The bystanders try to keep the placements that they
@@ -205,7 +236,7 @@ impl<'a> Solver<'a> {
         // Suggested tracks are promoted one at a time, so they change nothing.
         let acts = |bidder: usize| state.is_present[bidder] && (question != Question::Suggestion || bidder >= asked);
         let round = |bidder: usize| 1 + u8::from(self.bidders[bidder].is_opt_in);
-        let protects = |bidder: usize| match acts(bidder) {
+        let protects = |bidder: usize| match acts(bidder) && self.is_protected[bidder] {
             true if protects_rivals || bidder < asked => round(bidder),
             true => 2,
             false => u8::MAX,
@@ -217,7 +248,7 @@ impl<'a> Solver<'a> {
         };
         let mut pass = Pass {
             reaches: Vec::new(),
-            surfaces: vec![(0.0, [0.0; 2], LOWEST); self.sources.len()],
+            surfaces: vec![Taken { highest: LOWEST, ..Taken::default() }; self.sources.len()],
             wins: vec![0.0; campaigns],
             bystanders: [0.0; 2],
         };
@@ -238,12 +269,16 @@ impl<'a> Solver<'a> {
                 }
             }
             if source.counted.has_slate {
-                let (weights, costs, highest) = &mut pass.surfaces[self.surfaces[slate.source].0];
-                *weights += weight;
-                costs.iter_mut().zip(played.costs).for_each(|(sum, cost)| *sum += weight * f64::from(cost));
+                let taken = &mut pass.surfaces[self.surfaces[slate.source].0];
+                taken.slates += weight;
+                taken.exposed += weight * f64::from(played.exposed);
+                for round in 0..2 {
+                    taken.costs[round] += weight * f64::from(played.costs[round]);
+                    taken.displaced[round] += weight * f64::from(played.displaced[round]);
+                }
                 for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
                     let boost = wanted(bid).min(self.bidders[bid.bidder].boost_cap as f32);
-                    *highest = highest.max(boost / self.prices[bid.bidder]);
+                    taken.highest = taken.highest.max(boost / self.prices[bid.bidder]);
                 }
             }
         }
@@ -253,18 +288,20 @@ impl<'a> Solver<'a> {
     /// Moves the ceilings, and returns the largest change.
     fn steer(&self, pass: &Pass, state: &mut State) -> f32 {
         let mut moved = 0.0f32;
-        for (surface, &(weight, [paid, opt_ins], highest)) in pass.surfaces.iter().enumerate() {
-            let Some(limit) = self.surfaces[surface].1.filter(|_| weight > 0.0).map(|limit| limit * weight) else {
-                continue;
-            };
+        for (surface, taken) in pass.surfaces.iter().enumerate() {
+            let Some(limits) = self.surfaces[surface].1.filter(|_| taken.slates > 0.0) else { continue };
+            let [of_cost, of_share] = taken.loads(limits);
             let [of_paid, of_opt_ins] = &mut state.ceilings[surface];
-            if paid > limit {
-                of_paid.value = of_paid.value.min(highest);
+            let paid = of_cost[0].max(of_share[0]);
+            if paid > 1.0 {
+                of_paid.value = of_paid.value.min(taken.highest);
             }
-            moved = moved.max(of_paid.turn(limit, paid, (LOWEST, OPEN)));
+            moved = moved.max(of_paid.turn(1.0, paid, (LOWEST, OPEN)));
             if self.bidders[0].is_opt_in {
+                let [paid, opt_ins] =
+                    if of_share[0] + of_share[1] > of_cost[0] + of_cost[1] { of_share } else { of_cost };
                 let bounds = (LOWEST, self.bidders[0].boost_cap as f32);
-                moved = moved.max(of_opt_ins.turn(limit - paid, opt_ins, bounds));
+                moved = moved.max(of_opt_ins.turn(1.0 - paid, opt_ins, bounds));
             }
         }
         moved
@@ -305,7 +342,7 @@ impl<'a> Solver<'a> {
         let bids = self.replay.bids[number].iter();
         let usual: f32 = bids.map(|(source, bands)| pass.reaches[*source].of(bands, highest[*source])).sum();
         let own = (pass.wins[number] + OWN_WINS_PRIOR) / (usual + OWN_WINS_PRIOR);
-        let (mut curve, mut placements, mut candidates) = ([0.0f32; STEPS + 1], 0.0f64, 0.0f64);
+        let (mut curve, mut placements) = ([0.0f32; STEPS + 1], 0.0f64);
         for lot in &supply.lots {
             let (reached, left) = (pass.reaches[lot.source].curve(&lot.bands), self.left_by_rivals(number, lot, state));
             let (end, yielded, mut won) = (position(highest[lot.source]), supply.yields[lot.source], 0.0f32);
@@ -317,15 +354,13 @@ impl<'a> Solver<'a> {
                 curve[step + 1] += won * placed * yielded.billable as f32;
             }
             placements += f64::from(won * placed);
-            candidates += f64::from(lot.bands.iter().sum::<f32>());
         }
         let mut within_frequency = 1.0f64;
         if campaign.frequency.cap > 0 && placements > 0.0 {
-            let share = candidates / self.history.requests(&supply.period).max(1.0);
             let flight_ms = campaign.bidder.end_ms.saturating_sub(campaign.bidder.start_ms);
             let windows = (flight_ms as f64 / campaign.frequency.window_ms.max(1) as f64).max(1.0);
-            let listeners = audience(&self.repeats[0], &self.repeats[1], share).max(1.0);
-            within_frequency = allowed_share(campaign.frequency.cap, placements / windows / listeners);
+            let requests = self.history.requests(&supply.period) / windows;
+            within_frequency = self.listeners.within_cap(campaign.frequency.cap, placements / windows, requests);
             curve.iter_mut().for_each(|plays| *plays *= within_frequency as f32);
         }
         (Standing { plays: curve[STEPS].into(), within_frequency, boost: 0.0, highest }, curve)

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{
     campaign::{Bidder, Campaign, Market},
     evidence::{Evidence, History, Period, TrackCounts},
-    grid::Bands,
-    row::ORGANIC,
+    grid::{Bands, Reach, at, position},
+    row::{ORGANIC, WINDOWS},
 };
 use crate::{proto::CountedSource, token::surface_hash};
 
@@ -84,6 +84,8 @@ pub(super) struct Supply {
     pub(super) yields: Vec<Yield>,
     /// For each track, its own samples, and whether another track stands in for it.
     pub(super) samples: Vec<(f64, bool)>,
+    /// For each track, whether it is too new to judge.
+    pub(super) is_new: Vec<bool>,
     /// The expected candidates of all its tracks, of the allowed ones, on its surfaces, and also in its markets.
     pub(super) funnel: [f64; 4],
 }
@@ -95,8 +97,10 @@ impl Supply {
         for (number, campaign) in market.campaigns.iter().enumerate() {
             campaign.bidder.tracks.iter().for_each(|track| holders.entry(*track).or_default().push(number));
         }
+        let alone = Reach::alone();
         let supply = |(number, campaign): (usize, &Campaign)| {
             let mut supply = Self::of(evidence, history, sources, campaign);
+            supply.leave_to_opt_ins(campaign, sources, market, &alone);
             let mut lots: BTreeMap<(usize, &[usize]), Bands> = BTreeMap::new();
             for TrackSupply { track, source, bands, .. } in &supply.tracks {
                 let sums = lots.entry((*source, &holders[&campaign.bidder.tracks[*track]][..])).or_default();
@@ -111,6 +115,22 @@ impl Supply {
             supply
         };
         market.campaigns.iter().enumerate().map(supply).collect()
+    }
+
+    /// Counts the candidates that the owner's opt-in moves anyway as organic.
+    fn leave_to_opt_ins(&mut self, campaign: &Campaign, sources: &[Source], market: &Market, alone: &Reach) {
+        for one in &mut self.tracks {
+            let source = &sources[one.source];
+            let is_opted_in = campaign.opted_in.binary_search(&campaign.bidder.tracks[one.track]).is_ok();
+            let ceiling =
+                market.opt_in_ceilings.get(&source.surface).filter(|_| is_opted_in && source.counted.has_slate);
+            let Some(ceiling) = ceiling else { continue };
+            for (candidates, curve) in one.bands.iter_mut().zip(&alone.0) {
+                let moved = *candidates * at(curve, position(*ceiling as f32));
+                *candidates -= moved;
+                one.organic += moved;
+            }
+        }
     }
 
     fn of(evidence: &Evidence, history: &History, sources: &[Source], campaign: &Campaign) -> Self {
@@ -148,7 +168,11 @@ impl Supply {
             }
         }
         let yields = sources.iter().map(|source| yield_of(evidence, source, campaign)).collect();
-        Self { period, tracks, lots: Vec::new(), yields, samples, funnel }
+        let counts = |track: u64| -> [f32; WINDOWS] {
+            std::array::from_fn(|window| rows(track).iter().map(|row| row.windows[window]).sum())
+        };
+        let is_new = bidder.tracks.iter().map(|track| history.is_new(counts(*track))).collect();
+        Self { period, tracks, lots: Vec::new(), yields, samples, is_new, funnel }
     }
 }
 

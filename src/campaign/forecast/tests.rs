@@ -6,6 +6,7 @@ use super::{counts::draw, *};
 use crate::{
     day::{DAY_MS, HOUR_MS},
     guardrails::FrequencyLimit,
+    listener_cost::Limits,
     merge::{Offer, chance},
     proto::{CountedRows, Counters, Spec, SurfaceOutcomes},
     slate::{Organic, SlateRule},
@@ -143,6 +144,7 @@ impl World {
             campaigns,
             bystanders: Vec::new(),
             cost_limits: BTreeMap::new(),
+            opt_in_ceilings: BTreeMap::new(),
             protects_rivals: true,
             week: Arc::new(Shape::flat()),
         }
@@ -222,7 +224,7 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
     let (plays, cost) = world.run(4_000, |track| track.is_multiple_of(4), 0.1);
     market.campaigns[0].bidder.is_opt_in = true;
     assert_eq!(expected(&predict(&evidence, &market).predictions[0]), 0.0, "opt-ins need a limit");
-    market.cost_limits.insert(surface_hash("radio"), cost);
+    market.cost_limits.insert(surface_hash("radio"), Limits::of_cost(cost));
     for is_opt_in in [true, false] {
         market.campaigns[0].bidder.is_opt_in = is_opt_in;
         let prediction = &predict(&evidence, &market).predictions[0];
@@ -232,7 +234,11 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 
     // A paid campaign that uses up the limit leaves next to nothing to an opt-in, and loses to another campaign.
     let paid = world.campaign((1..TRACKS).step_by(4), 0).bidder;
-    market.bystanders.push(Bystander { bidder: Bidder { start_ms: 0, end_ms: u64::MAX, ..paid }, boost: 1.0 });
+    market.bystanders.push(Bystander {
+        bidder: Bidder { start_ms: 0, end_ms: u64::MAX, ..paid },
+        boost: 1.0,
+        protects: true,
+    });
     let answer = predict(&evidence, &market);
     assert!(answer.bystander_loss > 0.2 * plays.iter().sum::<f64>(), "{}", answer.bystander_loss);
     market.campaigns[0].bidder.is_opt_in = true;
@@ -247,7 +253,7 @@ fn a_boost_cap_is_not_named_as_the_limit_while_the_ceiling_is_lower() {
     market.campaigns[0].bidder.boost_cap = 0.05;
     assert_eq!(predict(&evidence, &market).predictions[0].limit, Limit::BoostCap);
     let (_, cost) = world.run(4_000, |track| track.is_multiple_of(4), 0.038);
-    market.cost_limits.insert(surface_hash("radio"), cost);
+    market.cost_limits.insert(surface_hash("radio"), Limits::of_cost(cost));
     assert_eq!(predict(&evidence, &market).predictions[0].limit, Limit::ListenerCost);
 }
 
@@ -386,7 +392,7 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
     assert_eq!(counts.row_count(), 2_048);
     assert!(counts.stored().sources.len() <= 128 && (0.1..0.5).contains(&counts.fill()), "{}", counts.fill());
 
-    let mut restored = Counts::restore(counts.stored().clone(), 2_048, START_MS).expect("has this form");
+    let mut restored = Counts::restore(counts.stored(), 2_048, START_MS).expect("has this form");
     (0..PARTS).for_each(|part| restored.restore_rows(&counts.stored_rows(part)));
     let [rows, restored_rows] = [counts, restored].map(|counts| {
         let mut rows = CountedRows::default();

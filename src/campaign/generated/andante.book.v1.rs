@@ -722,6 +722,9 @@ pub struct Checkpoint {
     /// The pacing state to store.
     #[prost(message, optional, tag = "3")]
     pub control: ::core::option::Option<Control>,
+    /// How often paid campaigns have displaced an opt-in's tracks so far. It raises the counter of that name. Feature level 6.
+    #[prost(uint64, tag = "4")]
+    pub displaced: u64,
 }
 /// The periodic command of a shard's leader. Its grants and shrinks are sorted by id.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -747,6 +750,10 @@ pub struct Tick {
     /// Whether each campaign records the owner and the daily cap of its new allowances as TokenTerms. Feature level 5.
     #[prost(bool, tag = "7")]
     pub keeps_terms: bool,
+    /// Whether the shard follows late reports from now on. It then keeps Silences, and counts late skips and saves. Feature
+    /// level 6.
+    #[prost(bool, tag = "8")]
+    pub follows_late_reports: bool,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1602,6 +1609,9 @@ pub struct Counters {
     /// The money of the reversed tokens. Feature level 4.
     #[prost(uint64, tag = "17")]
     pub credited_micros: u64,
+    /// How often paid campaigns have displaced an opt-in's tracks from a slate. Feature level 6.
+    #[prost(uint64, tag = "18")]
+    pub displaced: u64,
 }
 /// A write request that was applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1788,6 +1798,26 @@ pub struct ShardMeta {
     /// A hash of all changes of rights in the track register. Feature level 5.
     #[prost(fixed64, tag = "10")]
     pub rights_stamp: u64,
+    /// It is present once a Tick has had `follows_late_reports`. Feature level 6.
+    #[prost(message, optional, tag = "13")]
+    pub silences: ::core::option::Option<Silences>,
+}
+/// What becomes of the silent tokens of a shard. They have a late window, and their allowance has closed before any report
+/// of their play. Periods and weights are those of LateCounts. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Silences {
+    /// The current period, counted from 1970.
+    #[prost(uint64, tag = "1")]
+    pub period: u64,
+    /// The tokens that became silent, by the number of periods since they were issued. The last entry also has all older ones.
+    #[prost(uint64, repeated, tag = "2")]
+    pub silent: ::prost::alloc::vec::Vec<u64>,
+    /// Those that got a billable play, by the number of periods between the token and its report.
+    #[prost(uint64, repeated, tag = "3")]
+    pub played: ::prost::alloc::vec::Vec<u64>,
+    /// Those that were skipped or released, by the same delay.
+    #[prost(uint64, repeated, tag = "4")]
+    pub dropped: ::prost::alloc::vec::Vec<u64>,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1820,6 +1850,10 @@ pub struct Tail {
     /// The `measured_streams` of each allowance. The list is empty if all of them are. Feature level 5.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub measured_streams: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Four bitmaps for each allowance: its streams that did not bill, short streams, skips and saves. The list is empty if all
+    /// of them are. Feature level 6.
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The plays of a shard's campaigns with a late window, in thousandths. Time is divided into periods of six hours, and
 /// older plays fade. Feature level 4.
@@ -2510,7 +2544,7 @@ pub struct CountedTraffic {
     /// How often the same listener returns.
     #[prost(message, optional, tag = "11")]
     pub listeners: ::core::option::Option<RepeatSketch>,
-    /// How often the same listener gets the same candidate again.
+    /// How often the same listener gets the same candidate near the slate again.
     #[prost(message, optional, tag = "12")]
     pub candidates: ::core::option::Option<RepeatSketch>,
     /// The relative variance by which a track's share of the requests changes in a millisecond. Only a reply has it.
@@ -2519,6 +2553,12 @@ pub struct CountedTraffic {
     /// The weight of that estimate.
     #[prost(double, tag = "14")]
     pub drift_weight: f64,
+    /// How often any two requests have the same candidate.
+    #[prost(message, optional, tag = "15")]
+    pub tracks: ::core::option::Option<RepeatSketch>,
+    /// The different listeners of the current week of observed time, and those of the week before.
+    #[prost(message, repeated, tag = "16")]
+    pub distinct_listeners: ::prost::alloc::vec::Vec<Sketch>,
 }
 /// The requests of one period.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2744,4 +2784,7 @@ pub struct PacingEstimates {
     /// The time up to which they were counted, in UTC milliseconds. Feature level 5.
     #[prost(uint64, tag = "32")]
     pub hindered_until_ms: u64,
+    /// How often protection has spared one of the campaign's tracks. Older programs ignore it.
+    #[prost(uint64, tag = "33")]
+    pub spared: u64,
 }

@@ -19,7 +19,7 @@ impl Surface {
     fn play(&mut self, slates: u64, wanted: f64, opted_in: u64) -> [f64; 2] {
         let mut sums = [0.0; 2];
         for slate in self.slates..self.slates + slates {
-            let ceiling = self.meter.ceiling(Some(LIMIT)).boost;
+            let ceiling = self.meter.ceiling(Some(crate::listener_cost::Limits::of_cost(LIMIT))).boost;
             let terms = self.meter.opt_in_terms().expect("there is a limit");
             let need = |candidate| chance(slate, candidate) as f64 / 2f64.powi(64);
             let paid = if need(0) < wanted.min(ceiling) { need(0) / 10.0 } else { 0.0 };
@@ -31,7 +31,10 @@ impl Surface {
                 boost_cap: opted_in.min(1) as f64,
             };
             let cost = paid + opt_ins.cost;
-            self.meter.observe(SlateCost { cost, is_lowered: ceiling < wanted, price_micros: 0.0, opt_ins }, slate);
+            self.meter.observe(
+                SlateCost { cost, is_lowered: ceiling < wanted, price_micros: 0.0, opt_ins, ..SlateCost::default() },
+                slate,
+            );
             sums = [sums[0] + paid, sums[1] + opt_ins.cost];
         }
         self.slates += slates;

@@ -47,6 +47,13 @@ impl BillableShare {
         }
     }
 
+    /// Counts some of the unbilled placements as billed, because their plays are expected to be reported late.
+    pub(super) fn expect(&mut self, plays: f64) {
+        if plays > 0.0 {
+            self.billed = (self.billed + plays).min(self.known);
+        }
+    }
+
     /// The probability, in [`MIN_BILLABLE_SHARE`] to 1.
     pub(super) fn mean(&self) -> f64 {
         ((SHARE_PRIOR * self.prior + self.billed) / (SHARE_PRIOR + self.known)).clamp(MIN_BILLABLE_SHARE, 1.0)

@@ -57,6 +57,7 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         opt_in_takes: pacer.uptake.takes,
         floor_due: pacer.uptake.due,
         floor_deficit: pacer.uptake.deficit,
+        spared: pacer.protection.spared,
         ..PacingEstimates::default()
     };
     pacer.hindrances.store(estimates).encode_to_vec()
@@ -126,6 +127,7 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     if sound(&[takes, due, deficit.abs()].map(f64::from)) {
         pacer.uptake = Uptake { takes, due, deficit, at_ms: stored.last_seen_ms };
     }
+    pacer.protection.spared = stored.spared.min(u64::MAX / 2);
     pacer.hindrances = Hindrances::restore(&stored);
     pacer.share = BillableShare::restore(pacer.settings.expected_billable_share, stored.billed, stored.known);
     let level = Ratio { count: stored.level_count, mass: stored.level_mass_ms };

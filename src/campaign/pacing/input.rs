@@ -34,10 +34,16 @@ pub struct StepInput {
     pub lost: Losses,
     /// The placements that the floor promises an opt-in for these opportunities.
     pub floor_due: f64,
-    /// Tokens that were billed.
+    /// How often the campaign's protection has spared one of its tracks.
+    pub spared: u64,
+    /// How often paid campaigns have displaced an opt-in's tracks.
+    pub displaced: u64,
+    /// Tokens that were billed in time.
     pub billed: u64,
     /// Tokens that are no longer expected to bill: skipped, released, or issued and unsettled at their closing.
     pub unbilled: u64,
+    /// How many of those are expected to bill late.
+    pub awaited: f64,
     /// Billed so far, in total.
     pub settled_micros: u64,
     /// Reserved in open allowances and neither settled nor released, as in the ledger.
@@ -100,6 +106,8 @@ impl StepInput {
         self.takes += other.takes;
         self.taken_micros += other.taken_micros;
         self.floor_due += other.floor_due;
+        self.spared += other.spared;
+        self.displaced += other.displaced;
         self.lost.add(&other.lost);
     }
 }
@@ -115,6 +123,8 @@ pub struct Holds {
     pub released_micros: u64,
     /// Of these, neither settled nor released, and reported as skipped.
     pub skipped_micros: u64,
+    /// Beside these, what the tokens of closed allowances are expected to bill late.
+    pub late_micros: u64,
 }
 
 impl Holds {

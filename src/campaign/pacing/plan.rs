@@ -72,11 +72,9 @@ impl Pacer {
         self.settings.planned_micros(self.traffic.shape(), now_ms)
     }
 
-    /// The plan for the whole budget, except for the late reserve.
+    /// The plan for the whole budget.
     pub(super) fn flight(&self) -> Plan<'_> {
-        let budget_micros = self.settings.goal.amount().saturating_sub(self.late_reserve.flight_micros);
-        let settings = Settings { goal: self.settings.goal.with_amount(budget_micros), ..self.settings };
-        Plan { pacer: self, settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
+        Plan { pacer: self, settings: self.settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
     }
 
     /// The plan for the budget, and the plan for the current day if there is a daily cap. An opt-in has neither.
@@ -87,11 +85,10 @@ impl Pacer {
         let day = self.last.day.map(|DaySpend { starts_ms, ends_ms, settled_micros, holds }| {
             let end_ms = ends_ms.min(self.settings.end_ms);
             let start_ms = starts_ms.max(self.settings.start_ms).min(end_ms);
-            let budget_micros = self.settings.daily_cap_micros.saturating_sub(self.late_reserve.day_micros);
             let settings = Settings {
                 start_ms,
                 end_ms,
-                goal: self.settings.goal.with_amount(budget_micros),
+                goal: self.settings.goal.with_amount(self.settings.daily_cap_micros),
                 plan_from_ms: 0,
                 plan_from_micros: 0,
                 ..self.settings
@@ -120,8 +117,13 @@ impl Pacer {
     /// Limits how many bids each node may win for the campaign until the pacer's next step.
     pub(super) fn throttle(&self) -> Throttle {
         let all = self.throttle_of_all(self.claims.mean(), 0.0);
-        let uses = if self.nodes > 1 { (USES_PER_NODE * self.nodes) as f32 } else { 1.0 };
+        let uses = self.uses_of_credit();
         Throttle { credit: all.credit / uses, credit_per_ms: all.credit_per_ms / uses, ..all }
+    }
+
+    /// How often the nodes can use a credit in the weights before they get new ones.
+    pub(super) fn uses_of_credit(&self) -> f32 {
+        if self.nodes > 1 { (USES_PER_NODE * self.nodes) as f32 } else { 1.0 }
     }
 
     /// Limits how many tokens the leader may have issued since this step when another node asks it for one.
@@ -163,9 +165,9 @@ impl Pacer {
 }
 
 impl Plan<'_> {
-    /// Money that is neither billed nor expected to be billed by open holds, micros.
+    /// Money that is neither billed nor expected to be billed by open holds or late plays, micros.
     pub(super) fn left_micros(&self) -> f64 {
-        let expected = self.holds.expected_micros(self.pacer.share.mean());
+        let expected = self.holds.expected_micros(self.pacer.share.mean()) + self.holds.late_micros as f64;
         (self.settings.goal.amount() as f64 - self.settled_micros as f64 - expected).max(0.0)
     }
 
@@ -220,7 +222,7 @@ impl Plan<'_> {
         // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
         // decide which opportunities find nothing free.
         let turn = self.pacer.traffic.expected(now_ms, now_ms + self.pacer.turn_ms() as u64)?;
-        let unbilled = self.settings.goal.amount().saturating_sub(self.settled_micros) as f64;
+        let unbilled = self.settings.goal.amount().saturating_sub(self.settled_micros + self.holds.late_micros) as f64;
         Some(plan.min(unbilled / turn.max(1.0)))
     }
 
@@ -280,7 +282,7 @@ impl Plan<'_> {
         let undecided = pacer.plays(self.holds.undecided_micros());
         let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
-        let room = allowed - pacer.plays(self.settled_micros as f64) - billing;
+        let room = allowed - pacer.plays((self.settled_micros + self.holds.late_micros) as f64) - billing;
         // Every new placement may bill, and the offer for the last play may be claimed however few others are.
         let claimed_share = if room < 1.0 { 1.0 } else { claimed_share };
         let plays_per_ms =

@@ -144,7 +144,7 @@ fn what_open_holds_are_expected_to_bill_is_not_planned_again() {
     let mut pacer = warm();
     let before = pacer.flight().left_micros();
     let holds =
-        Holds { issued_micros: 10_000_000, settled_micros: 4_000_000, released_micros: 1_000_000, skipped_micros: 0 };
+        Holds { issued_micros: 10_000_000, settled_micros: 4_000_000, released_micros: 1_000_000, ..Holds::default() };
     pacer.step(&StepInput { settled_micros: 4_000_000, holds, ..idle(60, 10) });
     assert!(
         (before - pacer.flight().left_micros() - 9_000_000.0).abs() < 1.0,
@@ -345,9 +345,18 @@ fn step() -> impl Strategy<Value = StepInput> {
         lost: Losses::new(std::array::from_fn(|reason| [r.2, 0, r.3, 0, r.4].get(reason).copied().unwrap_or(0))),
         billed: r.0,
         unbilled: r.1,
+        awaited: r.2 as f64,
+        spared: r.4,
+        displaced: 0,
         settled_micros: m.0,
         open_micros: m.1,
-        holds: Holds { issued_micros: m.2, settled_micros: m.3, released_micros: m.4, skipped_micros: m.1 },
+        holds: Holds {
+            issued_micros: m.2,
+            settled_micros: m.3,
+            released_micros: m.4,
+            skipped_micros: m.1,
+            late_micros: m.4,
+        },
         ratios: std::array::from_fn(|i| (c.2 * i as f64) as f32),
         day: None,
     })
@@ -370,8 +379,9 @@ proptest! {
             prop_assert!(pacer.mean_ms_between_takes() >= 0.0);
             pacer.pace_share_tokens(pacer.life_ms());
             let successor = Pacer::restore(settings, Arc::new(Shape::flat()), &pacer.checkpoint());
-            // The throttle follows from the ledger, which is not part of a checkpoint.
-            prop_assert_eq!(Weights { throttle: weights.throttle, ..successor.weights() }, weights);
+            // The throttle and the spares follow from the ledger, which is not part of a checkpoint.
+            prop_assert_eq!(Weights { throttle: weights.throttle, spares: weights.spares, ..successor.weights() }, weights);
+            prop_assert_eq!(successor.protection.spared, pacer.protection.spared);
         }
     }
 }

@@ -16,7 +16,7 @@ fn of_length(length: usize) -> Organic {
 fn a_boosted_candidate_displaces_the_least_relevant_track_that_is_not_protected() {
     let bids = [bid(3, 0.2), bid(4, 0.6)];
     for (protected, room, slate, cost) in [
-        (&[][..], 9, [0, 4, 1], 0.2),
+        (&[][..], 9, [0, 1, 4], 0.2),
         (&[2], 9, [0, 4, 2], 0.3),
         (&[1, 2], 9, [0, 1, 2], 0.0),
         (&[], 0, [0, 1, 2], 0.0),
@@ -24,6 +24,21 @@ fn a_boosted_candidate_displaces_the_least_relevant_track_that_is_not_protected(
         let contest = of_length(3).contest(&RELEVANCES, &bids, room, |position| protected.contains(&position));
         assert_eq!(contest.slate(&RELEVANCES, &contest.winners), slate, "{protected:?}");
         assert!((contest.cost(&RELEVANCES, &contest.winners) - cost / 2.7).abs() < 1e-9, "{protected:?}");
+    }
+}
+
+#[test]
+fn protection_spares_only_the_tracks_that_are_in_the_way_of_a_bid() {
+    for (case, bids, protected, contested, [tracks, displaced]) in [
+        ("no bid", &[][..], &[0, 1, 2][..], 0, [0, 0]),
+        ("a bid that beats nothing", &[bid(3, 0.1)], &[2], 0, [2, 0]),
+        ("a bid that takes the next track", &[bid(3, 0.5)], &[2], 1, [2, 1]),
+        ("a bid that two protected tracks keep out", &[bid(3, 0.4)], &[1, 2], 2, [1, 0]),
+        ("two bids without protection", &[bid(3, 0.5), bid(4, 1.0)], &[], 2, [3, 2]),
+    ] {
+        let contest = of_length(3).contest(&RELEVANCES, bids, 9, |position| protected.contains(&position));
+        let exposure = Exposure { tracks, displaced, displaced_by_paid: displaced };
+        assert_eq!((contest.contested(), contest.exposure(&contest.winners)), (contested, exposure), "{case}");
     }
 }
 
@@ -67,12 +82,12 @@ fn opt_ins_take_only_what_paid_winners_leave() {
     // The slate has the tracks 0 to 3, and the opt-ins raise the tracks 4 and 5 to 1.2 and 1.0.
     let opt_ins = [Offer { campaign: 9, ..bid(4, 1.0) }, Offer { campaign: 9, ..bid(5, 1.0) }];
     for (case, paid, spared, room, slate, costs) in [
-        ("opt-ins alone", None, &[][..], 9, [4, 0, 5, 1], [0.4, 0.4]),
-        ("an opted-in track stays", None, &[3], 9, [4, 0, 5, 3], [0.6, 0.6]),
-        ("a paid winner displaces it", Some(bid(5, 0.7)), &[3], 9, [4, 0, 1, 5], [0.4, 0.2]),
+        ("opt-ins alone", None, &[][..], 9, [0, 1, 4, 5], [0.4, 0.4]),
+        ("an opted-in track stays", None, &[3], 9, [0, 4, 5, 3], [0.6, 0.6]),
+        ("a paid winner displaces it", Some(bid(5, 0.7)), &[3], 9, [0, 1, 4, 5], [0.4, 0.2]),
         ("a weak paid winner is not pushed out", Some(bid(5, 0.5)), &[], 9, [0, 1, 2, 5], [0.2, 0.0]),
-        ("a paid winner takes the room", Some(bid(5, 0.7)), &[], 1, [0, 1, 5, 2], [0.2, 0.0]),
-        ("a paid bid that is too low leaves its track", Some(bid(4, 0.1)), &[], 1, [4, 0, 1, 2], [0.1, 0.1]),
+        ("a paid winner takes the room", Some(bid(5, 0.7)), &[], 1, [0, 1, 2, 5], [0.2, 0.0]),
+        ("a paid bid that is too low leaves its track", Some(bid(4, 0.1)), &[], 1, [0, 1, 2, 4], [0.1, 0.1]),
     ] {
         let mut contest = of_length(4).contest(&RELEVANCES, paid.as_slice(), room, |_| false);
         contest.admit_opt_ins(&RELEVANCES, &opt_ins, room, |position| spared.contains(&position));
@@ -122,6 +137,8 @@ proptest! {
             let mut slate = contest.slate(&relevances, &contest.winners);
             prop_assert!(contest.winners.len() <= room && slate.len() == length.min(relevances.len()));
             prop_assert!((0.0..1.0).contains(&contest.cost(&relevances, &contest.winners)));
+            let mut places = organic.slate().zip(&slate);
+            prop_assert!(places.all(|((track, _), played)| track == *played || !slate.contains(&track)), "no track moves");
             let mut values = relevances.clone();
             let protected = contest.protections(&contest.winners).into_iter().map(|kept| (kept.candidate, kept.score));
             for (position, score) in contest.winners.iter().map(|bid| (bid.candidate, bid.score)).chain(protected) {

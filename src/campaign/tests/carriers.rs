@@ -6,8 +6,9 @@ use andante_campaign::{
     history::{Dimension, FOLDED_DAY, Member},
     limits::{CARRIER_KEPT_MS, MICROS_MAX, OPT_IN_FENCES_MAX, OPT_IN_LOG_BYTES_MAX, TIME_MAX_MS},
     proto::{
-        Author, Bar, CampaignBars, NextMonth, OptIn, OptInFence, OptInTargets, Refusal, Reply, SetBars, SetCarriers,
-        SetShardTime, SetState, Spec, State, Update, command::Kind, feed_command::Action, owner_command::Command,
+        Author, Bar, CampaignBars, Checkpoint, NextMonth, OptIn, OptInFence, OptInTargets, Refusal, Reply, SetBars,
+        SetCarriers, SetShardTime, SetState, Spec, State, Tick, Update, command::Kind, feed_command::Action,
+        owner_command::Command,
     },
     traffic::HOUR_MS,
 };
@@ -224,6 +225,22 @@ fn a_carrier_stops_growing_after_years_and_still_adds_up() {
     let tracks: Vec<_> =
         history.totals(Dimension::Track).into_iter().map(|(track, tally)| (track, tally.billed)).collect();
     assert_eq!(tracks, [(Member::Named("t-0".into()), 144), (Member::Other, 3)]);
+}
+
+#[test]
+fn displaced_tracks_count_once_for_the_day_on_which_a_checkpoint_reports_them() {
+    let mut stage = Stage::without_campaign();
+    stage.carry("ann", carrier(&TRACKS, None));
+    for displaced in [5, 5, 3, 12] {
+        let checkpoint = Checkpoint { campaign: stage.campaign().key, incarnation: 1, control: None, displaced };
+        stage.apply(Kind::Tick(Tick { now_ms: stage.now_ms, checkpoints: vec![checkpoint], ..Tick::default() }));
+        stage.wait(DAY_MS);
+    }
+    stage.restore_backup();
+    let history = stage.history();
+    let days: Vec<_> =
+        history.periods(Dimension::Day).map(|day| (day.number - FIRST_DAY, day.tally.displaced)).collect();
+    assert_eq!((days, stage.campaign().counters.displaced), (vec![(0, 5), (3, 7)], 12));
 }
 
 #[test]

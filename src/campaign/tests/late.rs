@@ -9,7 +9,7 @@ use andante_campaign::{
     proto::{
         CloseExpired, FeedEvent, Kind, Outcome,
         OutcomeStatus::{self, *},
-        command,
+        Tick, command,
         feed_command::Action,
     },
     traffic::HOUR_MS,
@@ -171,6 +171,29 @@ fn a_token_keeps_the_window_of_its_grant() {
     stage.wait(1);
     assert_eq!(stage.settle([without, with].concat()), [ClosedUnknown, BilledLate]);
     assert_eq!(stage.campaign().ledger.settled_micros(), PRICE_MICROS);
+}
+
+#[test]
+fn late_skips_and_saves_count_once_from_the_first_tick_that_asks_for_it() {
+    for (follows_late_reports, first, again, counted) in
+        [(false, ClosedUnknown, ClosedUnknown, 0), (true, Recorded, Duplicate, 1)]
+    {
+        let mut stage = with_window(10, 0);
+        let tokens = stage.grant(2);
+        stage.apply(command::Kind::Tick(Tick { now_ms: stage.now_ms, follows_late_reports, ..Tick::default() }));
+        stage.wait(DAY_MS);
+        stage.wait(1);
+        let report = |at: usize, kind: Kind| Outcome { kind: kind.into(), stream_ms: 0, last: false, ..tokens[at] };
+        let reports = vec![report(0, Kind::Skip), report(0, Kind::Save), report(1, Kind::Skip)];
+        assert_eq!(stage.settle(reports.clone()), [first; 3]);
+        stage.book = Book::restore(stage.book.snapshot()).unwrap();
+        assert_eq!(stage.settle(reports), [again; 3]);
+        // The second play was long enough after all, so it is no skip.
+        assert_eq!(stage.settle(vec![tokens[1]]), [BilledLate]);
+        let counters = stage.campaign().counters;
+        assert_eq!([counters.skips, counters.saves, counters.streams], [counted, counted, 1]);
+        stage.book.check().unwrap();
+    }
 }
 
 #[test]

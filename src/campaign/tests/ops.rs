@@ -270,7 +270,7 @@ impl Maker {
                     checkpoints,
                     freezes_terms: newest,
                     ahead_ms,
-                    keeps_terms: false,
+                    ..Tick::default()
                 })
             }
             Op::Settle { outcomes, newest } => {
@@ -398,7 +398,7 @@ fn checkpoint(r: &Ref, model: &Model) -> Checkpoint {
     let (key, incarnation, _) = campaign(r, model);
     let mu = if r.n == 0 { f64::NAN } else { f64::from(r.n) / 7.0 };
     let control = (r.n != 3).then(|| Control { mu, estimates: vec![1; r.sequence.min(9) as usize], learned: None });
-    Checkpoint { campaign: key, incarnation, control }
+    Checkpoint { campaign: key, incarnation, control, displaced: 0 }
 }
 
 fn outcome(r: &Ref, kind: i32, stream_ms: u64, model: &Model) -> Outcome {

@@ -264,7 +264,7 @@ mod tests {
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
             "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7",
             "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true,
-            "balance_after_ms": 0, "leader_zones": []
+            "balance_after_ms": 0, "leader_zones": [], "displaced_share_limit": 0.25
         });
         assert_eq!(json, expected);
     }

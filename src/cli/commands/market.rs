@@ -21,7 +21,7 @@ use andante_tools::{
     backtest::KnownWeek,
     market::{
         self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
-        Reports, SHEET_CAMPAIGNS_MAX,
+        Reports, SHEET_CAMPAIGNS_MAX, Situation,
     },
 };
 use comfy_table::CellAlignment;
@@ -100,6 +100,9 @@ pub(crate) struct Args {
     /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
     #[arg(long, requires = "slate_length")]
     unprotected: bool,
+    /// Let labels or rankers depart from the ideal in this way.
+    #[arg(long, value_enum, requires = "slate_length", conflicts_with_all = ["withhold_length", "live"])]
+    situation: Option<Situation>,
     /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
     #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
     organic_depth: Option<u32>,
@@ -116,14 +119,16 @@ pub(crate) struct Args {
     /// The share of the plays that are reported late, after two days on average. The campaigns get the longest late window.
     #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = typed::share)]
     late: f64,
-    /// Report each outcome this long after its placement, up to 4h. Default: most come within five minutes.
-    #[arg(long, value_name = "TIME", value_parser = typed::milliseconds_within::<0, { DAY_MS / 6 }>)]
+    /// Report each outcome this long after its placement, up to 7d. Above 4h, the campaigns get the longest late window.
+    /// Default: most come within five minutes.
+    #[arg(long, value_name = "TIME", value_parser = typed::milliseconds_within::<0, { 7 * DAY_MS }>)]
     report_after: Option<u64>,
     /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     listener_scale: f64,
     /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. Each JSON line
-    /// has at_ms, listener, surface, track_ids and relevances. The output of `andante feed decisions` has this form.
+    /// has at_ms, listener, surface, track_ids and relevances. The output of `andante feed decisions` has this form. A
+    /// listener's consecutive requests count as one visit.
     #[arg(long, value_name = "FILE", value_parser = typed::path(),
         conflicts_with_all = ["days", "flight", "requests", "rescale", "reports", "disliked", "edits", "odd_input"])]
     replay: Option<PathBuf>,
@@ -171,6 +176,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Err(Failure::usage(format!("{option} must be from {least} to {most}, but is {value}")).into());
         }
     }
+    if args.live && args.report_after.is_some_and(|delay_ms| delay_ms > DAY_MS / 6) {
+        return Err(Failure::usage("--report-after must be at most 4h with --live").into());
+    }
     let recording = args.replay.as_deref().map(|path| recording(path, &args)).transpose()?;
     let options = Options {
         campaigns: args.campaigns as usize,
@@ -193,6 +201,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         cost_limit: args.cost_limit,
         opt_ins: args.opt_ins.unwrap_or(0.0),
         protects_rivals: !args.unprotected,
+        situation: args.situation,
         demand: args.demand,
         daily_cap: args.daily_cap,
         late: args.late,
@@ -299,6 +308,9 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         writeln!(out, "daily caps    a campaign spent at most {} of its cap in a day", percent::<1>(used))?;
     }
     print_allocation(&mut out, &report.allocation, args)?;
+    if let Some(cost) = report.measured_cost.filter(|_| args.situation.is_some()) {
+        writeln!(out, "measured      the nodes put the listener cost at {}", percent::<2>(cost))?;
+    }
     if let Some(of) = &report.opt_ins {
         let cost = percent::<2>(of.listener_cost);
         writeln!(out, "opt-ins       {} artists got {} plays for a listener cost of {cost}", of.artists, of.plays)?;
@@ -321,8 +333,8 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
 
 fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) -> std::io::Result<()> {
     let Allocation { campaigns, net_gain, losing_campaigns, .. } = allocation;
-    if args.late > 0.0 {
-        let (late, unfunded) = campaigns.iter().fold((0, 0), |sum, of| (sum.0 + of.billed_late, sum.1 + of.unfunded));
+    let (late, unfunded) = campaigns.iter().fold((0, 0), |sum, of| (sum.0 + of.billed_late, sum.1 + of.unfunded));
+    if args.late > 0.0 || late + unfunded > 0 {
         writeln!(out, "late plays    {late} billed, {unfunded} unfunded")?;
     }
     write!(out, "listener cost {} of the slates' relevance", percent::<2>(allocation.listener_cost))?;
@@ -333,6 +345,10 @@ fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) 
     for of in allocation.surfaces.iter().filter(|_| allocation.surfaces.len() > 1) {
         writeln!(out, "              {} on {:?}", percent::<2>(of.listener_cost), of.surface)?;
     }
+    for (model, cost) in (1..).zip(&allocation.models).filter(|_| allocation.models.len() > 1) {
+        writeln!(out, "              {} with ranking model {model}", percent::<2>(*cost))?;
+    }
+    writeln!(out, "other artists lost {} of their streams", percent::<1>(allocation.outsiders_loss))?;
     writeln!(
         out,
         "net gain      {net_gain} plays, which is {} of the billed ones",

@@ -131,7 +131,7 @@ pub(super) async fn shards(common: &Common) -> anyhow::Result<ExitCode> {
 fn describe(status: &GetClusterStatusResponse) -> String {
     let (nodes, shards) = (node_table(&status.nodes, false), shard_table(status, false));
     let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
-    let mut costs = table(["surface", "listener cost", "limit", "effect"]);
+    let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_frontend::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
     let verdict = format!("{nodes}\n{links}{shards}\n{costs}{}: {}", json::name(status.health()), status.verdict);

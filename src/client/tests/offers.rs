@@ -55,7 +55,7 @@ async fn a_ranker_scores_claims_and_reports() {
     assert_eq!(order(&ranking), "dabc");
 
     node.report(Ok(vec![OutcomeResult { billed_micros: 20_000, ..result(OutcomeStatus::Billed) }]));
-    let token = &ranking.top(2)[0].placement.as_ref().unwrap().token;
+    let token = &ranking.top(2)[1].placement.as_ref().unwrap().token;
     let reported = client.report(vec![event::played(token, Duration::from_secs(187))]).await.unwrap();
     assert_eq!((reported[0].status, reported[0].billed_micros), (OutcomeStatus::Billed, 20_000));
     assert!(node.seen(|seen| seen.reports[0][0].last));

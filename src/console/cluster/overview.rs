@@ -87,7 +87,7 @@ struct Cluster<'a> {
     picture: Vec<NodeShards>,
     shards: Vec<ShardRow>,
     traffic: Traffic,
-    listener_costs: Vec<[String; 4]>,
+    listener_costs: Vec<[String; 6]>,
     backups: Vec<BackupRow<'a>>,
 }
 

@@ -61,7 +61,10 @@ impl Rows<'_> {
         rows: impl Iterator<Item = ((ReportRowKind, String), Tally)>,
         listeners: impl FnOnce() -> Listeners,
     ) {
-        let rows: Vec<_> = rows.filter(|(_, tally)| !tally.is_empty()).collect();
+        let rows: Vec<_> = rows
+            .map(|(key, tally)| (key, super::of_placements(tally)))
+            .filter(|(_, tally)| !tally.is_empty())
+            .collect();
         if self.covers(owner) && !rows.is_empty() {
             let artist = self.spec.opt_in.as_ref().map(|opt_in| opt_in.artist.clone()).unwrap_or_default();
             let listeners = (self.query.audience && detail(self.query) == ReportDimension::Artist).then(listeners);

@@ -56,6 +56,8 @@ fn report_to_wire(
         takes: seen.takes,
         taken_micros: seen.taken_micros,
         floor_due: seen.floor_due as f32,
+        spared: seen.spared,
+        displaced: seen.displaced,
         ..Default::default()
     };
     losses(&mut counts).into_iter().for_each(|(reason, count)| *count = seen.lost[reason]);
@@ -113,6 +115,8 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
             takes: counts.takes,
             taken_micros: counts.taken_micros,
             floor_due: number_or(counts.floor_due.into()),
+            spared: counts.spared,
+            displaced: counts.displaced,
             lost,
             ..StepInput::default()
         },
@@ -183,7 +187,7 @@ mod tests {
 
     #[test]
     fn qualities_travel_only_to_a_cell_that_has_other_ones() {
-        let of = |factor| Qualities::from_iter([(7, Quality { factor, excess_skips: 0.25 })]);
+        let of = |factor| Qualities::from_iter([(7, Quality { factor, excess_skips: 0.25, is_inherited: false })]);
         let neutral = Qualities::default();
         // A node of feature level 4 sends no digest, which reads as neutral qualities.
         for (leader, cell, travels) in [

@@ -87,6 +87,7 @@ pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
         probe_chance,
         throttle,
         floor_factor,
+        spares: Some(weights.spares),
     }
 }
 
@@ -108,17 +109,25 @@ pub(crate) fn from_wire(weights: Weights) -> score::Weights {
         probe_chance,
         throttle,
         floor_factor: weights.floor_factor.unwrap_or(1.0),
+        spares: weights.spares.unwrap_or(f32::INFINITY),
     }
 }
 
 /// The qualities of a campaign's tracks, as nodes send them.
 pub(crate) fn qualities_to_wire(qualities: &Qualities) -> Vec<TrackQuality> {
-    let to_wire = |&(track, Quality { factor, excess_skips })| TrackQuality { track, factor, excess_skips };
+    let to_wire = |&(track, Quality { factor, excess_skips, is_inherited })| TrackQuality {
+        track,
+        factor,
+        excess_skips,
+        inherited: is_inherited,
+    };
     qualities.tracks().iter().map(to_wire).collect()
 }
 
 /// The qualities of a campaign's tracks from another node.
 pub(crate) fn qualities_from_wire(qualities: Vec<TrackQuality>) -> Qualities {
-    let from_wire = |TrackQuality { track, factor, excess_skips }| (track, Quality { factor, excess_skips });
+    let from_wire = |TrackQuality { track, factor, excess_skips, inherited }| {
+        (track, Quality { factor, excess_skips, is_inherited: inherited })
+    };
     qualities.into_iter().take(LIST_MAX).map(from_wire).collect()
 }

@@ -313,6 +313,7 @@ mod tests {
             surface_cost_limits: andante_base::settings::BySurface::new(),
             listener_cap: 0,
             protect_rivals: true,
+            displaced_share_limit: 0.25,
             balance_after_ms: 0,
             leader_zones: Vec::new(),
         },
@@ -340,6 +341,7 @@ mod tests {
             surface_cost_limits: [("radio".into(), 0.02)].into(),
             listener_cap: 20,
             protect_rivals: false,
+            displaced_share_limit: 0.5,
             balance_after_ms: 600_000,
             leader_zones: vec!["east".into()],
         };

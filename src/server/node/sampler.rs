@@ -119,7 +119,7 @@ async fn sample(sampled: Arc<Sampled>) {
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
-            listener_costs: router.listener_costs.sample(clock.monotonic_ms(), metrics),
+            listener_costs: router.sample_listener_costs(),
         });
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
         for (task, restarts) in host.tasks().restarts() {

@@ -1,12 +1,14 @@
 //! Compares what listeners heard with what they would have heard without promotion.
 
+use std::collections::{HashMap, HashSet};
+
 use serde::Serialize;
 
 use super::{
     optimum::Sample,
     record::Balance,
     survey::Popularity,
-    visit::{Slate, Visit},
+    visit::{Candidate, History, Request, Slate, Visit},
     world::{World, is_scaled},
 };
 use crate::slate::listener_cost;
@@ -23,6 +25,10 @@ pub struct Allocation {
     pub cost_ratio: Option<f64>,
     /// The listener cost of each surface.
     pub surfaces: Vec<SurfaceResult>,
+    /// The listener cost of each ranking model, on its own scale.
+    pub models: Vec<f64>,
+    /// The share of their streams that the tracks without a campaign or an opt-in have lost.
+    pub outsiders_loss: f64,
     /// The plays that the campaigns' tracks had, less those that they would have had without promotion.
     pub net_gain: i64,
     /// The net gain divided by the billed plays, or 0.
@@ -99,18 +105,35 @@ pub struct CampaignResult {
     pub net_gain: i64,
 }
 
+/// The finished parts of a recorded visit that goes on.
+#[derive(Default)]
+struct OpenVisit {
+    history: History,
+    /// The tracks that the listener has heard earlier than the recording has them.
+    ahead: HashSet<u32>,
+    /// The parts that have begun, and those that have ended.
+    begun: usize,
+    ended: u32,
+}
+
 /// The counts from which an [`Allocation`] is made.
 pub(super) struct Hearing<'a> {
     world: &'a World,
     /// The slates and their summed cost, for each surface.
     surfaces: Vec<(u64, f64)>,
+    /// The same for each ranking model.
+    models: Vec<(u64, f64)>,
+    open: HashMap<u64, OpenVisit>,
+    /// The streams of the tracks without a campaign or an opt-in, without promotion and with it.
+    outsiders: [u64; 2],
     /// The requests and the placements of each listener.
     listeners: Vec<[u64; 2]>,
     gains: Vec<i64>,
-    /// The paid plays that were gained, those that would have come anyway, and the plays that campaigns' tracks lost.
+    /// The paid plays that were gained, those that would have come anyway, and the plays that campaigns' tracks lost
+    /// on balance without a payment.
     gained: u64,
     anyway: u64,
-    lost: u64,
+    lost: i64,
     sample: Sample,
 }
 
@@ -119,12 +142,25 @@ impl<'a> Hearing<'a> {
         Self {
             world,
             surfaces: vec![(0, 0.0); world.surfaces.len()],
+            models: Vec::new(),
+            open: HashMap::new(),
+            outsiders: [0; 2],
             listeners: vec![[0; 2]; world.listeners],
             gains: vec![0; world.campaigns.len()],
             gained: 0,
             anyway: 0,
             lost: 0,
             sample: Sample::new(world.campaigns.len()),
+        }
+    }
+
+    /// Begins the next part of a visit. Its ranker leaves out the tracks that promotion has brought forward.
+    pub(super) fn resume(&mut self, visit: &mut Visit) {
+        if self.world.parts(visit.request.number) > 1 {
+            let open = self.open.entry(visit.request.number).or_default();
+            visit.request.candidates.retain(|candidate| !open.ahead.contains(&candidate.track));
+            visit.slates_before = open.begun;
+            open.begun += 1;
         }
     }
 
@@ -135,6 +171,9 @@ impl<'a> Hearing<'a> {
         let cost = listener_cost(&organic, &slate.tracks, |at| request.candidates[at as usize].relevance);
         let (slates, costs) = &mut self.surfaces[request.surface];
         (*slates, *costs) = (*slates + 1, *costs + cost);
+        let model = self.world.model(request);
+        self.models.resize(self.models.len().max(model + 1), (0, 0.0));
+        self.models[model] = (self.models[model].0 + 1, self.models[model].1 + cost);
         let [requests, placements] = &mut self.listeners[request.listener];
         (*requests, *placements) = (*requests + 1, *placements + slate.paid.len() as u64);
         if self.world.is_sampled(request) {
@@ -143,26 +182,48 @@ impl<'a> Hearing<'a> {
         if visit.hear(slate) {
             return Some(visit);
         }
-        self.end(&visit);
+        let Visit { request, history: mut part, .. } = visit;
+        if let Some(open) = self.open.get_mut(&request.number) {
+            open.ahead.extend(part.heard.iter().map(|(heard, _)| heard.track));
+            part.organic.iter().for_each(|organic| _ = open.ahead.remove(&organic.track));
+            open.history.organic.append(&mut part.organic);
+            open.history.heard.append(&mut part.heard);
+            open.ended += 1;
+            if open.ended < self.world.parts(request.number) {
+                return None;
+            }
+            part = self.open.remove(&request.number)?.history;
+        }
+        self.end(&request, part);
         None
     }
 
     /// Counts the plays that a visit has gained and lost. A track that only came later in the visit has lost nothing.
-    fn end(&mut self, Visit { request, organic, heard, .. }: &Visit) {
+    fn end(&mut self, request: &Request, History { mut organic, mut heard }: History) {
         let world = self.world;
+        let is_streamed = |candidate: &Candidate| world.is_streamed(request.number, *candidate);
+        let is_outsider = |track: u32| world.owners(request, track).next().is_none() && !world.is_carried(track);
+        organic.retain(is_streamed);
+        heard.retain(|(candidate, _)| is_streamed(candidate));
+        self.outsiders[0] += organic.iter().filter(|candidate| is_outsider(candidate.track)).count() as u64;
+        self.outsiders[1] += heard.iter().filter(|(candidate, _)| is_outsider(candidate.track)).count() as u64;
+
+        // The streams that each track lacks, compared with the visit without promotion.
+        let mut lacking: HashMap<u32, i64> = HashMap::with_capacity(organic.len());
+        organic.iter().for_each(|candidate| *lacking.entry(candidate.track).or_default() += 1);
+        heard.sort_by_key(|(_, payer)| payer.is_some());
         for (candidate, payer) in heard {
-            let Some(payer) = payer.filter(|_| world.is_streamed(request.number, *candidate)) else { continue };
-            if organic.iter().any(|organic| organic.track == candidate.track) {
-                self.anyway += 1;
-            } else {
-                self.gained += 1;
-                self.gains[payer] += 1;
+            let lacks = lacking.entry(candidate.track).or_default();
+            match payer {
+                Some(_) if *lacks > 0 => (self.anyway, *lacks) = (self.anyway + 1, *lacks - 1),
+                Some(payer) => (self.gained, self.gains[payer]) = (self.gained + 1, self.gains[payer] + 1),
+                // What an opt-in adds is no gain of a campaign.
+                None => *lacks -= i64::from(*lacks > 0 || !world.is_carried(candidate.track)),
             }
         }
-        let displaced = organic.iter().filter(|organic| !heard.iter().any(|(heard, _)| heard.track == organic.track));
-        for candidate in displaced.filter(|candidate| world.is_streamed(request.number, **candidate)) {
-            self.lost += u64::from(world.owners(request, candidate.track).next().is_some());
-            world.owners(request, candidate.track).for_each(|campaign| self.gains[campaign] -= 1);
+        for (track, lacks) in lacking.into_iter().filter(|(_, lacks)| *lacks != 0) {
+            self.lost += lacks * i64::from(world.owners(request, track).next().is_some());
+            world.owners(request, track).for_each(|campaign| self.gains[campaign] -= lacks);
         }
     }
 
@@ -198,7 +259,7 @@ impl<'a> Hearing<'a> {
         };
         let (slates, cost) = self.surfaces.iter().fold((0, 0.0), |sum, of| (sum.0 + of.0, sum.1 + of.1));
         let (listener_cost, cost_ratio) = (share(cost, slates as f64), self.sample.cost_ratio());
-        let net_gain = self.gained as i64 - self.lost as i64;
+        let net_gain = self.gained as i64 - self.lost;
         let present: Vec<[u64; 2]> = self.listeners.iter().copied().filter(|[requests, _]| *requests > 0).collect();
         let scaled = self.listeners.iter().enumerate().filter(|(listener, _)| is_scaled(*listener));
         Allocation {
@@ -206,6 +267,8 @@ impl<'a> Hearing<'a> {
             optimum_cost: cost_ratio.map(|ratio| share(listener_cost, ratio)),
             cost_ratio,
             surfaces: world.surfaces.iter().zip(&self.surfaces).map(surface).collect(),
+            models: self.models.iter().map(|(slates, cost)| share(*cost, *slates as f64)).collect(),
+            outsiders_loss: share(self.outsiders[0] as f64 - self.outsiders[1] as f64, self.outsiders[0] as f64),
             net_gain,
             net_gain_share: share(net_gain as f64, balances.iter().map(|balance| balance.billed as f64).sum()),
             anyway_share: share(self.anyway as f64, (self.anyway + self.gained) as f64),

@@ -325,7 +325,13 @@ impl Cluster {
                 due.insert(key);
             }
         }
-        let mut entry = Tick { now_ms, freezes_terms: true, ahead_ms: GRANT_AHEAD_MS, ..Tick::default() };
+        let mut entry = Tick {
+            now_ms,
+            freezes_terms: true,
+            follows_late_reports: true,
+            ahead_ms: GRANT_AHEAD_MS,
+            ..Tick::default()
+        };
         due.into_iter().for_each(|key| self.step(key, &mut entry));
         if !(entry.grants.is_empty() && entry.shrinks.is_empty() && entry.checkpoints.is_empty()) {
             self.entry = Some(entry);

@@ -5,6 +5,7 @@
 //!
 //! - `world` generates the campaigns, the requests and the outcomes, or takes them from a `recording`. For a market with a
 //!   slate length, `survey` draws the campaigns.
+//! - `situation` makes labels and rankers depart from the ideal.
 //! - `visit` is the caller's side: it builds slates from the candidates and the offers.
 //! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
 //! - `live` plays the same on a real cluster.
@@ -19,6 +20,7 @@ mod optimum;
 mod record;
 mod recording;
 mod report;
+mod situation;
 mod survey;
 mod visit;
 mod world;
@@ -33,6 +35,7 @@ pub use live::run_live;
 pub use offline::run;
 pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
 pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
+pub use situation::Situation;
 pub use survey::Popularity;
 
 /// The start of an offline market: a Monday, 00:00 UTC.
@@ -90,6 +93,8 @@ pub struct Options {
     pub cost_limit: Option<f64>,
     /// Whether an offline cluster keeps campaigns from displacing each other's tracks.
     pub protects_rivals: bool,
+    /// How labels or rankers depart from the ideal, in an offline market with a slate length.
+    pub situation: Option<Situation>,
     /// The share of the artists that are opted in, in an offline cluster. An artist has five tracks.
     pub opt_ins: f64,
     /// All budgets are multiplied by this.
@@ -99,7 +104,8 @@ pub struct Options {
     /// The share of the plays that are reported late, after two days on average. If it is above 0, the campaigns have the
     /// longest late window.
     pub late: f64,
-    /// The delay of all other reports. By default it differs from play to play.
+    /// The delay of all other reports. Above four hours, the campaigns have the longest late window too. By
+    /// default it differs from play to play.
     pub report_after_ms: Option<u64>,
     /// The relevances of a tenth of the listeners are multiplied by this.
     pub listener_scale: f64,
@@ -145,6 +151,7 @@ impl Default for Options {
             slates: 1.0,
             cost_limit: None,
             protects_rivals: true,
+            situation: None,
             demand: 1.0,
             daily_cap: None,
             late: 0.0,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
-    listener_cost::CostMeter,
+    listener_cost::{CostMeter, DISPLACED_SHARE_DEFAULT, Limits, Usage},
     markets::typical_shape,
     merge::{Offer, Selection, chance},
     relevance::SourceScale,
@@ -16,17 +16,20 @@ use andante_campaign::{
 };
 use andante_server::{
     actor::auction::{Auction, Awarded, Lot},
-    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim},
+    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, SlateTerms, Taken, WaitingClaim},
 };
 
 use super::{
-    OptIns, Options, Report, SLOTS, START_MS,
+    OptIns, Options, Report, SLOTS, START_MS, Situation,
     cluster::{Cluster, Placed},
     record::{Placement, Record},
     visit::{Candidate, Request, Slate, Visit},
     world::{Milestone, World},
 };
-use crate::{backtest::KnownWeek, slate::Boost};
+use crate::{
+    backtest::KnownWeek,
+    slate::{Boost, listener_cost},
+};
 
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
@@ -51,26 +54,40 @@ struct Market<'a> {
     options: &'a Options,
     world: &'a World,
     cluster: Cluster,
-    /// The scale of relevance that each node has learned for each surface, and the node's meter of that surface.
-    sources: BTreeMap<(usize, usize), (SourceScale, CostMeter)>,
+    /// By node, surface and ranking model.
+    sources: BTreeMap<[usize; 3], Source>,
     record: Record<'a>,
     /// The slates whose claims are not all decided, and the time of the next attempt.
     waiting: Vec<Draft>,
     retry_ms: u64,
     /// The listener cost of the opt-ins, summed over all slates.
     opt_in_costs: f64,
+    /// The slates that the nodes have measured, and their summed cost.
+    measured: (u64, f64),
+}
+
+/// What a node knows of one ranking model on one surface.
+#[derive(Default)]
+struct Source {
+    scale: SourceScale,
+    meter: CostMeter,
+    /// What the ranker will report with its next request.
+    usage: Usage,
 }
 
 /// A slate that a caller is building.
 struct Draft {
     visit: Visit,
     node: usize,
+    source: [usize; 3],
     query: ScoreQuery,
     /// The relevance that has the value 1 in the record.
     unit: f64,
     /// The offers that are still to be claimed, and their places in the lines of their cells. An offer names its campaign
     /// by position.
     claims: Vec<(Offer, Option<WaitingClaim>)>,
+    /// The offers of the reply and the cost that the node has computed for them, if the ranker reports its usage.
+    offered: Option<(usize, f64)>,
     /// The scores of the placed and the protected candidates.
     boosts: Vec<Boost>,
     /// It has no tracks until the claims are decided, unless the node has finished it.
@@ -83,7 +100,7 @@ impl<'a> Market<'a> {
             KnownWeek::Typical => typical_shape(&["GB"]),
             KnownWeek::Learned => world.week.clone(),
         });
-        let specs = world.campaigns.iter().map(|plan| plan.spec.clone()).chain(world.carriers.iter().cloned());
+        let specs = world.campaigns.iter().map(|plan| &plan.spec).chain(&world.carriers).chain(&world.thrifty).cloned();
         Ok(Market {
             options,
             world,
@@ -93,17 +110,19 @@ impl<'a> Market<'a> {
             waiting: Vec::new(),
             retry_ms: 0,
             opt_in_costs: 0.0,
+            measured: (0, 0.0),
         })
     }
 
     fn run(mut self) -> Report {
         let mut milestones = self.world.milestones().into_iter().peekable();
-        for visit in (0..self.world.visits).map(|number| self.world.visit(number)) {
+        for mut visit in (0..self.world.visits).map(|number| self.world.visit(number)) {
             let now_ms = visit.request.now_ms;
             while let Some((at_ms, milestone)) = milestones.next_if(|(at_ms, _)| *at_ms <= now_ms) {
                 self.reach(at_ms, milestone);
             }
             self.advance(now_ms);
+            self.record.hearing.resume(&mut visit);
             let draft = self.serve(visit);
             self.proceed(draft, now_ms);
         }
@@ -118,7 +137,9 @@ impl<'a> Market<'a> {
             plays: (0..artists).map(|at| self.cluster.balance(balances.len() + at).billed).sum(),
             listener_cost: self.opt_in_costs / report.requests as f64,
         });
-        Report { exchange: Some(self.cluster.exchanged()), opt_ins, ..report }
+        let (slates, cost) = self.measured;
+        let measured_cost = (slates > 0).then(|| cost / slates as f64);
+        Report { exchange: Some(self.cluster.exchanged()), measured_cost, opt_ins, ..report }
     }
 
     fn reach(&mut self, at_ms: u64, milestone: Milestone) {
@@ -160,9 +181,18 @@ impl<'a> Market<'a> {
                 }
                 return self.waiting.push(draft);
             }
-            let Draft { visit, boosts, mut slate, .. } = draft;
+            let Draft { visit, source, offered, boosts, mut slate, .. } = draft;
             if slate.tracks.is_empty() {
                 slate.tracks = visit.request.slate(self.world.slate_length(), boosts);
+            }
+            if let Some((offers, offered_cost)) = offered {
+                let (request, usage) = (&visit.request, &mut self.sources.entry(source).or_default().usage);
+                let organic = request.slate(self.world.slate_length(), []);
+                usage.offers += offers as f64;
+                usage.offered_cost += offered_cost;
+                usage.used += slate.tracks.iter().filter(|at| !organic.contains(at)).count() as f64;
+                usage.used_cost +=
+                    listener_cost(&organic, &slate.tracks, |at| request.candidates[at as usize].relevance);
             }
             let Some(mut visit) = self.record.hearing.slate(visit, &slate) else { return };
             visit.request.now_ms = now_ms;
@@ -174,9 +204,10 @@ impl<'a> Market<'a> {
     fn serve(&mut self, visit: Visit) -> Draft {
         let request = &visit.request;
         self.record.request(request.now_ms);
-        let seed = chance(request.number ^ (visit.slates_done as u64) << 48, self.options.seed);
+        let seed = chance(request.number ^ ((visit.slates_before + visit.slates_done) as u64) << 48, self.options.seed);
         let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
-        let (scale, _) = self.sources.entry((node, request.surface)).or_default();
+        let source = [node, request.surface, self.world.model(request)];
+        let scale = &mut self.sources.entry(source).or_default().scale;
         // The campaigns have no frequency cap, so cells ignore the listener.
         let query = ScoreQuery {
             now_ms: request.now_ms,
@@ -191,9 +222,10 @@ impl<'a> Market<'a> {
             seed,
         };
         let unit = self.record.unit(request, query.typical_relevance);
-        let mut draft =
-            Draft { visit, node, query, unit, claims: Vec::new(), boosts: Vec::new(), slate: Slate::default() };
-        if self.world.slate_rule().length > 0 {
+        let withholds_length = self.options.situation.is_some_and(|of| of.withholds_length(self.options.seed, request));
+        let (claims, boosts, slate) = Default::default();
+        let mut draft = Draft { visit, node, source, query, unit, claims, offered: None, boosts, slate };
+        if self.world.slate_rule().length > 0 && !withholds_length {
             self.score_with_length(&mut draft);
         } else {
             self.score_without_length(&mut draft);
@@ -201,14 +233,18 @@ impl<'a> Market<'a> {
         draft
     }
 
+    fn limits(&self) -> Option<Limits> {
+        self.options.cost_limit.map(|cost| Limits { cost, displaced_share: DISPLACED_SHARE_DEFAULT })
+    }
+
     fn score_with_length(&mut self, draft: &mut Draft) {
         let (request, node) = (&draft.visit.request, draft.node);
         let relevances: Vec<f64> = request.relevances().collect();
         let organic = Organic::new(self.world.slate_rule(), &relevances);
-        let source = (node, request.surface);
         self.record.opportunities(request, draft.unit);
-        let (_, meter) = self.sources.entry(source).or_default();
-        let mut auction = Auction::new(&organic, meter.ceiling(self.options.cost_limit), self.options.protects_rivals);
+        let limits = self.limits();
+        let meter = &mut self.sources.entry(draft.source).or_default().meter;
+        let mut auction = Auction::new(&organic, meter.ceiling(limits), self.options.protects_rivals);
         draft.query.opt_ins = meter.opt_in_terms().into();
         let awarded = self.hold(&mut auction, draft, &organic, &relevances);
         let by_position = |offer: &Offer| Offer { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
@@ -218,12 +254,20 @@ impl<'a> Market<'a> {
             draft.slate.tracks = awarded.contest.slate(&relevances, &played);
         } else {
             played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
-            draft.claims.extend(played.iter().map(|offer| (*offer, None)));
+            let is_used = |offer: &&Offer| {
+                !self.options.situation.is_some_and(|of| of.rejects(draft.query.seed, offer.candidate))
+            };
+            draft.claims.extend(played.iter().filter(is_used).map(|offer| (*offer, None)));
             draft.boosts.extend(awarded.contest.protections(&played).iter().map(|kept| (kept.candidate, kept.score)));
         }
-        let cost = auction.cost(&awarded, &relevances, &played);
+        let mut cost = auction.cost(&awarded, &relevances, &played);
+        let source = self.sources.entry(draft.source).or_default();
+        if self.options.situation == Some(Situation::SelectiveRankers) && !self.options.slots {
+            cost.usage = Some(std::mem::take(&mut source.usage));
+            draft.offered = Some((played.len(), cost.cost));
+        }
         self.opt_in_costs += cost.opt_ins.cost;
-        self.sources.entry(source).or_default().1.observe(cost, draft.query.monotonic_ms);
+        self.measured = (self.measured.0 + 1, self.measured.1 + source.meter.observe(cost, draft.query.monotonic_ms));
     }
 
     /// Holds an auction among the cells of the draft's node. The result's offers name their campaigns by key.
@@ -246,13 +290,28 @@ impl<'a> Market<'a> {
             }
         }
         let room = if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() };
-        let lot = Lot { query, organic, tracks: &tracks, relevances, is_dry_run: false, explains: false };
+        let lot = Lot {
+            query,
+            organic,
+            tracks: &tracks,
+            relevances,
+            is_barred: &|_, _| false,
+            is_dry_run: false,
+            explains: false,
+        };
         auction.award(&lot, |candidate| &cells[candidate as usize], &offers, room)
     }
 
     fn score_without_length(&mut self, draft: &mut Draft) {
         let (request, node) = (&draft.visit.request, draft.node);
-        let (offers, candidates) = (self.offers(node, request, &draft.query), request.candidates.len());
+        let limits = self.limits();
+        let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
+        let terms = limits.map(|_| SlateTerms {
+            cutoff: request.cutoff(self.world.slate_length()),
+            ceiling,
+            has_choice: false,
+        });
+        let (offers, candidates) = (self.offers(node, request, &draft.query, terms), request.candidates.len());
         let mut selection;
         if self.options.slots {
             let slots = SLOTS.min(self.world.slate_length() as u32);
@@ -323,14 +382,16 @@ impl<'a> Market<'a> {
         draft.boosts.push((offer.candidate, offer.score));
     }
 
-    /// The bids of one node's cells for a request without a slate length.
-    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery) -> Vec<Offer> {
+    /// The bids of one node's cells for a request without a slate length. It has `terms` if its surface has a limit.
+    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, terms: Option<SlateTerms>) -> Vec<Offer> {
         let mut offers = Vec::new();
         for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
             for &campaign in &self.world.promoted[track as usize] {
                 let (cell, track) = (self.cluster.cell(node, campaign), self.world.track_keys[track as usize]);
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
-                if let Ok(Bid { score, price_micros }) = cell.bid(query, track, relevance) {
+                let limited =
+                    |bid: Bid| terms.map_or(Some(bid), |terms| cell.limit_bid(query, terms, relevance, bid).ok());
+                if let Some(Bid { score, price_micros }) = cell.bid(query, track, relevance).ok().and_then(limited) {
                     let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));
                     offers.push(Offer { candidate, place: 0, campaign, score, price_micros, chance });
                 }

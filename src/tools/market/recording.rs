@@ -35,12 +35,16 @@ const STREAM_CHANCE_DEFAULT: f64 = 0.65;
 /// The market of a request that names none. ISO 3166 leaves this code unassigned.
 const NO_MARKET: [u8; 2] = *b"ZZ";
 const WEEK_MS: u64 = 7 * DAY_MS;
+/// A longer pause between a listener's requests ends a visit.
+const PAUSE_MAX_MS: u64 = HOUR_MS / 2;
 
 /// Ranked requests from a real service.
 #[derive(Debug, Default)]
 pub struct Recording {
     /// In the order of time.
     pub(super) requests: Vec<Request>,
+    /// The number of requests in each visit.
+    pub(super) visit_lengths: Vec<u32>,
     pub(super) tracks: Names,
     pub(super) surfaces: Names,
     pub(super) listeners: Names,
@@ -83,10 +87,28 @@ impl Recording {
         }
         // Times may count from 0. Whole weeks keep the hour and the weekday.
         let shift_ms = START_MS.saturating_sub(first_ms).next_multiple_of(WEEK_MS);
-        for (number, request) in (0..).zip(requests) {
-            (request.number, request.now_ms) = (number, request.now_ms + shift_ms);
-        }
+        requests.iter_mut().for_each(|request| request.now_ms += shift_ms);
+        recording.join_visits();
         Ok(recording)
+    }
+
+    /// Gives each request the number of its visit. A request continues the previous one of its listener and surface if it
+    /// follows soon and lacks one of that request's candidates. Otherwise the ranker has not left out what was heard.
+    fn join_visits(&mut self) {
+        let mut latest: HashMap<(usize, usize), usize> = HashMap::new();
+        for at in 0..self.requests.len() {
+            let request = &self.requests[at];
+            let continued = latest.insert((request.listener, request.surface), at).map(|at| &self.requests[at]);
+            let continued =
+                continued.filter(|previous| request.now_ms - previous.now_ms <= PAUSE_MAX_MS).filter(|previous| {
+                    let tracks: HashSet<u32> = request.candidates.iter().map(|candidate| candidate.track).collect();
+                    previous.candidates.iter().any(|candidate| !tracks.contains(&candidate.track))
+                });
+            let number = continued.map_or(self.visit_lengths.len() as u64, |previous| previous.number);
+            self.visit_lengths.extend(continued.is_none().then_some(0));
+            self.visit_lengths[number as usize] += 1;
+            self.requests[at].number = number;
+        }
     }
 
     fn add(&mut self, record: Node) -> Result<(), JsonError> {
@@ -196,14 +218,20 @@ impl Recording {
         [self.requests[0].now_ms, self.requests[self.requests.len() - 1].now_ms + 1]
     }
 
-    /// The class of each track.
-    pub(super) fn classes(&self) -> Vec<Popularity> {
+    /// All tracks. The most frequent candidate comes first.
+    pub(super) fn by_frequency(&self) -> Vec<usize> {
         let mut counts = vec![0u64; self.tracks.list.len()];
         self.requests.iter().flat_map(|request| &request.candidates).for_each(|of| counts[of.track as usize] += 1);
         let mut ranked: Vec<usize> = (0..counts.len()).collect();
         ranked.sort_by_key(|track| std::cmp::Reverse(counts[*track]));
-        let mut classes = vec![Popularity::Tail; counts.len()];
-        ranked.iter().enumerate().for_each(|(rank, track)| classes[*track] = Popularity::of(rank, counts.len()));
+        ranked
+    }
+
+    /// The class of each track.
+    pub(super) fn classes(&self) -> Vec<Popularity> {
+        let ranked = self.by_frequency();
+        let mut classes = vec![Popularity::Tail; ranked.len()];
+        ranked.iter().enumerate().for_each(|(rank, track)| classes[*track] = Popularity::of(rank, ranked.len()));
         classes
     }
 

@@ -57,6 +57,8 @@ pub struct Report {
     pub allocation: Allocation,
     /// The work between the nodes. A live market does not know it.
     pub exchange: Option<Exchange>,
+    /// The listener cost as the nodes have measured it. It is known in an offline market with a slate length.
+    pub measured_cost: Option<f64>,
     /// What the opt-ins got, if there are any. Delivery and gain count only the other campaigns.
     pub opt_ins: Option<OptIns>,
 }
@@ -182,6 +184,7 @@ impl Report {
             daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
             allocation: record.hearing.allocation(balances),
             exchange: None,
+            measured_cost: None,
             opt_ins: None,
         }
     }

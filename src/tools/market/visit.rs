@@ -74,29 +74,37 @@ impl Slate {
     }
 }
 
-/// One or more slates in a row, in which no track comes twice.
+/// What a listener has heard so far, and what they would have heard without promotion.
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) organic: Vec<Candidate>,
+    /// Each track has the campaign that placed it.
+    pub(super) heard: Vec<(Candidate, Option<usize>)>,
+}
+
+/// One or more slates in a row, in which no track comes twice. A recorded visit has one of these for each request.
 pub(super) struct Visit {
     /// The request for the next slate.
     pub(super) request: Request,
     /// The slates so far, and those of the whole visit.
     pub(super) slates_done: usize,
     slates: usize,
-    /// What the listener would hear in the whole visit without promotion.
-    pub(super) organic: Vec<Candidate>,
-    /// What the listener has heard, each with the campaign that placed it.
-    pub(super) heard: Vec<(Candidate, Option<usize>)>,
+    /// The slates of the visit's earlier parts.
+    pub(super) slates_before: usize,
+    /// Its organic tracks are those of all its slates from the start.
+    pub(super) history: History,
 }
 
 impl Visit {
     pub(super) fn new(request: Request, slates: usize, length: usize) -> Self {
         let organic = request.slate(slates * length, []).iter().map(|at| request.candidates[*at as usize]).collect();
-        Self { request, slates_done: 0, slates, organic, heard: Vec::new() }
+        Self { request, slates_done: 0, slates, slates_before: 0, history: History { organic, heard: Vec::new() } }
     }
 
     /// Plays a slate. Returns whether another one follows.
     pub(super) fn hear(&mut self, slate: &Slate) -> bool {
         let candidates = &mut self.request.candidates;
-        self.heard.extend(slate.tracks.iter().map(|at| (candidates[*at as usize], slate.payer(*at))));
+        self.history.heard.extend(slate.tracks.iter().map(|at| (candidates[*at as usize], slate.payer(*at))));
         self.slates_done += 1;
         if self.slates_done == self.slates {
             return false;

@@ -62,6 +62,8 @@ const SLATE: usize = 30;
 const SLATES_MAX: usize = 5;
 /// Budgets are drawn from the reach in about this many requests.
 const SURVEYED_REQUESTS: u64 = 20_000;
+/// Callers whose reports take longer than this give their campaigns the longest late window.
+const REPORTS_IN_TIME_MS: u64 = DAY_MS / 6;
 /// The mean delay of a late report.
 const LATE_MEAN_MS: f64 = 2.0 * DAY_MS as f64;
 
@@ -102,6 +104,9 @@ pub(super) struct World {
     pub(super) carriers: Vec<Spec>,
     /// The position of each track's carrier.
     carried: Vec<Option<usize>>,
+    /// The campaigns of a thrifty label, which follow the carriers, and the position of each track's one.
+    pub(super) thrifty: Vec<Spec>,
+    hoarded: Vec<Option<usize>>,
     /// The id of each track, and its key as cells know it.
     pub(super) track_ids: Vec<String>,
     pub(super) track_keys: Vec<u64>,
@@ -181,6 +186,8 @@ impl World {
             campaigns: Vec::new(),
             carriers: Vec::new(),
             carried: vec![None; track_ids.len()],
+            thrifty: Vec::new(),
+            hoarded: vec![None; track_ids.len()],
             promoted: vec![Vec::new(); track_ids.len()],
             track_keys: track_ids.iter().map(track_key).collect(),
             track_ids,
@@ -213,7 +220,20 @@ impl World {
             "no track comes near a slate often enough for a campaign. Play more requests, or give a shorter slate length"
         );
         world.draw_opt_ins();
+        world.add_thrifty_label();
         Ok(world)
+    }
+
+    fn add_thrifty_label(&mut self) {
+        let Some(situation) = self.options.situation else { return };
+        let by_plays = self.options.recording.as_ref().map_or_else(|| (0..TRACKS).collect(), |of| of.by_frequency());
+        for (spec, tracks) in
+            situation.thrifty_campaigns(&by_plays, |tracks, plays| self.default_spec(tracks, plays, 0))
+        {
+            let position = self.campaigns.len() + self.carriers.len() + self.thrifty.len();
+            tracks.into_iter().for_each(|track| self.hoarded[track] = Some(position));
+            self.thrifty.push(spec);
+        }
     }
 
     /// Groups the tracks into artists, and gives some of them a carrier.
@@ -229,14 +249,29 @@ impl World {
                 self.carried[*track] = Some(self.campaigns.len() + self.carriers.len());
             }
             let hold_ms = (HOLD_DEFAULT_MS / self.options.speed).max(HOLD_MIN_MS);
-            let spec = Spec { name: format!("market-artist-{artist}"), hold_ms, ..self.default_spec(tracks, 0, 0) };
+            let name = format!("market-artist-{artist}");
+            let spec = Spec { owner: name.clone(), name, hold_ms, ..self.default_spec(tracks, 0, 0) };
             self.carriers.push(spec.into_opt_in());
         }
     }
 
-    /// The positions of a track's campaigns and of its carrier.
+    /// The positions of a track's campaigns, of its carrier and of the thrifty label's campaign.
     pub(super) fn bidders(&self, track: u32) -> impl Iterator<Item = usize> {
-        self.promoted[track as usize].iter().copied().chain(self.carried[track as usize])
+        self.promoted[track as usize]
+            .iter()
+            .copied()
+            .chain(self.carried[track as usize])
+            .chain(self.hoarded[track as usize])
+    }
+
+    /// Whether a track is opted in.
+    pub(super) fn is_carried(&self, track: u32) -> bool {
+        self.carried[track as usize].is_some()
+    }
+
+    /// The number of a request's ranking model.
+    pub(super) fn model(&self, request: &Request) -> usize {
+        self.options.situation.map_or(0, |situation| situation.model(request.listener))
     }
 
     /// Adds small campaigns with tracks of their own.
@@ -296,7 +331,7 @@ impl World {
         let price_micros = 1_000 + bits(self.options.seed, like, PRICE) % 4 * 1_000;
         Spec {
             name: format!("c{:04}", self.campaigns.len()),
-            owner: "market".into(),
+            owner: format!("market-label-{}", self.campaigns.len()),
             tracks: tracks.iter().map(|track| self.track_ids[*track].clone()).collect(),
             start_ms: self.start_ms,
             end_ms: self.end_ms,
@@ -313,7 +348,7 @@ impl World {
 
     /// Adds a campaign, with the changes that the options make to all campaigns.
     fn add(&mut self, mut spec: Spec, tracks: &[usize], classes: &[Popularity]) {
-        let Options { speed, demand, daily_cap, late, .. } = self.options;
+        let Options { speed, demand, daily_cap, late, report_after_ms, .. } = self.options;
         let price_micros = spec.price_micros;
         let times =
             |micros: u64, factor: f64| ((micros as f64 * factor).round() as u64).clamp(price_micros, MICROS_MAX);
@@ -327,7 +362,7 @@ impl World {
         } else if spec.daily_cap_micros > 0 {
             spec.daily_cap_micros = times(spec.daily_cap_micros, demand).min(spec.budget_micros);
         }
-        if late > 0.0 {
+        if late > 0.0 || report_after_ms.is_some_and(|delay_ms| delay_ms > REPORTS_IN_TIME_MS) {
             spec.late_window_ms = LATE_WINDOW_MAX_MS;
         }
         tracks.iter().for_each(|track| self.promoted[*track].push(self.campaigns.len()));
@@ -438,7 +473,7 @@ impl World {
         of_plays * (1.0 - NOT_USED - FORGOTTEN)
     }
 
-    /// The time of a visit.
+    /// The time of a generated visit, or of a recorded request.
     pub(super) fn visit_ms(&self, number: u64) -> u64 {
         match &self.options.recording {
             Some(recording) => recording.requests[number as usize].now_ms,
@@ -446,6 +481,7 @@ impl World {
         }
     }
 
+    /// A generated visit, or the part of a visit that begins with a recorded request.
     pub(super) fn visit(&self, number: u64) -> Visit {
         let goes_on =
             |slate: &u64| uniform(self.options.seed, number << 8 | slate, SLATES) * self.options.slates >= 1.0;
@@ -453,13 +489,19 @@ impl World {
         Visit::new(self.request(number), slates, self.slate_length())
     }
 
-    /// The first request of a visit.
+    /// The parts of the visit with this number.
+    pub(super) fn parts(&self, visit: u64) -> u32 {
+        self.options.recording.as_ref().map_or(1, |recording| recording.visit_lengths[visit as usize])
+    }
+
+    /// The first request of a visit's part.
     fn request(&self, number: u64) -> Request {
         let recorded = self.options.recording.as_ref().map(|recording| recording.requests[number as usize].clone());
         let mut request = recorded.unwrap_or_else(|| self.generate(number));
         if is_scaled(request.listener) {
             request.candidates.iter_mut().for_each(|candidate| candidate.relevance *= self.options.listener_scale);
         }
+        self.options.situation.inspect(|situation| situation.rescale(&mut request));
         request
     }
 

@@ -5,7 +5,7 @@ use std::{fmt::Write as _, sync::Arc};
 use andante_api::v1::CampaignSpec;
 use andante_tools::{
     backtest::KnownWeek,
-    market::{Allocation, CampaignResult, DAY_MS, Options, Recording, Report, Reports, START_MS, run},
+    market::{Allocation, CampaignResult, DAY_MS, Options, Recording, Report, Reports, START_MS, Situation, run},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
@@ -226,10 +226,19 @@ fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length
 }
 
 #[test]
-fn slots_gain_every_billed_play_and_rivals_lose_plays_without_protection() {
+fn small_budgets_cost_listeners_little_more_than_the_optimum() {
+    let options = Options { campaigns: 50, nodes: 3, plays: Some([10, 30]), requests: 100_000, ..Options::default() };
+    let found = run(&Options { slate_length: Some(10), ..options }).unwrap().allocation;
+    assert!(found.cost_ratio.unwrap() <= 1.35, "{}", brief(&found));
+    assert!(found.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&found));
+}
+
+#[test]
+fn slots_gain_their_billed_plays_and_rivals_lose_plays_without_protection() {
     let [protected, unprotected] =
         [true, false].map(|protects_rivals| slates(Options { slots: true, protects_rivals, ..few_requests() }));
-    assert_eq!((protected.net_gain_share, protected.losing_campaigns), (1.0, 0));
+    // A campaign can lose a play before it has earned protection.
+    assert!(protected.net_gain_share >= 0.995 && protected.losing_campaigns == 0, "{}", brief(&protected));
     assert!(unprotected.net_gain_share < 0.9, "{}", brief(&unprotected));
 }
 
@@ -265,6 +274,97 @@ fn an_organic_depth_spares_the_tracks_that_a_visit_would_reach_anyway() {
     let [shallow, deep] = [0, 30].map(|organic_depth| slates(Options { slates: 3.0, organic_depth, ..few_requests() }));
     assert!(shallow.anyway_share >= 0.4, "{}", brief(&shallow));
     assert!(deep.anyway_share <= 0.25 && deep.net_gain_share >= shallow.net_gain_share + 0.2, "{}", brief(&deep));
+}
+
+/// A market with ordinary demand under a limit of 1 %.
+fn limited(situation: Option<Situation>, options: Options) -> Report {
+    // Each model has a ceiling of its own, which needs some hundred slates to settle.
+    let requests = if situation == Some(Situation::MixedModels) { 12_000 } else { 6_000 };
+    let options =
+        Options { slate_length: Some(10), cost_limit: Some(0.01), reports: Reports::Complete, situation, ..options };
+    let report = run(&Options { requests, optimum_slates: 0, ..options }).unwrap();
+    assert_eq!(report.overspend_micros, 0);
+    report
+}
+
+#[test]
+fn a_thrifty_label_takes_no_plays_from_the_others() {
+    let [usual, thrifty, split] = [None, Some(Situation::Thrifty), Some(Situation::ThriftySplit)]
+        .map(|situation| limited(situation, Options { nodes: 3, ..Options::default() }));
+    assert!(usual.billed > 1_000, "{}", usual.billed);
+    for found in [thrifty, split] {
+        assert!(100 * found.billed >= 95 * usual.billed, "{} of {}", found.billed, usual.billed);
+        assert!(found.allocation.net_gain_share >= 0.95, "{}", brief(&found.allocation));
+    }
+}
+
+#[test]
+fn artists_who_do_not_opt_in_keep_most_of_their_streams() {
+    for (opt_ins, situation) in [(0.8, None), (0.95, None), (0.5, Some(Situation::FlatScale))] {
+        let found = limited(situation, Options { campaigns: 2, opt_ins, ..Options::default() }).allocation;
+        assert!((0.1..=0.3).contains(&found.outsiders_loss), "{opt_ins}: {}", brief(&found));
+    }
+}
+
+#[test]
+fn the_limit_holds_for_each_model_for_requests_without_a_length_and_for_selective_rankers() {
+    let scarce = |situation| limited(Some(situation), Options { campaigns: 60, demand: 20.0, ..Options::default() });
+    let found = scarce(Situation::MixedModels).allocation;
+    assert!(found.models.len() == 2 && found.models.iter().all(|cost| *cost <= 0.0115), "{}", brief(&found));
+    assert!(found.models[0] >= 0.0085, "{}", brief(&found));
+    let found = scarce(Situation::SomeWithoutLength).allocation;
+    assert!((0.0085..=0.0115).contains(&found.listener_cost), "{}", brief(&found));
+    let Report { allocation: found, measured_cost, .. } = scarce(Situation::SelectiveRankers);
+    let error = measured_cost.unwrap() / found.listener_cost;
+    assert!((0.85..=1.15).contains(&error), "{error}: {}", brief(&found));
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn a_budget_bounds_the_plays_although_all_reports_come_two_days_late() {
+    for (days, daily_cap) in [(1, None), (3, None), (3, Some(1.2)), (28, None), (28, Some(1.2))] {
+        for reports in [Reports::Complete, Reports::NeverReleased] {
+            let options = Options {
+                flight_ms: days * DAY_MS,
+                report_after_ms: Some(2 * DAY_MS),
+                daily_cap,
+                reports,
+                ..few_requests()
+            };
+            let found = run(&Options { campaigns: 6, plays: Some([200, 400]), ..options }).unwrap();
+            let campaigns = &found.allocation.campaigns;
+            let (billed, unfunded) = (sum(campaigns, |of| of.billed), sum(campaigns, |of| of.unfunded));
+            let (delivered, unfunded) = (found.utilisation[2], unfunded / (billed + unfunded));
+            println!("{days} days, cap {daily_cap:?}, {reports:?}: delivered {delivered:.3}, unfunded {unfunded:.3}");
+            assert!(delivered >= 0.85 && unfunded <= 0.15 && found.overspend_micros == 0);
+        }
+    }
+}
+
+#[test]
+fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
+    let replay = |heard: usize| {
+        let (mut rng, mut text) = (StdRng::seed_from_u64(1), String::new());
+        for visit in 0..300 {
+            let tracks: Vec<_> = rand::seq::index::sample(&mut rng, 60, 12).iter().map(|at| format!("t{at}")).collect();
+            for played in 0..heard {
+                let (at_ms, tracks) = (200_000 * visit + 180_000 * played, &tracks[played..]);
+                let relevances: Vec<f64> = (played..12).map(|rank| 0.97f64.powi(rank as i32)).collect();
+                let lists = format!(r#""track_ids": {tracks:?}, "relevances": {relevances:?}"#);
+                writeln!(text, r#"{{"at_ms": {at_ms}, "listener": {visit}, {lists}}}"#).unwrap();
+            }
+        }
+        let recording = Some(Arc::new(Recording::read(&text).unwrap()));
+        run(&Options { recording, slate_length: Some(1), campaigns: 12, ..few_requests() }).unwrap()
+    };
+    let (short, long) = (replay(1), replay(12));
+    assert!(
+        short.allocation.anyway_share == 0.0 && short.allocation.net_gain_share > 0.9,
+        "{}",
+        brief(&short.allocation)
+    );
+    assert!(long.billed > 100 && long.requests == 3_600, "{}", long.billed);
+    assert!(long.allocation.anyway_share == 1.0 && long.allocation.net_gain <= 0, "{}", brief(&long.allocation));
 }
 
 fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
@@ -339,9 +439,9 @@ fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_
     let recording = Some(Arc::new(recording));
     let options = Options { recording, slate_length: Some(2), report_after_ms: Some(2_000), ..Options::default() };
 
-    let protected = run(&options).unwrap();
-    assert_eq!((protected.requests, protected.placements, protected.allocation.cost_ratio), (600, 0, None));
-    let found = run(&Options { protects_rivals: false, ..options }).unwrap().allocation;
+    // The campaign for b can place nothing, so it earns no protection.
+    let Report { requests, placements, allocation: found, .. } = run(&options).unwrap();
+    assert_eq!((requests, placements), (600, 60));
     let gains: Vec<_> = found.campaigns.iter().map(|campaign| (campaign.billed, campaign.net_gain)).collect();
     assert_eq!((&gains[..], found.net_gain, found.losing_campaigns), (&[(60, 60), (0, -60)][..], 0, 1));
     // Each of the 60 placements costs 0.2 of a slate's 4.

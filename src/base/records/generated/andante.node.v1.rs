@@ -623,6 +623,17 @@ pub struct SurfaceCost {
     /// The common boost of opt-ins, or 0 if none has bid lately.
     #[prost(double, tag = "7")]
     pub opt_in_ceiling: f64,
+    /// The unprotected tracks of the slates, and the share of them that was displaced.
+    #[prost(double, tag = "8")]
+    pub unprotected_tracks: f64,
+    #[prost(double, tag = "9")]
+    pub displaced_share: f64,
+    /// The recent requests that do not say where their slate ends, weighted like the slates.
+    #[prost(double, tag = "10")]
+    pub unmeasured: f64,
+    /// The slates and the cost of each ranking model. An older node sends none.
+    #[prost(message, repeated, tag = "11")]
+    pub models: ::prost::alloc::vec::Vec<ModelCost>,
 }
 /// The hash of a shard's whole state after one log entry. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -658,6 +669,16 @@ pub struct RecentCalls {
     /// An upper bound of the 99th percentile of the durations.
     #[prost(uint64, tag = "6")]
     pub p99_micros: u64,
+}
+/// The part of a SurfaceCost that belongs to one ranking model.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ModelCost {
+    #[prost(string, tag = "1")]
+    pub model: ::prost::alloc::string::String,
+    #[prost(double, tag = "2")]
+    pub slates: f64,
+    #[prost(double, tag = "3")]
+    pub cost: f64,
 }
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1195,6 +1216,9 @@ pub struct ClusterSettings {
     /// The zones that are preferred for leaders. Feature level 5.
     #[prost(string, repeated, tag = "14")]
     pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The limit on the displaced share. Not set means 0.25. Feature level 6.
+    #[prost(double, optional, tag = "15")]
+    pub displaced_share_limit: ::core::option::Option<f64>,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

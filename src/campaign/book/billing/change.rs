@@ -20,7 +20,7 @@ pub(super) struct Change {
     /// The counters of the campaign that rise by one.
     pub(super) added: [Option<Counter>; 3],
     /// Those that fall by one.
-    pub(super) taken_back: [Option<Counter>; 2],
+    pub(super) taken_back: [Option<Counter>; 3],
     /// Whether it is a late outcome or a reversal, which may concern an old hour of the history.
     pub(super) is_late: bool,
     /// What it says about the track.
@@ -41,7 +41,7 @@ pub(super) enum Mark {
     Released,
     Finished,
     Note(Note),
-    /// This is the only mark that a tail can store.
+    /// A tail can store only this and a note.
     Fate(Fate),
 }
 
@@ -112,7 +112,7 @@ impl Change {
             mark: None,
             money: Money::Stays,
             added: [None; 3],
-            taken_back: [None; 2],
+            taken_back: [None; 3],
             is_late: false,
             play: None,
             lift: [None; 2],

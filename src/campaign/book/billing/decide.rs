@@ -67,9 +67,16 @@ pub(super) fn decide(
     let (marks, is_open) = match token.place {
         Place::Open(marks) => (marks, true),
         Place::Closed(marks) => (marks, false),
-        // A hold-out has no money, and a tail records nothing else.
+        // A hold-out has no money, and its outcomes say nothing about the promotion.
         Place::Tail(_) if outcome.hold_out => return Err(Status::ClosedUnknown),
-        Place::Tail(_) => return late(token, outcome, action, can_fund),
+        Place::Tail(_) => {
+            return match action {
+                Action::Note(note) if rules.follows_late_reports && Note::REMEMBERED.contains(&note) => {
+                    late_note(token, outcome, action, rules)
+                }
+                _ => late(token, outcome, action, rules, can_fund),
+            };
+        }
     };
     let was_stream = rules.one_play && is_stream(marks, token.billable);
     let unchanged = status_if_unchanged(marks, is_open, action, was_stream);
@@ -79,7 +86,7 @@ pub(super) fn decide(
     }
     let moves_money = matches!(action, Action::Bill(_) | Action::Release | Action::Finish);
     if !is_open && moves_money && marks.state == TokenState::Outstanding && may_be_late(token, outcome) {
-        return late(token, outcome, action, can_fund);
+        return late(token, outcome, action, rules, can_fund);
     }
     #[cfg(andante_mutants)]
     if matches!(action, Action::Bill(_)) && bills_again(token, marks) && can_fund() {
@@ -158,7 +165,7 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
         Action::Note(Note::Stream) if outcome.hold_out => Some(Counter::HeldOutStreams),
         _ => None,
     };
-    let outweighs = |note: Note| rules.one_play && counted == Some(Note::Stream) && marks.has(note);
+    let [short, skip] = outweighed(marks, counted, rules);
     let (is_billed, streams) =
         (status == Status::Billed, if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
     // With `measures_late`, the stream has been counted already.
@@ -169,7 +176,7 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
         mark: Some(mark),
         money,
         added: [counter, counted.map(Counter::Note), held_out],
-        taken_back: NEGATIVE_NOTES.map(|note| outweighs(note).then_some(Counter::Note(note))),
+        taken_back: [short, skip, None],
         is_late: false,
         play: counted.filter(|_| outcome.track != 0 && rules.counts_listeners).and_then(|note| play(marks, note)),
         lift: if outcome.measured { lift } else { [None; 2] },
@@ -179,9 +186,16 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
     }
 }
 
+/// The counters that a newly counted stream takes back, because its play had counted as short or skipped.
+#[inline]
+fn outweighed(marks: Marks, counted: Option<Note>, rules: &Rules<'_>) -> [Option<Counter>; 2] {
+    let is_stream = rules.one_play && counted == Some(Note::Stream);
+    NEGATIVE_NOTES.map(|note| (is_stream && marks.has(note)).then_some(Counter::Note(note)))
+}
+
 /// What a newly counted note says about the track. A play that is reported as both short and skipped counts once.
 fn play(marks: Marks, note: Note) -> Option<plays::Change> {
-    let was_skipped = NEGATIVE_NOTES.into_iter().any(|note| marks.has(note));
+    let was_skipped = marks.is_skipped();
     match note {
         Note::Stream if was_skipped => Some(plays::Change::StreamedAfterSkip),
         Note::Stream => Some(plays::Change::Streamed),
@@ -205,7 +219,13 @@ fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rul
 
 /// The decision for a token in its late window. It bills from free money, because its allowance has closed.
 #[cold]
-fn late(token: &Token, outcome: &Outcome, action: Action, can_fund: impl FnOnce() -> bool) -> Decision {
+fn late(
+    token: &Token,
+    outcome: &Outcome,
+    action: Action,
+    rules: &Rules<'_>,
+    can_fund: impl FnOnce() -> bool,
+) -> Decision {
     let note = match (token.fate, action) {
         // A tail has no bits for other events.
         (_, Action::Note(_) | Action::Nothing) => return Err(Status::ClosedUnknown),
@@ -216,8 +236,13 @@ fn late(token: &Token, outcome: &Outcome, action: Action, can_fund: impl FnOnce(
         (Fate::Unused, Action::Release | Action::Finish) => return Ok(new_fate(Status::Released, Fate::Void)),
         (Fate::Unused, Action::Bill(note)) => note,
     };
+    let marks = token.marks(outcome);
+    let counted = rules.follows_late_reports.then_some(note);
+    let play = counted.filter(|_| outcome.track != 0).and_then(|note| play(marks, note));
+    let [short, skip] = outweighed(marks, counted, rules);
     if !can_fund() {
         return Ok(Change {
+            play,
             added: [Some(Counter::Unfunded), None, None],
             teaches_lateness: true,
             row: Some((FeedEvent::Unfunded, Some(note))),
@@ -227,12 +252,27 @@ fn late(token: &Token, outcome: &Outcome, action: Action, can_fund: impl FnOnce(
     Ok(Change {
         money: Money::BillFree,
         added: [Counter::Billed, Counter::BilledLate, Counter::Note(note)].map(Some),
-        taken_back: [Some(Counter::Expired), None],
+        taken_back: [Some(Counter::Expired), short, skip],
+        play,
         lift: [(outcome.measured && outcome.measures_late).then_some(Count::Micros), None],
         teaches_lateness: true,
         row: (!mutant!(FeedSkipsLate)).then_some((FeedEvent::BilledLate, Some(note))),
         ..new_fate(Status::BilledLate, Fate::Billed)
     })
+}
+
+/// The decision for an outcome that does not bill, if its token is in a tail. It counts like a punctual one, except that the
+/// frequency cap and the lift no longer wait for it.
+#[cold]
+fn late_note(token: &Token, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Decision {
+    let marks = token.marks(outcome);
+    let was_stream = rules.one_play && is_stream(marks, token.billable);
+    match status_if_unchanged(marks, false, action, was_stream) {
+        Some(status) => Err(status),
+        None => {
+            Ok(Change { is_late: true, lift: [None; 2], cap: None, ..punctual(token, marks, outcome, action, rules) })
+        }
+    }
 }
 
 /// The decision for the reversal of a token that has no reserved money.

@@ -39,8 +39,18 @@ pub(super) enum Place {
     Open(Marks),
     /// In a closed allowance.
     Closed(Marks),
-    /// In the campaign's tail, which knows only the token's fate.
+    /// In the campaign's tail.
     Tail(Box<Found>),
+}
+
+impl Token {
+    /// What is recorded for it.
+    pub(super) fn marks(&self, outcome: &Outcome) -> Marks {
+        match &self.place {
+            Place::Open(marks) | Place::Closed(marks) => *marks,
+            Place::Tail(found) => found.allowance().marks(outcome.sequence),
+        }
+    }
 }
 
 /// Why the book does not know a token.

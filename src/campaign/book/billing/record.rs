@@ -10,12 +10,13 @@ use super::{
 use crate::{
     book::{
         Book, CampaignState, Played,
-        allowance::Allowance,
+        allowance::{Allowance, Note},
         day::HOUR_MS,
         feed::TokenRow,
         history::{Tally, buckets::Count, recent::Entry},
         plays,
         records::Part,
+        silences::Report,
         tails::remembered::Fate,
     },
     proto::Outcome,
@@ -68,11 +69,29 @@ impl Book {
         if let Some(count) = change.cap {
             self.count_for_cap(at, outcome, (count == CapCount::Heard).then_some(now_ms), rules.recording);
         }
-        if change.is_late && token.has_late_window && token.fate == Fate::Unused {
-            self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
+        if token.has_late_window && token.fate == Fate::Unused && !matches!(token.place, Place::Open(_)) {
+            if matches!(change.mark, Some(Mark::Fate(_))) {
+                self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
+            }
+            self.end_silence(token, outcome, change, now_ms);
         }
         self.add_effects(at, token, outcome, change);
         self.mark_token(at, &mut token.place, outcome, change.mark);
+    }
+
+    /// Counts a report for an unused token in its late window, if it shows whether the token will bill.
+    #[cold]
+    fn end_silence(&mut self, token: &Token, outcome: &Outcome, change: &Change, now_ms: u64) {
+        let Some(silences) = &mut self.silences else { return };
+        let is_dropped = matches!(change.mark, Some(Mark::Fate(_) | Mark::Note(Note::Skip | Note::ShortStream)));
+        let report = match (change.teaches_lateness, token.marks(outcome).is_skipped()) {
+            (true, true) => Report::PlayedAfterSkip,
+            (true, false) => Report::Played,
+            (false, false) if is_dropped => Report::Dropped,
+            (false, _) => return,
+        };
+        silences.end(report, token.issued_ms, now_ms);
+        self.changes.meta = true;
     }
 
     /// Stores the token's mark, and closes its allowance if no token is left that could bill.
@@ -87,6 +106,10 @@ impl Book {
             }
             (Place::Tail(found), Some(Mark::Fate(fate))) if fate != Fate::Billed || !mutant!(LateBillForgotten) => {
                 found.set_fate(sequence, fate, &mut self.archive);
+                self.mark(at, Part::Ledger);
+            }
+            (Place::Tail(found), Some(Mark::Note(note))) => {
+                found.note(note, sequence, &mut self.archive);
                 self.mark(at, Part::Ledger);
             }
             _ => self.mark(at, Part::Ledger),

@@ -12,7 +12,7 @@ const PERIOD_BITS: u32 = 28;
 pub(crate) const OTHER: u64 = (1 << ID_BITS) - 1;
 /// The owners that the rows of one history can tell apart.
 pub(crate) const OWNERS_MAX: usize = 1 << (ID_BITS - PERIOD_BITS);
-const COUNTS: usize = 12;
+const COUNTS: usize = 13;
 
 /// What the rows of a history are grouped by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,6 +114,8 @@ tally! {
     reversed,
     /// The money of the reversed tokens.
     credited_micros,
+    /// Opted-in tracks that paid campaigns have displaced.
+    displaced,
 }
 
 impl Tally {
@@ -280,7 +282,7 @@ mod tests {
     proptest! {
         #[test]
         fn rows_survive_their_encoding(
-            added in prop::collection::vec((0..5_usize, any::<u64>(), prop::array::uniform12(-3..300_i64)), 0..40),
+            added in prop::collection::vec((0..5_usize, any::<u64>(), prop::array::uniform13(-3..300_i64)), 0..40),
         ) {
             let mut rows = Rows::default();
             for (dimension, id, counts) in added {

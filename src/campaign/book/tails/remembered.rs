@@ -1,8 +1,9 @@
-//! What is remembered of an allowance during its late window: its terms, and two bits for each token. A third bit
-//! says that the token's stream has been counted for lift.
+//! What is remembered of an allowance during its late window: its terms, and two bits for each token. Further bits
+//! say which other outcomes were recorded, and that the token's stream has been counted for lift.
 
 use crate::{
     book::{
+        allowance::{Marks, Note, TokenState},
         bitmap::Bitmap,
         limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
     },
@@ -10,6 +11,7 @@ use crate::{
 };
 
 const TERMS: usize = 7;
+const NOTES: usize = Note::REMEMBERED.len();
 
 /// What has become of a token's money.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub(crate) struct Remembered {
     pub(crate) until_s: u64,
     pub(crate) states: Vec<u8>,
     pub(in crate::book) measured_streams: Bitmap,
+    /// One bitmap for each of [`Note::REMEMBERED`].
+    pub(in crate::book) notes: [Bitmap; NOTES],
 }
 
 impl Remembered {
@@ -60,6 +64,30 @@ impl Remembered {
     /// The number of tokens that may still bill.
     pub(crate) fn unused(&self) -> u32 {
         self.n.saturating_sub(self.states.iter().map(|byte| ((byte | byte >> 1) & 0x55).count_ones()).sum())
+    }
+
+    /// The number of those whose play was not reported as skipped or short.
+    pub(crate) fn silent(&self) -> u32 {
+        let noted = self.notes.iter().map(Bitmap::end).max().unwrap_or(0);
+        let is_skipped = |sequence: &u32| self.fate(*sequence) == Fate::Unused && self.marks(*sequence).is_skipped();
+        self.unused().saturating_sub((0..noted).filter(is_skipped).count() as u32)
+    }
+
+    /// What is recorded for a token. A tail cannot tell a released token from a finished one.
+    pub(in crate::book) fn marks(&self, sequence: u32) -> Marks {
+        let state = match self.fate(sequence) {
+            Fate::Unused => TokenState::Outstanding,
+            Fate::Billed | Fate::Reversed => TokenState::Settled,
+            Fate::Void => TokenState::Finished,
+        };
+        let notes = Note::REMEMBERED.into_iter().zip(&self.notes);
+        Marks::new(state, notes.filter(|(_, tokens)| tokens.get(sequence)).map(|(note, _)| note))
+    }
+
+    /// Records one of [`Note::REMEMBERED`]. Returns false if it was recorded before.
+    pub(in crate::book) fn note(&mut self, note: Note, sequence: u32) -> bool {
+        let position = Note::REMEMBERED.iter().position(|remembered| *remembered == note);
+        self.notes[position.expect("a tail records this kind")].set(sequence)
     }
 
     /// The day of a token that was issued at this time.
@@ -87,6 +115,10 @@ impl Tail {
         if measured_streams.clone().any(|bytes| !bytes.is_empty()) {
             tail.measured_streams = measured_streams.map(<[u8]>::to_vec).collect();
         }
+        let notes = allowances.iter().flat_map(|allowance| &allowance.notes).map(Bitmap::as_bytes);
+        if notes.clone().any(|bytes| !bytes.is_empty()) {
+            tail.notes = notes.map(<[u8]>::to_vec).collect();
+        }
         tail
     }
 
@@ -94,7 +126,9 @@ impl Tail {
     pub(crate) fn allowances(&self) -> Option<Vec<Remembered>> {
         let (differences, []) = self.terms.as_chunks::<TERMS>() else { return None };
         let (mut allowances, mut terms, mut states) = (Vec::new(), [0_u64; TERMS], &self.states[..]);
-        if ![0, differences.len()].contains(&self.measured_streams.len()) {
+        if ![0, differences.len()].contains(&self.measured_streams.len())
+            || ![0, NOTES * differences.len()].contains(&self.notes.len())
+        {
             return None;
         }
         for (position, differences) in differences.iter().enumerate() {
@@ -107,7 +141,9 @@ impl Tail {
             }
             let (number, states) = (number.try_into().ok()?, states.split_off(..n.div_ceil(4) as usize)?.to_vec());
             let measured_streams = Bitmap::from_bytes(self.measured_streams.get(position).cloned().unwrap_or_default());
-            if measured_streams.end() > n {
+            let note = |kind| Bitmap::from_bytes(self.notes.get(NOTES * position + kind).cloned().unwrap_or_default());
+            let notes: [Bitmap; NOTES] = std::array::from_fn(note);
+            if measured_streams.end() > n || notes.iter().any(|tokens| tokens.end() > n) {
                 return None;
             }
             allowances.push(Remembered {
@@ -120,6 +156,7 @@ impl Tail {
                 until_s,
                 states,
                 measured_streams,
+                notes,
             });
         }
         (states.is_empty() && !allowances.is_empty()).then_some(allowances)
@@ -137,7 +174,9 @@ mod tests {
     #[test]
     fn measured_streams_must_belong_to_tokens() {
         let is_sound = |measured_streams| {
-            Tail { terms: vec![1, 4, 1, 0, 0, 0, 0], states: vec![0], measured_streams }.allowances().is_some()
+            Tail { terms: vec![1, 4, 1, 0, 0, 0, 0], states: vec![0], measured_streams, notes: Vec::new() }
+                .allowances()
+                .is_some()
         };
         assert_eq!([vec![vec![8]], vec![vec![16]], vec![vec![8]; 2]].map(is_sound), [true, false, false]);
     }
@@ -156,8 +195,10 @@ mod tests {
                 let (n, states) = (fates.len() as u32, vec![0xff; fates.len().div_ceil(4)]);
                 let (price_micros, min_stream_ms, next_day_ms, until_s) = (*price_micros, *min_stream_ms, *next_day_ms, *until_s);
                 let measured_streams = Bitmap::from_bytes(vec![*step as u8 % 3; fates.len() / 8]);
-                let mut one =
-                    Remembered { number, n, price_micros, min_stream_ms, day: *step, next_day_ms, until_s, states, measured_streams };
+                let notes = [1, 2, 4, 8].map(|bit| Bitmap::from_bytes(vec![*step as u8 & bit; fates.len() / 8]));
+                let mut one = Remembered {
+                    number, n, price_micros, min_stream_ms, day: *step, next_day_ms, until_s, states, measured_streams, notes,
+                };
                 (0..).zip(fates).for_each(|(sequence, fate)| one.set_fate(sequence, FATES[*fate]));
                 prop_assert!((0..).zip(fates).all(|(sequence, fate)| one.fate(sequence) == FATES[*fate]));
                 allowances.push(one);
@@ -170,7 +211,7 @@ mod tests {
             terms in prop::collection::vec(prop_oneof![8 => 0..5_i64, 1 => any::<i64>()], 6..15),
             states in prop::collection::vec(any::<u8>(), 0..3),
         ) {
-            let tail = Tail { terms, states, measured_streams: Vec::new() };
+            let tail = Tail { terms, states, ..Tail::default() };
             if let Some(allowances) = tail.allowances() {
                 prop_assert_eq!(Tail::of(&allowances), tail);
             }

@@ -144,7 +144,10 @@ fn allowances(recorder: &mut Recorder) {
     let Grant { campaign, incarnation, holder, .. } = recorder.grant("granted", 1, 0);
     for length in [ESTIMATES_BYTES_MAX + 1, ESTIMATES_BYTES_MAX, 0] {
         let control = Some(Control { mu: 1.0, estimates: vec![0; length], learned: None });
-        tick(recorder, Tick { checkpoints: vec![Checkpoint { campaign, incarnation, control }], ..Tick::default() });
+        tick(
+            recorder,
+            Tick { checkpoints: vec![Checkpoint { campaign, incarnation, control, displaced: 0 }], ..Tick::default() },
+        );
     }
     recorder.apply(Kind::Recall(Recall { campaign, incarnation, now_ms: recorder.now_ms }));
     recorder.now_ms += RECALL_MS - 1;

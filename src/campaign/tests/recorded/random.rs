@@ -297,6 +297,7 @@ impl Draw {
         let mut tick =
             Tick { now_ms, freezes_terms: self.level >= 3, ahead_ms: self.since(3, 20_000), ..Tick::default() };
         tick.keeps_terms = self.level >= 5;
+        tick.follows_late_reports = self.level >= 6;
         for _ in 0..2 {
             let (name, n, life_ms) =
                 (self.pick(&NAMES), self.pick(&[1, 2, 5, 9]), self.pick(&[5_000, 60_000, HOUR_MS]));
@@ -312,7 +313,7 @@ impl Draw {
             if self.one_in(8) {
                 let control =
                     Control { mu: self.pick(&[0.25, 3.0, f64::INFINITY]), estimates: vec![1, 2], learned: None };
-                tick.checkpoints.push(Checkpoint { campaign, incarnation, control: Some(control) });
+                tick.checkpoints.push(Checkpoint { campaign, incarnation, control: Some(control), displaced: 0 });
             }
             tick.grants.push(grant);
         }

@@ -40,7 +40,7 @@ const UNFUNDED: Column =
 
 const STATEMENT_COLUMNS: [Column; 6] = [BILLED, REVERSED, UNFUNDED, Column { title: "amount", ..SPENT }, CREDITED, DUE];
 
-const COLUMNS: [Column; 15] = [
+const COLUMNS: [Column; 16] = [
     SPENT,
     CREDITED,
     DUE,
@@ -68,6 +68,7 @@ const COLUMNS: [Column; 15] = [
     Column { title: "skips", is_needed: |_| true, cell: |f, _| f.skips.to_string() },
     Column { title: "saves", is_needed: |_| true, cell: |f, _| f.saves.to_string() },
     Column { title: "held out", is_needed: |f| f.held_out > 0, cell: |f, _| f.held_out.to_string() },
+    Column { title: "displaced", is_needed: |f| f.displaced > 0, cell: |f, _| f.displaced.to_string() },
 ];
 
 pub(super) fn table(report: &Report) -> String {

@@ -39,7 +39,9 @@ def slate_with_slots(request: ScoreRequest, placements: Sequence[Placement]) -> 
     placed = {placement.track_id: placement.score for placement in placements}
     ranked = best_first({track: relevance * (1 + placed.get(track, 0)) for track, relevance in relevances.items()})
     members = set(islice(_moved_to_front(ranked, placed), max(request.slate_length, len(placed))))
-    return [track for track in ranked if track in members]
+    return _in_place(
+        [track for track in ranked if track in members], list(islice(best_first(relevances), len(members)))
+    )
 
 
 @dataclass(frozen=True)
@@ -74,9 +76,9 @@ class Ranking:
     """Decides which offers to claim, and builds a slate in which every lift is paid for.
 
     A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
-    Promoted tracks displace the least relevant other tracks. An offer is not claimed if your rule allows its track only
-    in place of a protected one, for example because both have the same artist. The offers of opt-ins get only
-    what the paid ones leave.
+    Promoted tracks displace the least relevant other tracks and take their positions, so no track moves down. An offer
+    is not claimed if your rule allows its track only in place of a particular one, for example because both have the
+    same artist. The offers of opt-ins get only what the paid ones leave.
 
     Example:
         ranking = Ranking(relevances, reply.offers, choose=10)
@@ -109,6 +111,7 @@ class Ranking:
         if organic_depth < 0:
             raise ValueError(f"organic_depth must be at least 0, but is {organic_depth}")
         self._relevances, self._choose, self._given = dict(relevances), choose, list(offers)
+        self._only_moved = only_moved
         self._offers = {offer.track_id: offer for offer in self._given if not offer.protects}
         self._placed: dict[str, Placement] = {}
         self._refused: dict[str, ClaimResult] = {}
@@ -120,6 +123,8 @@ class Ranking:
         if self._offers:
             for track in [*(self._organic if only_moved else []), *islice(self._by_relevance, organic_depth)]:
                 self._offers.pop(track, None)
+        if only_moved and callable(choose):
+            self._offers = {track: offer for track, offer in self._offers.items() if not self._is_swap(track)}
 
     def to_claim(self) -> list[Offer]:
         """Returns the offers that the slate uses and that have not been claimed yet, in the order of the slate.
@@ -187,7 +192,27 @@ class Ranking:
         first = self._lifted(self._organic, {}, paid, self._protected - self._open_to_paid)
         placed = {track: paid[track] for track in first if track in paid}
         opt_ins = {track: offer for track, offer in lifts.items() if offer.opt_in}
-        return self._lifted(first, placed, opt_ins, {*placed, *self._protected.intersection(first)})
+        tracks = self._lifted(first, placed, opt_ins, {*placed, *self._protected.intersection(first)})
+        return self._ordered(tracks) if self._only_moved and lifts else tracks
+
+    def _ordered(self, tracks: list[str]) -> list[str]:
+        """Moves the promoted tracks to the positions of the displaced ones, as far as the rule allows."""
+        wanted = _in_place(tracks, self._organic)
+        if not callable(self._choose) or wanted == tracks:
+            return wanted
+        confirmed = self._chosen(_led_by(self._by_relevance, wanted))
+        return confirmed if set(confirmed) == set(tracks) else tracks
+
+    def _is_swap(self, track: str) -> bool:
+        """Whether the rule takes this track only in place of a particular one. A slate of one cannot show that."""
+        if track not in self._relevances:
+            return False
+        chosen = set(self._chosen(_led_by(self._by_relevance, [track])))
+        dropped = [other for other in self._organic if other not in chosen]
+        if track not in chosen or not 0 < len(dropped) < len(self._organic):
+            return False
+        both = [track, *dropped]
+        return not set(both).issubset(self._chosen(_led_by(self._by_relevance, both)))
 
     def _lifted(self, base: list[str], fixed: dict[str, Offer], lifts: dict[str, Offer], kept: set[str]) -> list[str]:
         """Adds lifts to the slate `base`, which has the lifts `fixed`. None of them may displace a track of `kept`.
@@ -214,6 +239,20 @@ class Ranking:
 
     def _sum(self, tracks: Iterable[str]) -> float:
         return math.fsum(clamped(self._relevances.get(track, 0.0)) for track in tracks)
+
+
+def _in_place(tracks: list[str], organic: list[str]) -> list[str]:
+    """Orders a slate like the organic one. Its other tracks take the free positions, in their order."""
+    members, staying = set(tracks), set(organic)
+    entering = iter([track for track in tracks if track not in staying])
+    placed = [track if track in members else next(entering, None) for track in organic]
+    return [*(track for track in placed if track is not None), *entering]
+
+
+def _led_by(ranked: dict[str, float], tracks: list[str]) -> dict[str, float]:
+    """Puts these tracks first in this order, and gives them the highest value."""
+    front = dict.fromkeys((track for track in tracks if track in ranked), next(iter(ranked.values()), 0.0))
+    return front | ranked | front
 
 
 def _moved_to_front(ranked: dict[str, float], tracks: Collection[str]) -> dict[str, float]:

@@ -22,6 +22,7 @@ from andante.outcomes import not_used, token_of
 from andante.ranking import Choose, Ranking, Slate, slate_with_slots
 from andante.retry import Deadline, Effect, final, repeat
 from andante.units import duration_to_ms
+from andante.usage import Usages
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReportRequest, ReversalResult, ReverseRequest
 from andante.v1.score_pb2 import ClaimRequest, ClaimResult, Offer, Placement, ScoreRequest, ScoreResponse
 from andante.v1.score_pb2_grpc import ScoreServiceStub
@@ -40,6 +41,7 @@ class ScoreCalls:
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
         self._outage = Outage(nodes)
+        self._usages = Usages()
         self._logged_refusals: set[grpc.StatusCode] = set()
 
     async def promote(
@@ -116,6 +118,8 @@ class ScoreCalls:
                 skipped_track_ids=[track for track in sent if track in skipped],
                 request_id=request_id,
             )
+            if callable(choose) and (usage := self._usages.take(surface, model)).offers:
+                request.earlier_usage.CopyFrom(usage)
             reply = await self._score_or_begin_outage(request, score_deadline_s)
             # A node before feature level 5 also makes offers for skipped tracks.
             offers = [o for o in reply.offers if o.track_id in relevances and (o.protects or o.track_id not in skipped)]
@@ -138,6 +142,9 @@ class ScoreCalls:
             return replace(plain, error=error)
         ranking.record(wanted, results)
         slate = ranking.slate()
+        # The limit on listener cost is meant for the listeners who get promotion.
+        if callable(choose) and not hold_out:
+            self._usages.add(surface, model, reply, slate)
         # The access token may lack the role for reports. The money of these placements then returns when they expire.
         with suppress(RefusedError):
             await self.report([not_used(placement) for placement in slate.unused], score_deadline_s)

@@ -14,7 +14,7 @@ use andante_campaign::{
     spec::is_name,
 };
 use async_recursion::async_recursion as boxed;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use super::{Asker, reply};
 use crate::{
@@ -24,10 +24,13 @@ use crate::{
         error::ApiError,
         import::given_settings,
     },
+    shard_client::part_of,
 };
 
 /// The campaigns that a reply names as losers.
 const LOSERS_MAX: usize = 20;
+/// The longest wait for the deliveries of all edited campaigns together.
+const DELIVERIES_WAIT: Duration = Duration::from_secs(5);
 /// What stands in for a missing name or owner. The forecast does not depend on either.
 const UNNAMED: &str = "unnamed";
 
@@ -79,7 +82,8 @@ pub async fn forecast(
     }
     let booked: Vec<_> = plans.iter().filter_map(|plan| plan.booked.clone()).collect();
     let inquiry = Inquiry { question: Question::Booking, asked, booked: &booked, owners: &caller.owners };
-    let forecast = Box::pin(management.forecasts.forecast(inquiry, deadline)).await?;
+    let mut forecast = Box::pin(management.forecasts.forecast(inquiry, deadline)).await?;
+    Box::pin(follow_projections(management, &plans, &mut forecast, deadline)).await;
 
     let mut forecasts = Vec::new();
     for (at, (plan, request)) in plans.iter().zip(requests).enumerate() {
@@ -97,6 +101,23 @@ pub async fn forecast(
     let longest_ms = forecast.asked.iter().map(|one| one.bidder.end_ms.saturating_sub(one.bidder.start_ms)).max();
     let basis = reply::basis(asker, &forecast.basis, longest_ms.unwrap_or(0));
     Ok(v1::ForecastCampaignsResponse { forecasts, loss: Some(loss(asker, &forecast)), basis: Some(basis) })
+}
+
+/// Lets the forecast of each edit start from the campaign's projection, which also knows what it has delivered. A campaign
+/// whose leader does not answer in time keeps its plain forecast.
+async fn follow_projections(management: &Management, plans: &[Plan], forecast: &mut Forecast, deadline: Instant) {
+    let deadline = part_of(deadline).min(Instant::now() + DELIVERIES_WAIT);
+    let edits = plans.iter().enumerate().filter(|(_, plan)| plan.booked.is_some());
+    for ((at, plan), before) in edits.zip(&forecast.answer.unedited) {
+        let prediction = &mut forecast.answer.predictions[at];
+        let Some((before, after)) = before.zip(prediction.supply).filter(|_| Instant::now() < deadline) else {
+            continue;
+        };
+        if let Ok(Some((_, Some(delivery)))) = management.diagnoses.checklist_of_leader(&plan.spec.name, deadline).await
+        {
+            prediction.correct(delivery.after_edit(before, after), &forecast.asked[at]);
+        }
+    }
 }
 
 fn name_of(request: &ForecastCampaignsRequest) -> &str {

@@ -184,6 +184,11 @@ impl<'a> Tracks<'a> {
             gaps.warnings
                 .push(format!("No recent request had {} within reach of promotion. {advice}.", named(&unseen)));
         }
+        let new: Vec<&String> = self.predicted.iter().filter(|(_, track)| track.is_new).map(|(id, _)| *id).collect();
+        if !new.is_empty() {
+            let why = "New tracks rise and fall quickly, so the result may lie far outside the range";
+            gaps.warnings.push(format!("The traffic of {} is too new to judge. {why}.", named(&new)));
+        }
         if !self.excluded.is_empty() {
             let why = "A blocked track or one that is not the owner's counts for nothing";
             gaps.warnings.push(format!("The forecast leaves out {}. {why}.", named(&self.excluded)));

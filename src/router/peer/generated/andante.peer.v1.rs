@@ -819,6 +819,9 @@ pub struct TrackQuality {
     /// By how much its share of skips is above the usual one.
     #[prost(float, tag = "3")]
     pub excess_skips: f32,
+    /// Whether the quality comes from the plays of another campaign.
+    #[prost(bool, tag = "4")]
+    pub inherited: bool,
 }
 /// The limit on the offers and slots that a cell may win with one set of weights.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -866,6 +869,9 @@ pub struct Weights {
     /// The factor on an opt-in's boost. If it is unset, it is 1. Feature level 5.
     #[prost(float, optional, tag = "10")]
     pub floor_factor: ::core::option::Option<f32>,
+    /// How often the cell may spare the campaign's tracks. A leader before feature level 6 sends none, which means no limit.
+    #[prost(float, optional, tag = "11")]
+    pub spares: ::core::option::Option<f32>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1025,6 +1031,12 @@ pub struct Seen {
     /// The placements that the floor promises an opt-in for these opportunities. Feature level 5.
     #[prost(float, tag = "23")]
     pub floor_due: f32,
+    /// How often the campaign's protection has spared a track. An older leader ignores it.
+    #[prost(uint64, tag = "24")]
+    pub spared: u64,
+    /// How often paid campaigns have displaced an opt-in's tracks. An older leader ignores it.
+    #[prost(uint64, tag = "25")]
+    pub displaced: u64,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -6,6 +6,7 @@ import andante.v1.Placement;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -19,8 +20,8 @@ import java.util.stream.Stream;
  * Candidates in the order of relevance × (1 + score), best first. {@link #top(int)} gives the slate.
  *
  * <p>A track whose offer has {@code protects} set stays in the slate, is never claimed, and is ordered by its own
- * relevance. Promoted tracks displace the least relevant other tracks. The offers of opt-ins get only what the paid ones
- * leave.
+ * relevance. Promoted tracks displace the least relevant other tracks and take their positions, so no track moves down.
+ * The offers of opt-ins get only what the paid ones leave.
  *
  * <p>Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
  * once appears once, with its highest relevance. A ranking is immutable and never calls a node.
@@ -106,9 +107,10 @@ public final class Ranking {
     /**
      * Returns the slate of {@code size} tracks, or all tracks if there are fewer. It has the protected tracks that
      * would be in it without promotion, the paid tracks that would be in it without opt-ins, and the best of the others.
+     * The promoted tracks have the positions of the displaced ones, best first.
      */
     public List<Track> top(int size) {
-        if (protections.isEmpty() && tracks.stream().allMatch(track -> track.offer().isEmpty() || track.isPaid())) {
+        if (tracks.stream().allMatch(track -> track.offer().isEmpty())) {
             return tracks.subList(0, Math.min(size, tracks.size()));
         }
         Set<String> organic = ids(organic(size));
@@ -117,7 +119,7 @@ public final class Ranking {
             tracks.stream().sorted(bestFirst(track -> track.isPaid() ? track.lifted() : track.relevance())).toList();
         Set<String> first =
             ids(bestWith(withoutOptIns, size, isProtected.and(track -> !protections.get(track.trackId()).getOptIn())));
-        return bestWith(size, isProtected.or(Track::isPaid).and(track -> first.contains(track.trackId())));
+        return slateWith(size, isProtected.or(Track::isPaid).and(track -> first.contains(track.trackId())));
     }
 
     /** Returns the tracks that lifts push out of a slate of this size, most relevant first. */
@@ -132,7 +134,7 @@ public final class Ranking {
         return lost > 0 ? lost / sum(organic(size)) : 0;
     }
 
-    /** Returns the unclaimed offers of all tracks in a slate of this size, best first. */
+    /** Returns the unclaimed offers of all tracks in a slate of this size, in its order. */
     public List<Offer> offersIn(int size) {
         return unclaimed(top(size));
     }
@@ -184,9 +186,19 @@ public final class Ranking {
         }), protections);
     }
 
-    /** Returns the tracks that must stay and the best of the others, up to {@code size} in all, best first. */
-    List<Track> bestWith(int size, Predicate<Track> stays) {
-        return bestWith(tracks, size, stays);
+    /** Returns the tracks that must stay and the best of the others, up to {@code size} in all, in the order of play. */
+    List<Track> slateWith(int size, Predicate<Track> stays) {
+        List<Track> members = bestWith(tracks, size, stays);
+        List<Track> organic = organic(members.size());
+        Set<String> inOrganic = ids(organic);
+        Set<String> inSlate = ids(members);
+        Iterator<Track> staying = members.stream().filter(track -> inOrganic.contains(track.trackId())).iterator();
+        Iterator<Track> entering = members.stream().filter(track -> !inOrganic.contains(track.trackId())).iterator();
+        List<Track> slate = new ArrayList<>();
+        for (Track track : organic) {
+            slate.add(inSlate.contains(track.trackId()) ? staying.next() : entering.next());
+        }
+        return List.copyOf(slate);
     }
 
     private static List<Track> bestWith(List<Track> tracks, int size, Predicate<Track> stays) {

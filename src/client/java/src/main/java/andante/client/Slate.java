@@ -52,7 +52,7 @@ public record Slate(
             .map(placed -> Offer.newBuilder().setTrackId(placed.getTrackId()).setScore(placed.getScore()).build())
             .toList();
         return Ranking.of(trackIds, relevances, offers)
-            .bestWith(Math.max(request.getSlateLength(), placements.size()), track -> track.offer().isPresent())
+            .slateWith(Math.max(request.getSlateLength(), placements.size()), track -> track.offer().isPresent())
             .stream()
             .map(Ranking.Track::trackId)
             .toList();

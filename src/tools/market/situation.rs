@@ -1,0 +1,86 @@
+//! The ways in which labels and rankers can depart from the ideal.
+
+use andante_campaign::proto::Spec;
+
+use super::visit::Request;
+use crate::chance::uniform;
+
+/// The most played tracks that a thrifty label books, and the tracks of each campaign if it splits them.
+const HITS: usize = 500;
+const SPLIT_HITS: usize = 5;
+/// A boost cap that moves no track, and the plays of a budget that is therefore never spent.
+const IDLE_BOOST_CAP: f64 = 1e-4;
+const IDLE_PLAYS: u64 = 1_000;
+/// A flat scale has the usual relevances to this power.
+const FLAT_POWER: f64 = 0.1;
+/// The share of the visits whose caller withholds the slate's length, and of the offers that a selective ranker uses.
+const WITHOUT_LENGTH: f64 = 0.2;
+const USED_OFFERS: f64 = 0.5;
+
+/// Salts of chance.
+const LENGTH: u64 = 0x1e;
+const OFFER: u64 = 0x0ff;
+
+/// A situation that a market can play.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Situation {
+    /// A further label books one play for the 500 most played tracks.
+    Thrifty,
+    /// That label splits the tracks among 100 campaigns, whose boost caps are too low to spend anything.
+    ThriftySplit,
+    /// All relevances are close together, as the probabilities of a confident model are.
+    FlatScale,
+    /// Half of the listeners have a second ranking model, with such a flat scale.
+    MixedModels,
+    /// A fifth of the requests do not say how long their slate is.
+    SomeWithoutLength,
+    /// A rule of the rankers rejects half of the offers, and they report that.
+    SelectiveRankers,
+}
+
+impl Situation {
+    /// The campaigns that a thrifty label adds, each with its tracks. `by_plays` are all tracks, the most played one first.
+    /// `spec` makes a campaign for some tracks and plays.
+    pub(super) fn thrifty_campaigns(
+        self,
+        by_plays: &[usize],
+        spec: impl Fn(&[usize], u64) -> Spec,
+    ) -> Vec<(Spec, Vec<usize>)> {
+        let hits = &by_plays[..HITS.min(by_plays.len())];
+        let idle = |tracks: &[usize]| (Spec { boost_cap: IDLE_BOOST_CAP, ..spec(tracks, IDLE_PLAYS) }, tracks.to_vec());
+        let mut campaigns = match self {
+            Self::Thrifty => vec![(spec(hits, 1), hits.to_vec())],
+            Self::ThriftySplit => hits.chunks(SPLIT_HITS).map(idle).collect(),
+            _ => Vec::new(),
+        };
+        for (number, (spec, _)) in campaigns.iter_mut().enumerate() {
+            (spec.name, spec.owner) = (format!("market-thrifty-{number}"), "thrifty".into());
+        }
+        campaigns
+    }
+
+    /// The number of the ranking model that serves a listener.
+    pub(super) fn model(self, listener: usize) -> usize {
+        usize::from(self == Self::MixedModels && listener % 2 == 1)
+    }
+
+    /// Puts a request's relevances on the scale of its model.
+    pub(super) fn rescale(self, request: &mut Request) {
+        if self == Self::FlatScale || self.model(request.listener) == 1 {
+            request
+                .candidates
+                .iter_mut()
+                .for_each(|candidate| candidate.relevance = candidate.relevance.powf(FLAT_POWER));
+        }
+    }
+
+    /// Whether the caller keeps the length of this slate to itself.
+    pub(super) fn withholds_length(self, seed: u64, request: &Request) -> bool {
+        self == Self::SomeWithoutLength && uniform(seed, request.number, LENGTH) < WITHOUT_LENGTH
+    }
+
+    /// Whether the ranker's own rule rejects the offer for a candidate. `seed` is that of the request.
+    pub(super) fn rejects(self, seed: u64, candidate: u32) -> bool {
+        self == Self::SelectiveRankers && uniform(seed, candidate.into(), OFFER) >= USED_OFFERS
+    }
+}
