@@ -32,7 +32,7 @@ from delivery import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 
-from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report
+from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report, not_used
 from andante.v1.score_pb2 import ScoreRequest
 
 LIMIT = 0.01
@@ -106,8 +106,15 @@ class Service:
         await self.client.change_selection("add", artists, owner="label", surfaces=[surface])
 
     async def play(
-        self, requests: Requests, row: int, surface: str, left_out: Container[str] = (), organic_depth: int = 0
+        self,
+        requests: Requests,
+        row: int,
+        surface: str,
+        left_out: Container[str] = (),
+        organic_depth: int = 0,
+        heard: int = SLATE_LENGTH,
     ) -> Slate:
+        """Plays a slate whose listener leaves after `heard` tracks."""
         columns = {f"t{item}": column for column, item in enumerate(requests.items[row].tolist())}
         relevances = zip(columns, requests.relevances[row].tolist(), strict=True)
         slate = await self._clients[row % len(self._clients)].promote(
@@ -124,9 +131,8 @@ class Service:
         self.counts.update(requests=1, failed=slate.error is not None, offers=offered, placed=len(slate.placements))
         for track, placement in slate.placements.items():
             is_streamed = requests.is_streamed(row, columns[track])
-            await self._outcomes.send(
-                last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
-            )
+            report = last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
+            await self._outcomes.send(report if track in slate.tracks[:heard] else not_used(placement))
         return slate
 
     async def held_back(self, slates: list[Slate]) -> set[int]:

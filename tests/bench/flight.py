@@ -2,7 +2,8 @@
 
 A recommender that is trained on real listens sends the requests, as in `allocation.py`. The campaigns promote one or
 two tracks from the head, the middle or the tail of the catalogue. A budget is at most half of the plays that the
-campaign could gain alone with its highest boost. The exit code is 1 if the machine did not keep up.
+campaign could gain alone with its highest boost. With `--radio`, visits have lengths like real ones, which the ranker
+does not know. The exit code is 1 if the machine did not keep up.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
 `python tests/bench/flight.py PROGRAM --listens user_artists.dat`.
@@ -41,6 +42,9 @@ PARTS = {"head": 150, "middle": 500, "tail": None}
 CAMPAIGNS_IN_PART = 80
 BUDGETS = (10, 30, 100, 300)
 LEAD_S = 8
+# The lengths of a radio's visits follow a log-logistic distribution, with this median and shape. Half of the visits
+# have up to 15 tracks, and a fifth reach the limit of 50.
+VISIT_MEDIAN, VISIT_SHAPE, VISIT_MAX = 14.5, 1.1, 50
 
 
 @dataclass
@@ -50,10 +54,18 @@ class Campaign:
     plays: int
 
 
-def draw_campaigns(visits: Requests, item_count: int, depth: int, chance: np.random.Generator) -> list[Campaign]:
-    """No two campaigns share a track. Only candidates below the rank `depth` can gain a play."""
+def draw_lengths(requests: int, is_radio: bool, chance: np.random.Generator) -> NDArray:
+    """Returns the tracks of each visit, for as many visits as make about this many requests."""
+    if not is_radio:
+        return np.full(requests, SLATE_LENGTH)
+    lengths = np.ceil(VISIT_MEDIAN * np.exp(chance.logistic(size=requests) / VISIT_SHAPE)).clip(1, VISIT_MAX)
+    return lengths[np.ceil(lengths / SLATE_LENGTH).cumsum() <= requests].astype(int)
+
+
+def draw_campaigns(visits: Requests, item_count: int, chance: np.random.Generator) -> list[Campaign]:
+    """No two campaigns share a track. Only candidates outside the slate can gain a play."""
     is_near = 2 * visits.relevances > visits.relevances[:, [SLATE_LENGTH - 1]]
-    is_near[:, :depth] = False
+    is_near[:, :SLATE_LENGTH] = False
     reach = np.bincount(visits.items[is_near], visits.stream_chances[is_near], item_count)
     campaigns, first = [], 0
     for part, end in PARTS.items():
@@ -66,8 +78,10 @@ def draw_campaigns(visits: Requests, item_count: int, depth: int, chance: np.ran
     return campaigns
 
 
-async def fly(service: Service, visits: Requests, campaigns: list[Campaign], args: argparse.Namespace) -> list[Slate]:
-    """Books the campaigns and plays the visits. Returns the slates of one visit after the other."""
+async def fly(
+    service: Service, visits: Requests, lengths: NDArray, campaigns: list[Campaign], args: argparse.Namespace
+) -> list[list[Slate]]:
+    """Books the campaigns and plays the visits. Returns the slates of each visit."""
     start = datetime.now(timezone.utc) + timedelta(seconds=LEAD_S)
     common = {"price": PRICE, "start": start, "end": start + timedelta(seconds=args.seconds)}
     sheet = {
@@ -84,43 +98,41 @@ async def fly(service: Service, visits: Requests, campaigns: list[Campaign], arg
     played: list[list[Slate]] = [[] for _ in visits.items]
 
     async def visit(row: int) -> None:
-        for number in range(args.slates):
+        for left in range(lengths[row], 0, -SLATE_LENGTH):
             # A visit repeats no track, and leaves out the tracks that its earlier slates displaced.
-            left_out = {track for slate in played[row] for track in slate.tracks}
-            left_out |= {f"t{item}" for item in visits.items[row, : number * SLATE_LENGTH]}
-            depth = (args.slates - number) * SLATE_LENGTH if args.slates > 1 else 0
-            played[row].append(await service.play(visits, row, "radio", left_out, depth))
+            left_out = {track for slate in played[row] for track in (*slate.tracks, *slate.displaced)}
+            played[row].append(await service.play(visits, row, "radio", left_out, args.organic_depth, left))
 
     late_s = await each(len(played), visit, len(played) / args.seconds) - args.seconds
     show("delay of the last request", f"{late_s:.1f} s", late_s < args.seconds / 20)
     await asyncio.sleep(2 * BATCHES.max_age_s)
-    return [slate for slates in played for slate in slates]
+    return played
 
 
-def net_gains(visits: Requests, owners: NDArray, slates: list[Slate], depth: int) -> NDArray:
+def net_gains(visits: Requests, owners: NDArray, played: list[list[Slate]], lengths: NDArray) -> NDArray:
     """Returns each campaign's streams, less those that it would have had without any promotion."""
     gains = np.zeros(owners.max() + 1, int)
-    in_visit = len(slates) // len(visits.items)
     for row, items in enumerate(visits.items):
-        tracks = [int(track[1:]) for slate in slates[row * in_visit : (row + 1) * in_visit] for track in slate.tracks]
-        changes = np.isin(items, tracks).astype(int) - (np.arange(len(items)) < depth)
+        tracks = [int(track[1:]) for slate in played[row] for track in slate.tracks][: lengths[row]]
+        changes = np.isin(items, tracks).astype(int) - (np.arange(len(items)) < lengths[row])
         for column in changes.nonzero()[0]:
             gains[owners[items[column]]] += changes[column] * visits.is_streamed(row, column)
     return gains[1:]
 
 
 async def measure(args: argparse.Namespace) -> None:
-    chance, depth = np.random.default_rng(args.seed), args.slates * SLATE_LENGTH
+    chance = np.random.default_rng(args.seed)
     recommender = Recommender(args.listens, args.model, chance)
-    visits = recommender.requests(args.requests // args.slates)
-    campaigns = draw_campaigns(visits, recommender.item_count, depth, chance)
+    lengths = draw_lengths(args.requests, args.radio, chance)
+    visits = recommender.requests(len(lengths))
+    campaigns = draw_campaigns(visits, recommender.item_count, chance)
     async with AsyncExitStack() as stack:
         addresses = stack.enter_context(cluster(args.program, args.port))
         if args.limit:
             set_limit(args.program, addresses[0], args.limit)
         clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
         service = Service(clients, await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES)))
-        slates = await fly(service, visits, campaigns, args)
+        played = await fly(service, visits, lengths, campaigns, args)
         ledgers = {one.name: one.ledger.billed async for one in service.client.list_campaigns(deadline_s=PATIENCE_S)}
     billed = np.array([ledgers[f"c{number}"] for number in range(len(campaigns))])
     budgets, parts = np.array([one.plays for one in campaigns]), np.array([one.part for one in campaigns])
@@ -129,13 +141,14 @@ async def measure(args: argparse.Namespace) -> None:
     for number, campaign in enumerate(campaigns, start=1):
         owners[campaign.tracks] = number
 
+    slates = [slate for visit in played for slate in visit]
     show("listener cost", f"{np.mean([slate.listener_cost for slate in slates]):.2%}")
-    if args.slates == 1:
+    if not args.radio:
         show("listener cost against the optimum", f"{against_optimum(visits, owners[visits.items], slates):.2f}")
-    gains = net_gains(visits, owners, slates, depth)
+    gains = net_gains(visits, owners, played, lengths)
     show("billed plays and net gain", f"{billed.sum()} and {gains.sum()}")
     show("campaigns that lost plays", f"{(gains < 0).sum()} of {len(campaigns)}")
-    groups = {f"the {part}": parts == part for part in PARTS}
+    groups = {"all budgets": budgets > 0} | {f"the {part}": parts == part for part in PARTS}
     groups |= {f"budgets of {plays} plays": budgets == plays for plays in BUDGETS}
     for name, group in groups.items():
         if group.any():
@@ -148,7 +161,8 @@ async def measure(args: argparse.Namespace) -> None:
 def main() -> int:
     parser = flight_parser(__doc__)
     parser.add_argument("--limit", type=float, help="a limit on listener cost, such as 0.01 (default: none)")
-    parser.add_argument("--slates", type=int, choices=range(1, 4), default=1, help="in each visit (default: 1)")
+    parser.add_argument("--radio", action="store_true", help="let a visit have any length instead of one slate")
+    parser.add_argument("--organic-depth", type=int, default=0, help="what the ranker sends (default: none)")
     parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")
     parser.add_argument("--seconds", type=float, default=180, help="the length of the flight (default: 180)")
     return run_measurement(measure(parser.parse_args()))

@@ -130,6 +130,7 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
         own = [tracks.pop() for _ in range(chance.choice(TRACK_COUNTS))]
         specs.append(run.spec(f"{'short' if number < HALF else 'safe'}-{number}", own, run.start_s))
         specs[-1].boost_cap = chance.choice(BOOST_CAPS)
+        specs[-1].frequency_cap = run.args.frequency_cap
     await run.until(run.start_s - LEAD_S)
     for number, (spec, most) in enumerate(zip(specs, await run.forecast(specs), strict=True)):
         plays = 4 * most.high_plays if number < HALF else round(0.8 * most.deliverable_plays)
@@ -379,6 +380,7 @@ def main() -> int:
         default=1,
         help="the seed of the traffic and the campaigns (default: 1)",
     )
+    parser.add_argument("--frequency-cap", type=int, default=0, help="of each campaign in the sheet (default: none)")
     parser.add_argument("--verbose", action="store_true", help="also print each campaign")
     args = parser.parse_args()
     args.rate = args.rate or (1_000 if args.mode == "cpu" else 120)
