@@ -86,7 +86,6 @@ async fn when_a_node_dies_the_others_lead_its_shards_and_it_comes_back_with_anot
             assert_eq!(counter(trio.host(1), shard, 1).await, 2 * (round - 1), "round {round}");
             trio.host(1).submit(shard, add(1, 1), soon()).await.expect("applied");
         }
-        let before = trio.host(0).directory().borrow().nodes[&1].address.clone();
         trio.crash(0);
         for &shard in &shards {
             // A call to the dead node might end as unknown.
@@ -95,9 +94,7 @@ async fn when_a_node_dies_the_others_lead_its_shards_and_it_comes_back_with_anot
         }
         trio.start_again(0).await;
         assert_eq!(trio.host(0).identity().node_id, 1, "it is who it was");
-        let mut directory = trio.host(2).directory();
-        let moved = directory.wait_for(|directory| directory.nodes[&1].address != before).await.expect("runs").clone();
-        assert_eq!(moved.nodes[&1].address, trio.host(0).peer_addr().to_string());
+        trio.addresses_known(&[0, 1, 2]).await;
         trio.equal_digests().await;
     }
 }
