@@ -214,7 +214,7 @@ impl Auction {
         SlateCost {
             opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..awarded.opt_ins },
             exposure: contest.exposure(played),
-            ..SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), contest.cost(relevances, played))
+            ..SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), self.terms, contest.cost(relevances, played))
         }
     }
 }

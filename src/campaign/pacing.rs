@@ -376,6 +376,7 @@ impl Pacer {
         self.share.observe(input.billed, input.unbilled);
         self.share.expect(input.awaited);
         self.protection.spared += input.spared;
+        self.protection.placements = self.protection.placements.saturating_add(input.takes);
         if self.settings.goal != Goal::OptIn {
             self.learn_rates(input);
         }
@@ -483,7 +484,7 @@ impl Pacer {
             probe_chance: self.probe_chance(),
             throttle: self.throttle(),
             floor_factor: self.uptake.floor_factor(),
-            spares: self.protection.spares_left(self.plays(self.expected_micros())) / self.uses_of_credit(),
+            spares: self.spares_left() / self.uses_of_credit(),
         }
     }
 
@@ -496,6 +497,12 @@ impl Pacer {
         let plays_per_ms = self.plays(self.settings.goal.amount() as f64) / self.settings.flight_ms() as f64;
         let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
+    }
+
+    fn spares_left(&self) -> f32 {
+        let (open_micros, late_micros) =
+            (self.last.holds.expected_micros(self.share.mean()), self.last.holds.late_micros);
+        self.protection.spares_left(self.plays(open_micros), self.plays(late_micros as f64))
     }
 
     /// What the placements without a final report are expected to bill.

@@ -17,12 +17,28 @@ pub(crate) struct Protection {
     pub(crate) paid_plays: u64,
     /// The spares that all nodes have reported.
     pub(crate) spared: u64,
+    /// The tokens that all nodes have reported taking since the pacer was restored.
+    pub(crate) placements: u64,
 }
 
 impl Protection {
-    /// The spares that are left if this many further plays are expected to bill. Spares for a placement that does not bill
-    /// after all are taken from later earnings.
-    pub(crate) fn spares_left(self, expected_plays: f64) -> f32 {
-        (SPARES_PER_PLAY * (self.paid_plays as f64 + expected_plays) - self.spared as f64).max(0.0) as f32
+    /// The spares that are left if this many open and this many silent tokens are expected to bill. Spares for a placement
+    /// that does not bill after all are taken from later earnings.
+    pub(crate) fn spares_left(self, open_plays: f64, late_plays: f64) -> f32 {
+        // A whole allowance counts as issued until its holder has returned it. That must not earn an idle campaign spares.
+        let plays = self.paid_plays as f64 + open_plays.min(self.placements as f64) + late_plays;
+        (SPARES_PER_PLAY * plays - self.spared as f64).max(0.0) as f32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paid_plays_and_real_placements_earn_spares() {
+        assert_eq!(Protection::default().spares_left(50.0, 0.0), 0.0);
+        let protection = Protection { paid_plays: 3, spared: 5, placements: 2 };
+        assert_eq!([0.5, 50.0].map(|open_plays| protection.spares_left(open_plays, 1.0)), [40.0, 55.0]);
     }
 }

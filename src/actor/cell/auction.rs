@@ -84,12 +84,15 @@ impl SlateBid {
     }
 
     /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
-    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, cost: f64) -> SlateCost {
+    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, terms: SlateTerms, cost: f64) -> SlateCost {
         let (mut is_lowered, mut sum_micros, mut prices) = (false, 0.0, 0u32);
         for bid in bids {
             is_lowered |= bid.score < bid.wanted;
-            sum_micros += bid.money_micros as f64;
-            prices += u32::from(bid.money_micros > 0);
+            // A price that its campaign never has to pay must not move the usual price.
+            if bid.money_micros > 0 && bid.refusal.is_none() && bid.wanted > need(bid.relevance, terms.cutoff) {
+                sum_micros += bid.money_micros as f64;
+                prices += 1;
+            }
         }
         SlateCost { cost, is_lowered, price_micros: sum_micros / f64::from(prices.max(1)), ..SlateCost::default() }
     }
