@@ -22,6 +22,8 @@ const SETTLED: f32 = 0.015;
 const LOWEST: f32 = 1e-5;
 /// A ceiling that lowers no boost, even at a hundredth of the usual price.
 const OPEN: f32 = 100.0 * TOP;
+/// A boost must exceed the one that its candidate needs.
+const NEED_MARGIN: f32 = 1.02;
 /// The first ceiling of opt-ins.
 const OPT_IN_START: f32 = 0.1;
 /// The competition for all tracks weighs as much as this many wins of a campaign's own bids.
@@ -109,7 +111,7 @@ struct Taken {
     /// The cost and the displaced tracks of each round.
     costs: [f64; 2],
     displaced: [f64; 2],
-    /// The ceiling above which nothing changes.
+    /// The lowest ceiling that lets all winners pass.
     highest: f32,
 }
 
@@ -277,7 +279,7 @@ impl<'a> Solver<'a> {
                     taken.displaced[round] += weight * f64::from(played.displaced[round]);
                 }
                 for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
-                    let boost = wanted(bid).min(self.bidders[bid.bidder].boost_cap as f32);
+                    let boost = (NEED_MARGIN * slate.needed_by(bid, &played) / bid.spread).min(wanted(bid));
                     taken.highest = taken.highest.max(boost / self.prices[bid.bidder]);
                 }
             }

@@ -246,6 +246,41 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 }
 
 #[test]
+fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_displaced_share() {
+    for relevance in [0.7, 0.75, 0.78, 0.79] {
+        let mut world = World::new(20, 0.0);
+        let (relevances, rule) = ([1.0, 0.9, 0.8, relevance], SlateRule { length: 3, ..SLATE });
+        for _ in 0..200 {
+            world.now_ms += world.every_ms;
+            let seed = world.seed();
+            let request = Request {
+                now_ms: world.now_ms,
+                seed,
+                listener: seed,
+                surface: "radio",
+                slot: 1,
+                market: *b"SE",
+                has_offers: true,
+                tracks: &world.keys[..relevances.len()],
+                relevances: &relevances,
+                typical_relevance: 1.0,
+                organic: &Organic::new(rule, &relevances),
+                skipped: &[],
+                room: rule.length,
+            };
+            let weight =
+                request_weight(relevances.len(), world.nodes[0].thinning(), seed).expect("few requests all count");
+            world.nodes[0].count(&request, weight, 1);
+        }
+        let (mut market, evidence) = (world.market(vec![world.campaign([3], 200)]), world.evidence());
+        let unlimited = expected(&predict(&evidence, &market).predictions[0]);
+        market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
+        let limited = expected(&predict(&evidence, &market).predictions[0]);
+        assert!(limited > 0.1 * unlimited && limited <= unlimited, "{relevance}: {limited} of {unlimited}");
+    }
+}
+
+#[test]
 fn a_boost_cap_is_not_named_as_the_limit_while_the_ceiling_is_lower() {
     let mut world = World::new(20, 0.0);
     world.count(4_000, SLATE);
