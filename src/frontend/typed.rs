@@ -108,7 +108,7 @@ pub fn late_window(typed: &str) -> Result<u64, String> {
 
 /// A length in milliseconds from `MIN` to `MAX`.
 pub fn milliseconds_within<const MIN: u64, const MAX: u64>(typed: &str) -> Result<u64, String> {
-    match milliseconds(typed)? {
+    match milliseconds(typed).map_err(|why| format!("{why}. A length of time looks like 90s, 10m or 2d"))? {
         length_ms if (MIN..=MAX).contains(&length_ms) => Ok(length_ms),
         length_ms => Err(format!("must be from {MIN} to {MAX} ms, but is {length_ms} ms")),
     }

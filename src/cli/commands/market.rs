@@ -119,8 +119,8 @@ pub(crate) struct Args {
     /// The share of the plays that are reported late, after two days on average. The campaigns get the longest late window.
     #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = typed::share)]
     late: f64,
-    /// Report each outcome this long after its placement, up to 7d. Above 4h, the campaigns get the longest late window.
-    /// Default: most come within five minutes.
+    /// Report each outcome this long after its placement, up to 7d. From the hold time of 45m on, the campaigns get the
+    /// longest late window. Default: most come within five minutes.
     #[arg(long, value_name = "TIME", value_parser = typed::milliseconds_within::<0, { 7 * DAY_MS }>)]
     report_after: Option<u64>,
     /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.

@@ -120,6 +120,7 @@ impl Live<'_> {
             budget_micros: spec.budget_micros,
             price_micros: spec.price_micros,
             hold_ms: spec.hold_ms,
+            late_window_ms: Some(spec.late_window_ms).filter(|window_ms| *window_ms > 0),
             daily_cap_micros: spec.daily_cap_micros,
             ..Default::default()
         }

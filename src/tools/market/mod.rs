@@ -104,7 +104,7 @@ pub struct Options {
     /// The share of the plays that are reported late, after two days on average. If it is above 0, the campaigns have the
     /// longest late window.
     pub late: f64,
-    /// The delay of all other reports. Above four hours, the campaigns have the longest late window too. By
+    /// The delay of all other reports. From the hold time on, the campaigns have the longest late window too. By
     /// default it differs from play to play.
     pub report_after_ms: Option<u64>,
     /// The relevances of a tenth of the listeners are multiplied by this.

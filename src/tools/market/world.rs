@@ -62,8 +62,6 @@ const SLATE: usize = 30;
 const SLATES_MAX: usize = 5;
 /// Budgets are drawn from the reach in about this many requests.
 const SURVEYED_REQUESTS: u64 = 20_000;
-/// Callers whose reports take longer than this give their campaigns the longest late window.
-const REPORTS_IN_TIME_MS: u64 = DAY_MS / 6;
 /// The mean delay of a late report.
 const LATE_MEAN_MS: f64 = 2.0 * DAY_MS as f64;
 
@@ -362,7 +360,7 @@ impl World {
         } else if spec.daily_cap_micros > 0 {
             spec.daily_cap_micros = times(spec.daily_cap_micros, demand).min(spec.budget_micros);
         }
-        if late > 0.0 || report_after_ms.is_some_and(|delay_ms| delay_ms > REPORTS_IN_TIME_MS) {
+        if late > 0.0 || report_after_ms.is_some_and(|delay_ms| delay_ms >= spec.hold_ms) {
             spec.late_window_ms = LATE_WINDOW_MAX_MS;
         }
         tracks.iter().for_each(|track| self.promoted[*track].push(self.campaigns.len()));
