@@ -14,6 +14,7 @@ mod load;
 mod usage;
 
 use self::load::Load;
+use self::usage::Reported;
 pub use self::usage::Usage;
 use crate::{
     limits::BOOST_CAP_DEFAULT,
@@ -155,7 +156,7 @@ pub struct CostMeter {
     /// The recent slates, decayed until `at_ms`.
     recent: Recent,
     at_ms: u64,
-    usage: Usage,
+    usage: Reported,
     /// The mean logarithm of the prices, and their number.
     log_price: f64,
     prices: f64,
@@ -198,7 +199,7 @@ impl CostMeter {
     pub fn observe(&mut self, mut slate: SlateCost, monotonic_ms: u64) -> f64 {
         let mut played_share = 1.0;
         if let Some(reported) = slate.usage {
-            self.usage.add(reported);
+            self.usage.add(reported, slate.exposure.displaced.into());
             played_share = self.usage.played_share();
             slate.cost *= self.usage.cost_factor();
             slate.opt_ins.cost *= self.usage.cost_factor();
@@ -336,6 +337,16 @@ mod tests {
         assert_eq!(cost_after(&[Some(half), None]), 20.0);
         let silent = Some(Usage::default());
         assert_eq!(cost_after(&[Some(half), silent, silent]), 20.0);
+    }
+
+    #[test]
+    fn one_wrong_report_hardly_changes_the_cost() {
+        let mut meter = CostMeter::default();
+        let exposure = Exposure { tracks: 10, displaced: 1, displaced_by_paid: 1 };
+        let slate = |usage| SlateCost { cost: 0.02, exposure, usage: Some(usage), ..SlateCost::default() };
+        (0..2_000).for_each(|_| _ = meter.observe(slate(Usage::default()), 0));
+        let cost = meter.observe(slate(Usage { offers: 4e9, offered_cost: 1e9, ..Usage::default() }), 0);
+        assert!((0.018..0.02).contains(&cost), "{cost}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use andante_campaign::{
     explain::{NO_TRAFFIC_MS, projection::Delivery},
     goal::Goal,
     proto::{self, Bar, Spec},
-    quality::{Quality, plays::Recent},
+    quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
 use andante_router::{peer, topology::Topology};
@@ -129,7 +129,7 @@ impl Diagnoses {
         let (phase, has_actor) = (pacing.view.phase(now_ms), is_leader && cell.state() == HolderState::Running);
         let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
         let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
-        let tracks = track_qualities(&campaign, settings.skip_margin, now_ms);
+        let tracks = track_qualities(&campaign, &cell.view().qualities, settings.skip_margin, now_ms);
         let trouble = match cell.state() {
             _ if is_leader && self.topology.host.disk_full() => Some(DISK_FULL),
             HolderState::Quarantined => Some(QUARANTINED),
@@ -195,17 +195,20 @@ fn first_block(checks: &[v1::DeliveryCheck]) -> i32 {
     checks.iter().find(|check| check.result() == CheckResult::Blocks).map_or(0, |check| check.condition)
 }
 
-/// The campaign's tracks that have recent plays, with the lowest quality first.
-fn track_qualities(campaign: &CampaignState, skip_margin: f64, now_ms: u64) -> Vec<v1::TrackQuality> {
+/// The campaign's tracks that have recent plays or an inherited quality, with the lowest quality first. `used` are the
+/// qualities in its cell.
+fn track_qualities(campaign: &CampaignState, used: &Qualities, skip_margin: f64, now_ms: u64) -> Vec<v1::TrackQuality> {
     let quality_of = |track_id: &String| {
-        let at = campaign.tracks.binary_search_by_key(&(track_key(track_id) & TRACK_MASK), |plays| plays.track).ok()?;
-        let recent = Recent::of(&campaign.tracks[at], now_ms);
-        let quality = Quality::of(&recent);
-        (recent.plays > 0.0).then(|| v1::TrackQuality {
+        let track = track_key(track_id) & TRACK_MASK;
+        let counts = campaign.tracks.binary_search_by_key(&track, |plays| plays.track);
+        let recent = counts.map(|at| Recent::of(&campaign.tracks[at], now_ms)).unwrap_or_default();
+        let quality = Some(used.get(track)).filter(|used| used.is_inherited).unwrap_or_else(|| Quality::of(&recent));
+        (recent.plays > 0.0 || quality.is_inherited).then(|| v1::TrackQuality {
             track_id: track_id.clone(),
             plays: recent.plays,
-            skip_share: recent.skips / recent.plays,
+            skip_share: recent.skips / recent.plays.max(f64::MIN_POSITIVE),
             usual_skip_share: recent.usual_skip_share,
+            inherited: quality.is_inherited,
             quality: quality.factor.into(),
             held_back: quality.is_held_back(skip_margin),
         })

@@ -92,7 +92,8 @@ impl Plays {
         let is_open = !self.closed.contains(&token.allowance());
         match status {
             Billed | RefusedClosed if play.hold_out => return broken("the token is a hold-out"),
-            Released if play.hold_out && event.kind() != OutcomeKind::NotUsed => {
+            // Once its allowance has been forgotten, a hold-out's report has nothing left to change.
+            Released if play.hold_out && is_open && event.kind() != OutcomeKind::NotUsed => {
                 return broken("the outcomes of a hold-out must be recorded");
             }
             Recorded if play.hold_out && is_long => self.markers.hit("hold-out-streamed"),

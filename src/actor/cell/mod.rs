@@ -125,10 +125,12 @@ impl Cell {
         let settings = Arc::new(CellSettings::new(campaign));
         let own = Qualities::of(&campaign.tracks, 0);
         let played_ms = campaign.tracks.iter().map(|plays| u64::from(plays.hour) * HOUR_MS).max().unwrap_or(0);
+        let booking = settings.booking(campaign.key, campaign.incarnation);
         let mut known = shard.memory.skips.lock();
-        known.observe(campaign.key, &Qualities::default(), &own, played_ms);
+        known.observe(booking, &Qualities::default(), &own, played_ms);
+        known.pool(booking, &campaign.tracks, played_ms);
         let now_ms = played_ms.max(campaign.updated_ms);
-        let qualities = known.inherit(campaign.key, own, &settings.tracks, &campaign.tracks, now_ms);
+        let qualities = known.inherit(booking, own, &settings.tracks, &campaign.tracks, now_ms);
         drop(known);
         let view = View { settings, weights, qualities };
         let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
@@ -258,15 +260,19 @@ impl Cell {
     pub(crate) fn publish_qualities(&self, qualities: Qualities, now_ms: u64) {
         if self.view.load().qualities != qualities {
             let before = self.view.rcu(|view| View { qualities: qualities.clone(), ..View::clone(view) });
-            self.shard.memory.skips.lock().observe(self.key, &before.qualities, &qualities, now_ms);
+            let booking = before.settings.booking(self.key, self.incarnation);
+            self.shard.memory.skips.lock().observe(booking, &before.qualities, &qualities, now_ms);
         }
     }
 
     /// Publishes the qualities that the campaign's `own` plays show, completed by what the node knows of its tracks.
     pub(crate) fn publish_own_qualities(&self, own: Qualities, campaign: &CampaignState, now_ms: u64) {
-        let view = self.view.load_full();
-        let tracks = &view.settings.tracks;
-        let qualities = self.shard.memory.skips.lock().inherit(self.key, own, tracks, &campaign.tracks, now_ms);
+        let settings = self.view.load().settings.clone();
+        let booking = settings.booking(self.key, self.incarnation);
+        let mut known = self.shard.memory.skips.lock();
+        known.pool(booking, &campaign.tracks, now_ms);
+        let qualities = known.inherit(booking, own, &settings.tracks, &campaign.tracks, now_ms);
+        drop(known);
         self.publish_qualities(qualities, now_ms);
     }
 

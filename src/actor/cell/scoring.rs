@@ -194,8 +194,9 @@ impl Cell {
         }
         let quality = view.qualities.get(track);
         if quality.is_held_back(query.skip_margin) {
-            // The few candidates that a disliked track keeps must be able to win, so that it can recover.
-            let is_held_back = query.random(!self.key, track) >= view.weights.probe_chance;
+            // The few candidates that a disliked track keeps must be able to win, so that it can recover. All its
+            // campaigns share the draw, so that further campaigns do not give it more.
+            let is_held_back = query.random(0, track) >= view.weights.probe_chance;
             return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
         }
         Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })

@@ -1,7 +1,9 @@
 //! Settings of a campaign, in the form that the score path reads.
 
+use andante_base::owners;
 use andante_campaign::{
-    book::CampaignState, goal::GoalKind, guardrails::FrequencyLimit, markets::served_as, proto::State, token,
+    book::CampaignState, goal::GoalKind, guardrails::FrequencyLimit, markets::served_as, merge::chance, proto::State,
+    quality::known::Booking, token,
 };
 
 use super::OffTarget;
@@ -79,6 +81,16 @@ impl CellSettings {
         }
         let is_targeted = self.surfaces.iter().any(|targeted| token::is_same_surface(*targeted, surface));
         (!self.surfaces.is_empty() && !is_targeted).then_some(OffTarget::Surface)
+    }
+
+    /// The campaign with these settings, as the node's memory of skips knows it.
+    pub(super) fn booking(&self, key: u64, incarnation: u32) -> Booking {
+        let markets = self.markets.iter().map(|market| u16::from_be_bytes(*market).into());
+        // A sum does not depend on the order of the surfaces.
+        let targeting =
+            markets.chain(self.surfaces.iter().copied()).map(|part| chance(part, 1)).fold(0, u64::wrapping_add);
+        let owner = token::track_key(&*owners::normal(&self.owner));
+        Booking { campaign: chance(key, incarnation.into()), owner, targeting }
     }
 
     pub(super) fn flight_ms(&self) -> u64 {

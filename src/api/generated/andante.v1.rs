@@ -2728,6 +2728,9 @@ pub struct TrackQuality {
     /// `skip_margin`.
     #[prost(bool, tag = "6")]
     pub held_back: bool,
+    /// Whether `quality` and `held_back` come from the track's plays in other campaigns.
+    #[prost(bool, tag = "7")]
+    pub inherited: bool,
 }
 /// The request of WatchPacing.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8468,7 +8471,8 @@ pub struct ScoreRequest {
     #[prost(message, optional, tag = "21")]
     pub earlier_usage: ::core::option::Option<OfferUsage>,
 }
-/// Sums over some responses with offers, and over the slates that were built from them. Report each response once.
+/// Sums over some responses with offers, and over the slates that were built from them. Report each response once, and
+/// soon, because one report counts for at most 50 offers. Offers that no report covers count as played.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Deserialize),

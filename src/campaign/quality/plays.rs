@@ -28,4 +28,16 @@ impl Recent {
         let usual_skip_share = is_known.then(|| (f64::from(counts.usual_skips) / f64::from(counts.compared)).min(1.0));
         Self { plays, skips: skips.min(plays), saves, usual_skip_share }
     }
+
+    /// The counts of several campaigns together. It leaves out those whose usual share of skips is not known.
+    pub(super) fn sum(parts: impl Iterator<Item = Self>) -> Self {
+        let (mut sum, mut usual_skips) = (Self::default(), 0.0);
+        for part in parts {
+            let Some(usual) = part.usual_skip_share else { continue };
+            (sum.plays, sum.skips, sum.saves) =
+                (sum.plays + part.plays, sum.skips + part.skips, sum.saves + part.saves);
+            usual_skips += usual * part.plays;
+        }
+        Self { usual_skip_share: (sum.plays > 0.0).then(|| usual_skips / sum.plays), ..sum }
+    }
 }

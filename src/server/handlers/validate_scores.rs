@@ -65,10 +65,10 @@ fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
     let cutoff = request.cutoff;
     let why = || format!("must be a relevance from 0 to 1,000,000, but is {cutoff}");
     bad.check((0.0..=andante_campaign::limits::RELEVANCE_MAX).contains(&cutoff), || "cutoff".into(), why);
-    let v1::OfferUsage { offers, offered_cost, used_cost, .. } = request.earlier_usage.unwrap_or_default();
-    for (field, cost) in [("offered_cost", offered_cost), ("used_cost", used_cost)] {
-        let why = || format!("must be from 0 to the number of offers, which is {offers}, but is {cost}");
-        bad.check((0.0..=f64::from(offers)).contains(&cost), || format!("earlier_usage.{field}"), why);
+    let v1::OfferUsage { offers, offered_cost, used, used_cost } = request.earlier_usage.unwrap_or_default();
+    for (field, sum) in [("offered_cost", offered_cost), ("used", used.into()), ("used_cost", used_cost)] {
+        let why = || format!("must be from 0 to the number of offers, which is {offers}, but is {sum}");
+        bad.check((0.0..=f64::from(offers)).contains(&sum), || format!("earlier_usage.{field}"), why);
     }
 }
 
@@ -200,6 +200,7 @@ mod tests {
             ("cutoff", |r| r.cutoff = f64::NAN),
             ("cutoff", |r| r.cutoff = -0.5),
             ("earlier_usage.used_cost", |r| r.earlier_usage.get_or_insert_default().used_cost = f64::NAN),
+            ("earlier_usage.used", |r| r.earlier_usage.get_or_insert_default().used = 1),
             ("skipped_track_ids", |r| r.skipped_track_ids = vec!["a".into(); 501]),
             ("market", |r| r.market = "se".into()),
             ("market", |r| r.market = "SWE".into()),

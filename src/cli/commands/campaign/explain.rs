@@ -114,7 +114,11 @@ fn tracks(tracks: &[TrackQuality]) -> String {
             percent::<0>(track.skip_share),
             track.usual_skip_share.map_or_else(|| "-".to_owned(), percent::<0>),
             format!("{:.2}", track.quality),
-            if track.held_back { "yes" } else { "no" }.to_owned(),
+            match (track.held_back, track.inherited) {
+                (false, _) => "no".to_owned(),
+                (true, false) => "yes".to_owned(),
+                (true, true) => "yes, for skips in other campaigns".to_owned(),
+            },
         ]);
     }
     match tracks.len().saturating_sub(TRACKS_SHOWN) {
