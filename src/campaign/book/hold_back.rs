@@ -12,6 +12,8 @@
 //! Tokens of known allowances bill as before. From feature level 5 on, they lapse when their day and their late window
 //! are over, so that statements become final on time.
 //!
+//! An opt-in has no budget to overspend, so it only skips the numbers.
+//!
 //! An ended campaign gets no more allowances, so nothing is held back from it, unless it has a late window.
 //! Late plays bill from free money, so such a campaign also holds back what they may
 //! have billed, and holds everything until its window has passed. The feed skips positions, so its readers see a gap.
@@ -68,7 +70,7 @@ pub struct RecoveredBook {
 pub struct HeldBack {
     /// The name of the campaign.
     pub campaign: String,
-    /// All money that is reserved.
+    /// All money that is reserved. It is 0 for a goal in plays.
     pub micros: u64,
     /// When the money that has not been billed becomes free, in UTC milliseconds.
     pub until_ms: u64,
@@ -134,7 +136,10 @@ fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Ve
                             let owner = state.spec.owner.clone();
                             ledger.token_terms.push(TokenTerms { from_allowance: 1, owner, ..TokenTerms::default() });
                         }
-                        let (ledger, reserve) = with_reserve(ledger, state, unseen_micros(state, unseen, now_ms));
+                        let (ledger, reserve) = match has_budget(state) {
+                            true => with_reserve(ledger, state, unseen_micros(state, unseen, now_ms)),
+                            false => (Campaign { next_allowance: reserve_number(&ledger) + 1, ..ledger }, None),
+                        };
                         reserves.extend(reserve);
                         ledger.encode_to_vec()
                     }
@@ -143,7 +148,7 @@ fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Ve
             }
             ALLOWANCE => {
                 let allowance: Allowance = decode(&value);
-                match delivering(allowance.campaign).filter(|_| allowance.closed_ms == 0) {
+                match delivering(allowance.campaign).filter(|state| allowance.closed_ms == 0 && has_budget(state)) {
                     Some(state) => extend_or_close(allowance, state, now_ms, lapses).encode_to_vec(),
                     None => value,
                 }
@@ -154,9 +159,10 @@ fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Ve
     }
     let mut book = Book::restore(records.into_iter().chain(reserves))?;
     book.skip_feed_positions();
-    let held_back = book.campaigns().filter(|state| can_deliver(state)).filter_map(|state| {
+    let held_back = book.campaigns().filter(|state| can_deliver(state) && has_budget(state)).filter_map(|state| {
         let until_ms = state.open.values().map(|allowance| allowance.promised_until_ms()).max()?;
-        Some(HeldBack { campaign: state.spec.name.clone(), micros: state.ledger.open_micros(), until_ms })
+        let micros = state.spec.goal().kind().money(state.ledger.open_micros());
+        Some(HeldBack { campaign: state.spec.name.clone(), micros, until_ms })
     });
     let held_back = held_back.collect();
     Ok((book, held_back))
@@ -167,6 +173,15 @@ fn can_deliver(state: &CampaignState) -> bool {
     matches!(state.state, State::Active | State::Paused)
         || state.state == State::Ended && state.longest_late_window_ms > 0
         || state.awaits_late_plays
+}
+
+fn has_budget(state: &CampaignState) -> bool {
+    state.spec.opt_in.is_none()
+}
+
+/// The last of the allowance numbers that are skipped. The highest possible number is never used.
+fn reserve_number(ledger: &Campaign) -> u32 {
+    ledger.next_allowance.saturating_add(SKIPPED).min(u32::MAX - 1)
 }
 
 /// Returns the money that the lost replicas may have reserved for a campaign.
@@ -203,8 +218,7 @@ fn oldest_kept(state: &CampaignState) -> u32 {
 fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> (Campaign, Option<Record>) {
     let dropped = || state.open.range(..oldest_kept(state)).map(|(_, allowance)| allowance);
     let price_micros = unseen_micros + dropped().map(|allowance| allowance.outstanding_micros()).sum::<u64>();
-    // The last number is never used.
-    let number = ledger.next_allowance.saturating_add(SKIPPED).min(u32::MAX - 1);
+    let number = reserve_number(&ledger);
     let mut counters = ledger.counters.unwrap_or_default();
     counters.expired += dropped().map(|allowance| u64::from(allowance.outstanding())).sum::<u64>();
     let reserve = (price_micros > 0).then(|| {
