@@ -47,7 +47,7 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
         csv.lines().skip(1).map(|line| line.rsplit_once(',').expect("has columns").0.to_owned()).collect::<Vec<_>>()
     };
     let rows = export(&desk);
-    let starts = ["'007,,,Sjöbris,north,,NO SE,all,", "n-2,,,'=Sum,north,", "n-3,,,,north,"];
+    let starts = ["007,,,Sjöbris,north,,NO SE,all,", "n-2,,,'=Sum,north,", "n-3,,,,north,"];
     assert!(rows.len() == 3 && rows.iter().zip(starts).all(|(row, start)| row.starts_with(start)), "{rows:?}");
     desk.run(&format!("backup create {backup}"));
     let restored = Desk(Cluster::start(Setup::new(ANDANTE, 1, 3)));

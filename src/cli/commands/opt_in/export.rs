@@ -85,7 +85,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         &export.records
     {
         let texts = [track_id, isrc, title, artist, owner, author, &listed(markets), &listed(surfaces)]
-            .map(|text| cell::write(text));
+            .map(|text| cell::write_for_programs(text));
         csv += &cell::line(texts.into_iter().chain([*from_ms, *until_ms].map(time::show)).collect(), dialect);
         csv.push('\n');
     }

@@ -67,6 +67,13 @@ pub fn write(text: &str) -> String {
     if is_changed(text) { format!("'{guarded}") } else { guarded.into_owned() }
 }
 
+/// The text as a cell for a program that joins on it. Only a formula gets an apostrophe.
+pub fn write_for_programs(text: &str) -> String {
+    let guarded = with_inner_formulas(text, |formula| format!("'{formula}"));
+    let is_formula = text.trim_start_matches([' ', '\'']).starts_with(FORMULAS);
+    if is_formula { format!("'{guarded}") } else { guarded.into_owned() }
+}
+
 /// A row of cells that [`write`] has made or that hold no user's text.
 pub fn line(cells: Vec<String>, Dialect { separator, .. }: Dialect) -> String {
     let quoted = |cell: String| match cell.contains([separator, '"', '\n', '\r']) {
@@ -161,6 +168,12 @@ pub(super) fn is_exact(cell: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{unguarded as read, *};
+
+    #[test]
+    fn a_program_gets_numbers_and_dates_as_they_are_but_no_formula() {
+        let written = ["3135556", "007", "may-5", "=1+1", "a;@b"].map(write_for_programs);
+        assert_eq!(written, ["3135556", "007", "may-5", "'=1+1", "a;'@b"]);
+    }
 
     #[test]
     fn any_text_survives_a_cell() {
