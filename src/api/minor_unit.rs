@@ -1,5 +1,18 @@
 //! Rounds amounts to the minor unit of their currency, such as the cent.
 
+/// The codes of ISO 4217 for currencies and funds, with those that were withdrawn lately.
+const CODES: &str = "AED AFN ALL AMD ANG AOA ARS AUD AWG AZN BAM BBD BDT BGN BHD BIF BMD BND BOB BOV BRL BSD BTN BWP BYN \
+    BZD CAD CDF CHE CHF CHW CLF CLP CNY COP COU CRC CUC CUP CVE CZK DJF DKK DOP DZD EGP ERN ETB EUR FJD FKP GBP GEL GHS \
+    GIP GMD GNF GTQ GYD HKD HNL HTG HUF IDR ILS INR IQD IRR ISK JMD JOD JPY KES KGS KHR KMF KPW KRW KWD KYD KZT LAK LBP \
+    LKR LRD LSL LYD MAD MDL MGA MKD MMK MNT MOP MRU MUR MVR MWK MXN MXV MYR MZN NAD NGN NIO NOK NPR NZD OMR PAB PEN PGK \
+    PHP PKR PLN PYG QAR RON RSD RUB RWF SAR SBD SCR SDG SEK SGD SHP SLE SOS SRD SSP STN SVC SYP SZL THB TJS TMT TND TOP \
+    TRY TTD TWD TZS UAH UGX USD USN UYI UYU UYW UZS VED VES VND VUV WST XAF XCD XCG XOF XPF YER ZAR ZMW ZWG ZWL";
+
+/// Whether ISO 4217 has a currency with this code.
+pub fn is_known(currency: &str) -> bool {
+    CODES.split(' ').any(|code| code == currency)
+}
+
 /// The decimals of a currency's minor unit, by ISO 4217. It is `None` if the currency has no name.
 pub fn decimals(currency: &str) -> Option<u32> {
     Some(match currency {
@@ -22,6 +35,11 @@ pub fn rounded(micros: i64, decimals: u32) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_codes_of_the_standard_are_known() {
+        assert_eq!(["AED", "JPY", "ZWL", "YEN", ""].map(is_known), [true, true, true, false, false]);
+    }
 
     #[test]
     fn half_a_minor_unit_is_rounded_away_from_zero() {

@@ -124,6 +124,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     output.result(&shown, describe)?;
+    for (_, value) in &args.set {
+        let Value::Currency(currency) = value else { continue };
+        let code = String::from(*currency);
+        if !code.is_empty() && !andante_api::minor_unit::is_known(&code) {
+            output.note(format_args!("warning: ISO 4217 has no currency {code}, so its amounts get two decimals"));
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 
