@@ -129,8 +129,8 @@ pub(super) struct Register {
     len: usize,
     /// The number of each page by its first id.
     firsts: BTreeMap<Box<str>, u32>,
-    /// The hash of each ISRC with each page that has it.
-    isrcs: BTreeSet<(u32, u32)>,
+    /// The hash of each ISRC and of each owner, with each page that has it.
+    texts: BTreeSet<(u32, u32)>,
     /// The keys of the latest tracks whose rights have changed, each after the stamp from before its change.
     recent: VecDeque<(u64, u64)>,
 }
@@ -138,7 +138,7 @@ pub(super) struct Register {
 impl Register {
     /// Checks the pages and builds their indexes.
     pub(super) fn load(stamp: u64, archive: &Archive) -> Result<Self, String> {
-        let (mut ranges, mut isrcs, mut len) = (Vec::new(), Vec::new(), 0);
+        let (mut ranges, mut texts, mut len) = (Vec::new(), Vec::new(), 0);
         for (number, page) in pages(archive) {
             let damaged = || format!("page {number} of the track register is damaged");
             let text = std::str::from_utf8(page).map_err(|_| damaged())?;
@@ -146,7 +146,7 @@ impl Register {
             let is_sound = tracks.iter().all(|track| track.is_valid()) && tracks.is_sorted_by(|a, b| a.id < b.id);
             let (first, last) = tracks.first().zip(tracks.last()).filter(|_| is_sound).ok_or_else(damaged)?;
             ranges.push((first.id, last.id, number));
-            isrcs.extend(isrc_entries(page, number));
+            texts.extend(text_entries(page, number));
             len += tracks.len();
         }
         ranges.sort_unstable();
@@ -154,7 +154,7 @@ impl Register {
             return Err("two pages of the track register overlap".into());
         }
         let firsts = ranges.into_iter().map(|(first, _, number)| (first.into(), number)).collect();
-        Ok(Self { stamp, len, firsts, isrcs: isrcs.into_iter().collect(), recent: VecDeque::new() })
+        Ok(Self { stamp, len, firsts, texts: texts.into_iter().collect(), recent: VecDeque::new() })
     }
 
     /// The page in which this id is or would be, with its first id.
@@ -166,6 +166,11 @@ impl Register {
     /// The page that begins next after this id, with its first id.
     fn page_after(&self, id: &str) -> Option<(&str, u32)> {
         self.firsts.range::<str, _>((Excluded(id), Unbounded)).next().map(|(first, number)| (&**first, *number))
+    }
+
+    /// The pages that may have this ISRC or this owner.
+    fn pages_with<'a>(&'a self, text: &str) -> impl Iterator<Item = u32> + use<'a> {
+        self.texts.range((text_hash(text), 0)..=(text_hash(text), u32::MAX)).map(|(_, number)| *number)
     }
 
     /// Applies one change to the lines of a page.
@@ -198,8 +203,8 @@ impl Register {
         if let Some(number) = page {
             let old = archive.take(Key::Register(number)).expect(CHECKED);
             self.firsts.remove(id_of(text(&old)));
-            for entry in isrc_entries(&old, number) {
-                self.isrcs.remove(&entry);
+            for entry in text_entries(&old, number) {
+                self.texts.remove(&entry);
             }
         }
         let total: usize = lines.iter().map(|line| line.len() + 1).sum();
@@ -211,7 +216,7 @@ impl Register {
                 let unused = || pages(archive).next_back().map_or(0, |(last, _)| last + 1);
                 let number = page.take().unwrap_or_else(unused);
                 self.firsts.insert(id_of(&new).into(), number);
-                self.isrcs.extend(isrc_entries(new.as_bytes(), number));
+                self.texts.extend(text_entries(new.as_bytes(), number));
                 archive.write(Key::Register(number), new.as_bytes());
                 new.clear();
             }
@@ -234,8 +239,7 @@ impl Book {
 
     /// The tracks with this ISRC, in no particular order.
     pub fn tracks_with_isrc<'a>(&'a self, isrc: &'a str) -> impl Iterator<Item = TrackRef<'a>> {
-        let pages = self.register.isrcs.range((isrc_hash(isrc), 0)..=(isrc_hash(isrc), u32::MAX));
-        let lines = pages.flat_map(|(_, number)| lines(self.register_page(*number)));
+        let lines = self.register.pages_with(isrc).flat_map(|number| lines(self.register_page(number)));
         lines.filter(move |line| line.contains(isrc)).map(TrackRef::read).filter(move |track| track.isrc == isrc)
     }
 
@@ -244,6 +248,25 @@ impl Book {
         let first = self.register.page_of(id).map_or("", |(first, _)| first);
         let numbers = self.register.firsts.range::<str, _>((Included(first), Unbounded));
         numbers.map(|(_, number)| RegisterPage(self.register_page(*number).clone()))
+    }
+
+    /// Those of the [`Book::register_pages_from`] this id that may have tracks of these owners. It is `None` if their
+    /// tracks are spread over more than `pages_max` pages, among which a scan finds them quickly enough.
+    pub fn register_pages_of(&self, owners: &[String], id: &str, pages_max: usize) -> Option<Vec<RegisterPage>> {
+        let numbers: Vec<u32> =
+            owners.iter().flat_map(|owner| self.register.pages_with(owner)).take(pages_max + 1).collect();
+        let first = self.register.page_of(id).map_or("", |(first, _)| first);
+        let pages = Some(numbers)
+            .filter(|numbers| numbers.len() <= pages_max)?
+            .into_iter()
+            .map(|number| self.register_page(number));
+        let by_first: BTreeMap<&str, _> = pages.map(|page| (id_of(text(page)), page)).collect();
+        Some(
+            by_first
+                .range::<str, _>((Included(first), Unbounded))
+                .map(|(_, page)| RegisterPage(Arc::clone(page)))
+                .collect(),
+        )
     }
 
     /// A number that changes whenever a track is added or removed, or gets another owner or eligibility.
@@ -298,8 +321,8 @@ impl Book {
     }
 
     pub(super) fn check_register(&self) -> Result<(), String> {
-        let (Register { len, firsts, isrcs, .. }, own) = (Register::load(0, &self.archive)?, &self.register);
-        let is_same = len == own.len && firsts == own.firsts && isrcs == own.isrcs;
+        let (Register { len, firsts, texts, .. }, own) = (Register::load(0, &self.archive)?, &self.register);
+        let is_same = len == own.len && firsts == own.firsts && texts == own.texts;
         if is_same { Ok(()) } else { Err("the indexes of the track register do not match the archive".into()) }
     }
 
@@ -326,11 +349,11 @@ fn id_of(text: &str) -> &str {
     text.split_once('\t').map_or(text, |(id, _)| id)
 }
 
-fn isrc_entries(page: &[u8], number: u32) -> impl Iterator<Item = (u32, u32)> {
-    let isrcs = lines(page).map(|line| TrackRef::read(line).isrc).filter(|isrc| !isrc.is_empty());
-    isrcs.map(move |isrc| (isrc_hash(isrc), number))
+fn text_entries(page: &[u8], number: u32) -> impl Iterator<Item = (u32, u32)> {
+    let texts = lines(page).map(TrackRef::read).flat_map(|track| [track.isrc, track.owner]);
+    texts.filter(|text| !text.is_empty()).map(move |text| (text_hash(text), number))
 }
 
-fn isrc_hash(isrc: &str) -> u32 {
-    xxh3_64(isrc.as_bytes()) as u32
+fn text_hash(text: &str) -> u32 {
+    xxh3_64(text.as_bytes()) as u32
 }

@@ -81,6 +81,10 @@ proptest! {
                 let rights = |map: &BTreeMap<String, Track>| map.get(id).map(|one| (one.owner.clone(), one.ineligible.clone()));
                 prop_assert!(rights(&before) == rights(&model) || changed.contains(&track_key(id)));
             }
+            for track in model.values().filter(|track| !track.owner.is_empty()) {
+                let pages = book.register_pages_of(std::slice::from_ref(&track.owner), &track.id, 1_000).expect("they are few");
+                prop_assert!(pages.iter().any(|page| page.tracks().any(|found| found.id == track.id)));
+            }
             for isrc in ISRCS {
                 let found: BTreeSet<&str> = book.tracks_with_isrc(isrc).map(|track| track.id).collect();
                 prop_assert_eq!(found, model.values().filter(|track| track.isrc == isrc).map(|track| &*track.id).collect());
