@@ -275,8 +275,8 @@ pub fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<Str
     }
     if summary.may_be_incomplete {
         remarks.push(
-            "A restore or a recovery may have lost some billings or credits of this period. An operator can book the \
-             difference with `andante adjust`."
+            "A restore or a recovery may have lost some billings or credits of this period, or they are over 400 days \
+             old and may have expired. An operator can book what was lost with `andante adjust`."
                 .to_owned(),
         );
     }

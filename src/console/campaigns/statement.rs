@@ -56,8 +56,7 @@ impl Summary {
             "Campaigns of this period also billed {} before the service began to keep a history. That is not included.",
             money(summary.undated_micros, &summary.currency)
         );
-        let incomplete =
-            "The service may have lost some billings or credits of this period, and can correct that later.";
+        let incomplete = "The service may have lost some billings or credits of this period, or no longer keeps them.";
         let remarks = [
             (!summary.is_final && summary.final_from_ms > 0, changes),
             (summary.may_be_incomplete, incomplete.to_owned()),
