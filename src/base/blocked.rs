@@ -72,6 +72,9 @@ pub enum BlockError {
     /// There is no such block, so nothing changed.
     #[error("the track is not blocked")]
     NotBlocked,
+    /// A label has tried to change a block of the operator, so nothing changed.
+    #[error("the operator has blocked this track, so only the operator can change or lift the block")]
+    Locked,
     /// The directory did not confirm the write.
     #[error(transparent)]
     Setting(#[from] SettingError),
@@ -155,7 +158,7 @@ impl Blocked {
     }
 
     /// Blocks tracks, or replaces their blocks. This node obeys when the call returns, and the others as soon as the
-    /// change reaches them.
+    /// change reaches them. Only a locked block replaces a locked one.
     pub async fn block(&self, tracks: &[BlockedTrack], deadline: Instant) -> Result<(), BlockError> {
         let mut parts: BTreeMap<u64, BTreeMap<(&str, &str), &BlockedTrack>> = BTreeMap::new();
         for track in tracks {
@@ -163,6 +166,9 @@ impl Blocked {
         }
         for (number, added) in parts {
             let add = |tracks: &mut Vec<BlockedTrack>| {
+                if tracks.iter().any(|old| old.locked && added.get(&key(old)).is_some_and(|new| !new.locked)) {
+                    return Err(BlockError::Locked);
+                }
                 tracks.retain(|track| !added.contains_key(&key(track)));
                 tracks.extend(added.values().copied().cloned());
                 Ok(())
@@ -173,9 +179,19 @@ impl Blocked {
     }
 
     /// Removes a block and returns it. The caller must have brought this node's copy of the directory up to date.
-    pub async fn unblock(&self, owner: &str, track_id: &str, deadline: Instant) -> Result<BlockedTrack, BlockError> {
-        let remove = |tracks: &mut Vec<BlockedTrack>| {
-            tracks.extract_if(.., |track| key(track) == (owner, track_id)).last().ok_or(BlockError::NotBlocked)
+    pub async fn unblock(
+        &self,
+        owner: &str,
+        track_id: &str,
+        is_operator: bool,
+        deadline: Instant,
+    ) -> Result<BlockedTrack, BlockError> {
+        let remove = |tracks: &mut Vec<BlockedTrack>| match tracks
+            .extract_if(.., |track| key(track) == (owner, track_id))
+            .last()
+        {
+            Some(track) if track.locked && !is_operator => Err(BlockError::Locked),
+            removed => removed.ok_or(BlockError::NotBlocked),
         };
         self.change(part_of(owner, track_id), remove, deadline).await
     }
@@ -217,14 +233,17 @@ pub fn owner_blocks_of(directory: &Directory) -> impl Iterator<Item = BlockedTra
     (PARTS..SUSPENSIONS_PART).flat_map(|number| part(directory, number))
 }
 
-/// A block in words. Only the operator reads the reason of a block for all campaigns.
+/// Whether only the operator may read the reason and the author of a block.
+pub fn is_confidential(block: &BlockedTrack) -> bool {
+    block.owner.is_empty() || block.locked
+}
+
+/// A block in words.
 pub fn describe(block: &BlockedTrack, is_operator: bool) -> String {
     let BlockedTrack { track_id, reason, .. } = block;
-    match (block.owner.is_empty(), is_operator) {
-        (true, true) => format!("the track {track_id:?} is blocked in all campaigns: {reason:?}"),
-        (true, false) => format!("the track {track_id:?} is blocked in all campaigns"),
-        (false, _) => format!("the track {track_id:?} is blocked in this owner's campaigns: {reason:?}"),
-    }
+    let campaigns = if block.owner.is_empty() { "all campaigns" } else { "this owner's campaigns" };
+    let reason = if is_operator || !is_confidential(block) { format!(": {reason:?}") } else { String::new() };
+    format!("the track {track_id:?} is blocked in {campaigns}{reason}")
 }
 
 impl Known {

@@ -78,6 +78,7 @@
 //!   programs ignore it. The directory holds the limit on the displaced share ([`DISPLACED_SHARE`]). In the book:
 //!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
 //!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
+//!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -231,6 +232,9 @@ pub const DISPLACED_SHARE: u32 = 6;
 
 /// From this level on a shard follows the reports that come in a late window.
 pub const LATE_REPORTS: u32 = 6;
+
+/// From this level on no campaign promotes an ineligible track, and no opt-in the track of another owner.
+pub const RIGHTS: u32 = 6;
 
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =

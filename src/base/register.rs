@@ -1,9 +1,9 @@
-//! The rules of the track register: valid entries, filters, what an ISRC stands for, and which tracks an owner's terms
-//! forbid. These are pure functions. `andante-management` reads and writes the register.
+//! The rules of the track register: valid entries, filters, what an ISRC stands for, and which tracks an owner may
+//! promote. These are pure functions. `andante-management` reads and writes the register.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use andante_api::v1::{self, OwnerTerms, TrackFailure, TrackUpdate};
+use andante_api::v1::{self, TrackFailure, TrackUpdate};
 use andante_campaign::{
     book::TrackRef,
     limits::OWNER_BYTES_MAX,
@@ -12,7 +12,7 @@ use andante_campaign::{
 };
 use andante_files::value::{self, clean, fold};
 
-use crate::owners;
+use crate::{feature, owners};
 
 /// The tracks that a register holds, which take some 3 GB on a node that has all shards.
 pub const TRACKS_MAX: u64 = 20_000_000;
@@ -34,16 +34,48 @@ pub fn shard_tracks_max(shards: usize) -> u64 {
     TRACKS_MAX.div_ceil(shards.max(1) as u64)
 }
 
-/// Says whether and why an owner's terms forbid it to promote the track with this id. `track` is the register's entry,
-/// if it has one. The result reveals nothing about the track of another owner.
-pub fn forbids(terms: Option<&OwnerTerms>, owner: &str, id: &str, track: Option<&Track>) -> Option<Bar> {
-    terms.filter(|terms| terms.own_tracks_only())?;
-    let (cause, reason) = match track {
-        None => (BarCause::Unknown, String::new()),
-        Some(track) if track.owner != owners::normal(owner) => (BarCause::OtherOwner, String::new()),
-        Some(track) => (BarCause::Ineligible, track.ineligible.clone()?),
-    };
-    Some(Bar { track: id.to_owned(), cause: cause.into(), reason, since_ms: 0 })
+/// The tracks that a campaign may promote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Allowed {
+    /// Any track.
+    Any,
+    /// Any track that the register does not mark as ineligible.
+    Eligible,
+    /// The same, unless the register names another owner. Only the holder of the rights can agree to a commission.
+    NotOfOthers,
+    /// Only the owner's eligible tracks in the register.
+    Own,
+}
+
+impl Allowed {
+    /// What a cluster of this feature level allows a campaign or an opt-in, given its owner's term `own_tracks_only`.
+    pub fn of(level: u32, own_tracks_only: bool, is_opt_in: bool) -> Self {
+        match (own_tracks_only, level >= feature::RIGHTS, is_opt_in) {
+            (true, ..) => Self::Own,
+            (false, false, _) => Self::Any,
+            (false, true, false) => Self::Eligible,
+            (false, true, true) => Self::NotOfOthers,
+        }
+    }
+
+    /// Says whether and why an owner may not promote the track with this id. `track` is the register's entry, if it has
+    /// one. The result has no text from the track of another owner.
+    pub fn forbids(self, owner: &str, id: &str, track: Option<&Track>) -> Option<Bar> {
+        let is_own = track.is_some_and(|track| track.owner == owners::normal(owner));
+        let (cause, reason) = match (self, track) {
+            (Self::Own, None) => (BarCause::Unknown, String::new()),
+            (Self::Any, _) | (_, None) => return None,
+            (Self::Own, Some(_)) if !is_own => (BarCause::OtherOwner, String::new()),
+            (Self::NotOfOthers, Some(track)) if !is_own && !track.owner.is_empty() => {
+                (BarCause::OtherOwner, String::new())
+            }
+            (_, Some(track)) => {
+                let reason = track.ineligible.as_ref()?;
+                (BarCause::Ineligible, if is_own { reason.clone() } else { String::new() })
+            }
+        };
+        Some(Bar { track: id.to_owned(), cause: cause.into(), reason, since_ms: 0 })
+    }
 }
 
 /// Checks an entry of `PutTracks`, and brings its texts into their normal form.
@@ -163,24 +195,24 @@ impl Lookup {
 
     /// The ids that a name stands for in a campaign of this owner. An unknown name stays as it is.
     ///
-    /// An ISRC stands for the owner's tracks that have it, without those that its terms forbid if that leaves any. If the
+    /// An ISRC stands for the owner's tracks that have it, without the forbidden ones if that leaves any. If the
     /// owner has none, it stands for all of them, unless the caller is bound to owners and so must not learn their ids.
-    pub fn resolve(&self, name: &str, owner: &str, terms: Option<&OwnerTerms>, is_bound: bool) -> Vec<String> {
+    pub fn resolve(&self, name: &str, owner: &str, allowed: Allowed, is_bound: bool) -> Vec<String> {
         let (all, normal) = (self.named(name), owners::normal(owner));
         let ids = |keeps: &dyn Fn(&Track) -> bool| -> Vec<String> {
             all.iter().filter(|track| keeps(track)).map(|track| track.id.clone()).collect()
         };
         let choices = [
-            ids(&|track| track.owner == normal && forbids(terms, owner, &track.id, Some(track)).is_none()),
+            ids(&|track| track.owner == normal && allowed.forbids(owner, &track.id, Some(track)).is_none()),
             ids(&|track| track.owner == normal),
             ids(&|_| !is_bound),
         ];
         choices.into_iter().find(|ids| !ids.is_empty()).unwrap_or_else(|| vec![name.to_owned()])
     }
 
-    /// Says whether and why an owner's terms forbid a result of [`Lookup::resolve`].
-    pub fn forbids(&self, terms: Option<&OwnerTerms>, owner: &str, id: &str) -> Option<Bar> {
-        forbids(terms, owner, id, self.named(id).first().copied())
+    /// Says whether and why an owner may not promote a result of [`Lookup::resolve`].
+    pub fn forbids(&self, allowed: Allowed, owner: &str, id: &str) -> Option<Bar> {
+        allowed.forbids(owner, id, self.named(id).first().copied())
     }
 
     /// The warning about those of these ids that the register lacks.
@@ -194,6 +226,35 @@ impl Lookup {
             0 => None,
             1 => Some(format!("the track register has no track with the id {named}, so it may never be a candidate")),
             _ => Some(format!("the track register lacks the ids {named}{more}, so they may never be candidates")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ineligible_track_is_always_forbidden_and_an_opt_in_needs_the_rights() {
+        let track = |owner: &str, reason: Option<&str>| {
+            Some(Track { owner: owner.into(), ineligible: reason.map(Into::into), ..Track::default() })
+        };
+        let (foreign, unknown) = ("the owner does not hold its rights", "not in the track register");
+        for (track, expected) in [
+            (None, ["", "", unknown]),
+            (track("north", None), ["", "", ""]),
+            (track("", None), ["", "", foreign]),
+            (track("south", None), ["", foreign, foreign]),
+            (track("north", Some("sample")), ["not eligible: sample"; 3]),
+            (track("south", Some("secret")), ["not eligible", foreign, foreign]),
+        ] {
+            let why = |level, (own_tracks_only, is_opt_in)| {
+                let bar = Allowed::of(level, own_tracks_only, is_opt_in).forbids("north", "id", track.as_ref());
+                bar.map(|bar| bar.why()).unwrap_or_default()
+            };
+            let kinds = [(false, false), (false, true), (true, false)];
+            assert_eq!(kinds.map(|kind| why(feature::RIGHTS, kind)), expected, "{track:?}");
+            assert_eq!(kinds.map(|kind| why(feature::RIGHTS - 1, kind)), ["", "", expected[2]], "{track:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Enforces the term `own_tracks_only` in the campaigns of the shards that this node leads.
+//! Enforces the track register and the term `own_tracks_only` in the campaigns of the shards that this node leads.
 //!
 //! Nothing tells the [`Enforcer`] what to do, so no crash and no race can lose an order. It compares a campaign's bars with
 //! the register and the terms whenever one of the three may have changed, and when the node begins to lead. It notes a
@@ -12,16 +12,15 @@ use std::{
 };
 
 use andante_actor::shard::{Role, Shard};
-use andante_api::v1::OwnerTerms;
 use andante_base::{
     feature,
     owners::{self, DEFAULTS},
-    register::{self, Lookup},
+    register::{Allowed, Lookup},
     work::{Job, Tenant, checkpoint},
 };
 use andante_campaign::{
     book::CampaignState,
-    proto::{Bar, CampaignBars, SetBars, State, command::Kind},
+    proto::{Bar, CampaignBars, SetBars, Spec, State, command::Kind},
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory};
@@ -33,7 +32,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{ListFilter, Register, scan::Scan};
+use super::{ListFilter, Register, register, scan::Scan};
 
 /// The pause between two rounds, and the longer one after a shard has not answered.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -43,9 +42,12 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The tracks that are looked up together. Their bars fit into one command.
 const BATCH_TRACKS: usize = 4_000;
 
-/// The owners whose terms have `own_tracks_only`.
+/// The owners whose campaigns the register restricts.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Restricted {
+    /// Whether it restricts all of them, because it may have tracks that nobody or only their owner may promote.
+    has_rights: bool,
+    /// Whether the default terms have `own_tracks_only`.
     by_default: bool,
     /// The owners for which the opposite holds.
     exceptions: BTreeSet<String>,
@@ -57,15 +59,22 @@ impl Restricted {
         let terms: Vec<(bool, String)> = terms.collect();
         let by_default = terms.iter().any(|(is_on, name)| *is_on && name == DEFAULTS);
         let exceptions = terms.into_iter().filter(|(is_on, _)| *is_on != by_default).map(|(_, name)| name).collect();
-        Self { by_default, exceptions }
+        let has_rights = feature::level(directory) >= feature::RIGHTS && register::is_announced(directory);
+        Self { has_rights, by_default, exceptions }
     }
 
-    fn has(&self, owner: &str) -> bool {
-        self.by_default != self.exceptions.contains(&*owners::normal(owner))
+    fn allowed(&self, spec: &Spec) -> Allowed {
+        let own_tracks_only = self.by_default != self.exceptions.contains(&*owners::normal(&spec.owner));
+        let level = if self.has_rights { feature::RIGHTS } else { feature::REGISTER };
+        Allowed::of(level, own_tracks_only, spec.opt_in.is_some())
+    }
+
+    fn has(&self, spec: &Spec) -> bool {
+        self.allowed(spec) != Allowed::Any
     }
 
     fn is_empty(&self) -> bool {
-        !self.by_default && self.exceptions.is_empty()
+        !self.has_rights && !self.by_default && self.exceptions.is_empty()
     }
 }
 
@@ -243,7 +252,7 @@ impl Enforcer {
         }
     }
 
-    /// Notes the campaigns of these shards that have bars, and those of the owners that were not restricted `before`.
+    /// Notes the campaigns of these shards that have bars, and those whose restriction differs from that `before`.
     async fn note_campaigns(&mut self, shards: &[ShardId], before: &Restricted) {
         let topology = &self.register.topology;
         let shards: Vec<&Shard> = shards.iter().filter_map(|shard| Some(&**topology.shards.get(*shard)?)).collect();
@@ -253,12 +262,13 @@ impl Enforcer {
         if self.restricted.is_empty() {
             return;
         }
-        let Restricted { by_default, exceptions } = &self.restricted;
-        let owners = exceptions.iter().filter(|_| !by_default).cloned().collect();
-        let filter = ListFilter { owners, any_spelling: !by_default, with_opt_ins: true, ..ListFilter::default() };
+        let Restricted { has_rights, by_default, exceptions } = &self.restricted;
+        let concerns_all = *has_rights || *by_default;
+        let owners = exceptions.iter().filter(|_| !concerns_all).cloned().collect();
+        let filter = ListFilter { owners, any_spelling: !concerns_all, with_opt_ins: true, ..ListFilter::default() };
         let mut scan = Scan::new(shards, &filter, "");
         while let Some(campaign) = scan.next(0).await {
-            if self.restricted.has(&campaign.spec.owner) && !before.has(&campaign.spec.owner) {
+            if self.restricted.allowed(&campaign.spec) != before.allowed(&campaign.spec) {
                 self.pending.insert(campaign.key);
             }
         }
@@ -273,12 +283,12 @@ impl Enforcer {
         // Shard time comes from a trusted clock, and it passes the end of a flight when the last allowance closes.
         let is_open = matches!(campaign.state, State::Active | State::Paused)
             && (campaign.spec.end_ms > shard.book().shard_time_ms() || campaign.spec.next_month().is_some());
-        (is_open && (self.restricted.has(&campaign.spec.owner) || !campaign.bars.is_empty())).then_some(campaign)
+        (is_open && (self.restricted.has(&campaign.spec) || !campaign.bars.is_empty())).then_some(campaign)
     }
 
     /// Corrects the bars of some campaigns. A campaign stays pending if a shard that it needs does not answer.
     async fn compare(&mut self, batch: &[Arc<CampaignState>]) {
-        let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec.owner));
+        let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec));
         let ids: Vec<&str> =
             restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
         let lookup = self.look_up(&ids).await;
@@ -286,14 +296,14 @@ impl Enforcer {
         for campaign in batch {
             checkpoint().await;
             let CampaignState { key, incarnation, revision, ref spec, .. } = **campaign;
-            let terms = OwnerTerms { own_tracks_only: Some(self.restricted.has(&spec.owner)), ..OwnerTerms::default() };
+            let allowed = self.restricted.allowed(spec);
             let bar = |track: &String| {
                 let known = campaign.bar_of(track);
-                if terms.own_tracks_only() && self.silent.contains(&self.register.shard_of_track(track)) {
+                if allowed != Allowed::Any && self.silent.contains(&self.register.shard_of_track(track)) {
                     self.pending.insert(key);
                     return known.cloned();
                 }
-                let bar = register::forbids(Some(&terms), &spec.owner, track, lookup.track(track))?;
+                let bar = allowed.forbids(&spec.owner, track, lookup.track(track))?;
                 Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
             };
             let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();

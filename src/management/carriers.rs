@@ -66,7 +66,7 @@ impl Carriers {
         Ok(Selection::new(owner, views, recorded_bytes, now_ms).await)
     }
 
-    /// Passes the present carriers of an owner to `take`, or those of all owners for an empty name.
+    /// Passes the present carriers of an owner to `take`.
     pub async fn for_each_part_of_carriers(
         &self,
         owner: &str,

@@ -17,7 +17,8 @@ use andante_router::{Router, topology::Topology};
 use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use super::{
-    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports, requests::error::ApiError,
+    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports,
+    requests::{error::ApiError, opt_in::follow},
     shard_client::ShardClient,
 };
 
@@ -120,10 +121,11 @@ impl Management {
         })
     }
 
-    /// Starts the tasks that keep the bars and the flags of the campaigns up to date.
-    pub fn start_tasks(&self) -> [JoinHandle<()>; 2] {
+    /// Starts the tasks that keep the bars, the terms of opt-ins and the flags of the campaigns up to date.
+    pub fn start_tasks(self: &Arc<Self>) -> [JoinHandle<()>; 3] {
         [
             self.register.enforce_register(),
+            self.host().tasks().vital("opt_in_terms", follow::keep_updated(self.clone())),
             self.host().tasks().advisory("attention", self.diagnoses.clone(), Diagnoses::watch_attention),
         ]
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use andante_base::{
-    directory_setting, feature,
+    directory_setting, feature, owners,
     register::{self, ISRC_TRACKS_MAX, Lookup, READ_MAX, TrackFilter},
     work::{self, Workload, checkpoint},
 };
@@ -15,7 +15,7 @@ use andante_campaign::{
     proto::{RegisterChange, Track, TrackChange, TrackResult, command::Kind},
     token::track_key,
 };
-use andante_cluster::{ShardId, host::SettingError};
+use andante_cluster::{ShardId, directory::Directory, host::SettingError};
 use andante_files::value;
 use andante_router::{
     peer::v1::{ListTracks, ReadCampaignsResponse, ReadRegister, RegisterPart},
@@ -41,6 +41,11 @@ const YIELDING_COMMAND_CHANGES: usize = 64;
 /// The longest wait for titles, warnings and other things without which a call can still be answered.
 pub const OPTIONAL_WAIT: Duration = Duration::from_secs(2);
 
+/// Whether a directory says that tracks have been put.
+pub(super) fn is_announced(directory: &Directory) -> bool {
+    directory.settings.contains_key(SETTING)
+}
+
 /// One page of a list of tracks.
 #[derive(Debug, Default)]
 pub struct TrackPage {
@@ -62,7 +67,7 @@ pub struct Register {
 impl Register {
     /// Whether tracks have ever been put, as far as this node knows. It sends no message.
     pub fn may_have_register(&self) -> bool {
-        self.topology.host.directory().borrow().settings.contains_key(SETTING)
+        is_announced(&self.topology.host.directory().borrow())
     }
 
     /// Like [`Self::may_have_register`], but it also sees tracks that were just added through another node.
@@ -339,7 +344,13 @@ impl Register {
         if let Some(ListTracks { after, limit, owners, artist, eligible, search }) = query.list.clone() {
             let filter = TrackFilter { owners, artist, eligible, search };
             let (matches, limit) = (filter.matcher(), limit as usize);
-            let pages: Vec<_> = shard.book().register_pages_from(&after).take(PART_PAGES).collect();
+            let owners: Vec<String> = filter.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
+            let pages: Vec<_> = {
+                let book = shard.book();
+                let of_owners =
+                    (!owners.is_empty()).then(|| book.register_pages_of(&owners, &after, PART_PAGES)).flatten();
+                of_owners.unwrap_or_else(|| book.register_pages_from(&after).take(PART_PAGES).collect())
+            };
             for (position, page) in pages.iter().enumerate() {
                 checkpoint().await;
                 let found = page.tracks().filter(|track| *track.id > *after && matches(*track));

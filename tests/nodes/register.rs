@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate};
 use andante_client::{Client, ClientConfig};
-use andante_server::{register::TrackFilter, settings::Settings};
+use andante_server::{
+    register::{Allowed, TrackFilter},
+    settings::Settings,
+};
 use andante_testkit::{
     campaign::spec,
     trio::{Trio, request},
@@ -38,7 +41,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     let (node, owner) = (Arc::clone(trio.node(outside)), spec("a").owner);
     let restrict = async |own_tracks_only| {
         let terms = Some(OwnerTerms { own_tracks_only, ..OwnerTerms::default() });
-        client.set_terms(v1::SetTermsRequest { owner: owner.clone(), terms, dry_run: false }).await.expect("sets")
+        client.set_terms(v1::SetTermsRequest { owner: owner.clone(), terms, ..Default::default() }).await.expect("sets")
     };
     let filler = |number| TrackUpdate {
         isrc: Some(format!("SEABC27{:05}", number / 2)),
@@ -53,7 +56,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     assert_eq!((page.tracks.len(), page.registered), (1, 3_002));
     let lookup =
         node.management().register.look_up_tracks(&["se-abc-27-00007"], trio.deadline()).await.expect("looks up");
-    assert_eq!(lookup.resolve("se-abc-27-00007", &owner, None, true), ["f0014", "f0015"]);
+    assert_eq!(lookup.resolve("se-abc-27-00007", &owner, Allowed::Any, true), ["f0014", "f0015"]);
 
     node.campaigns().create("a", spec("a"), trio.deadline()).await.expect("creates");
     trio.place(outside, "a").await;

@@ -1555,7 +1555,8 @@ pub struct ReportSummary {
     /// known, so no row contains it. A report without a period has it in OPENING rows instead.
     #[prost(uint64, tag = "7")]
     pub undated_micros: u64,
-    /// Whether a restore or a forced recovery may have lost billings, credits or adjustments of the period.
+    /// Whether a restore or a forced recovery may have lost billings, credits or adjustments of the period, or the
+    /// period began over 400 days ago, so that histories may have expired.
     #[prost(bool, tag = "8")]
     pub may_be_incomplete: bool,
     /// The decimals of the currency's minor unit, such as 2 for EUR and 0 for JPY. Not set if the currency has no name.
@@ -2864,6 +2865,10 @@ pub struct BlockedTrack {
     /// The owner whose campaigns the block applies to. Empty means all campaigns.
     #[prost(string, tag = "5")]
     pub owner: ::prost::alloc::string::String,
+    /// Whether the operator has blocked the track for this one owner. An access token that is bound to owners can then
+    /// neither change nor lift the block, and gets no reason and no author.
+    #[prost(bool, tag = "6")]
+    pub locked: bool,
 }
 /// The request of BlockTrack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -13349,7 +13354,8 @@ pub enum OutcomeStatus {
     /// Nothing changed, because this event was already recorded. A short play of a token that already counts as a stream
     /// also gets this status.
     Duplicate = 3,
-    /// The token was released by this event or an earlier one. It will never be billed.
+    /// The token was released by this event or an earlier one. It will never be billed. A hold-out also gets this status
+    /// if its report comes too late to be recorded.
     Released = 4,
     /// The event came after the token's allowance had closed, and it could not bill in a late window. The token was not
     /// billed and never will be.
@@ -13943,6 +13949,9 @@ pub struct Owner {
     /// Why it is suspended. This is empty for an access token that is bound to owners.
     #[prost(string, tag = "6")]
     pub suspension_reason: ::prost::alloc::string::String,
+    /// Identifies the value of `own_terms`.
+    #[prost(string, tag = "7")]
+    pub terms_etag: ::prost::alloc::string::String,
 }
 /// How much of its limits an owner uses.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -14002,6 +14011,12 @@ pub struct SetTermsRequest {
     /// If true, the call changes nothing.
     #[prost(bool, tag = "3")]
     pub dry_run: bool,
+    /// If this is set, only these fields of `terms` change, so that concurrent changes of other terms are kept.
+    #[prost(message, optional, tag = "4")]
+    pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
+    /// If this is set and differs from the owner's `terms_etag`, the call changes nothing and fails as a conflict.
+    #[prost(string, tag = "5")]
+    pub etag: ::prost::alloc::string::String,
 }
 /// The response of SetTerms.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -14230,9 +14245,9 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "ListOwners"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
         /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
-        /// Opt-ins get the new terms.
+        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
         ///
         /// Safe to repeat.
         pub async fn set_terms(
@@ -14376,9 +14391,9 @@ pub mod owner_service_server {
             tonic::Response<super::ListOwnersResponse>,
             tonic::Status,
         >;
-        /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
         /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
-        /// Opt-ins get the new terms.
+        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
         ///
         /// Safe to repeat.
         async fn set_terms(

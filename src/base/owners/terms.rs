@@ -130,6 +130,31 @@ pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_wind
     })
 }
 
+/// The `old` terms with these `fields` of the `new` ones.
+///
+/// # Errors
+/// The first name that is not that of a field.
+pub fn merged(mut old: OwnerTerms, new: OwnerTerms, fields: &[String]) -> Result<OwnerTerms, &str> {
+    macro_rules! copy {
+        ($($field:ident)+) => {
+            // A new term does not compile until it is listed.
+            let OwnerTerms { $($field),+ } = new;
+            for name in fields {
+                match name.as_str() {
+                    $(stringify!($field) => old.$field = $field,)+
+                    unknown => return Err(unknown),
+                }
+            }
+        };
+    }
+    copy!(
+        min_price_micros max_price_micros billable min_stream_ms hold_ms late_window_ms max_boost_cap min_relevance_floor
+        min_relative_floor max_frequency_cap min_frequency_window_ms allows_goals max_campaigns own_tracks_only
+        max_opt_in_tracks
+    );
+    Ok(old)
+}
+
 /// The fields of terms in force under which no campaign could be created, or none could bill.
 pub fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
     let (min_price, max_price) = (terms.min_price_micros(), terms.max_price_micros());

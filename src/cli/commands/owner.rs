@@ -193,7 +193,10 @@ async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::R
     for (term, value) in &args.set {
         (term.read)(&mut own, value).map_err(|why| Failure::usage(format!("{}: {why}", term.name)))?;
     }
-    let request = v1::SetTermsRequest { owner, terms: (!args.remove).then_some(own), dry_run: args.dry_run };
+    // A node of feature level 5 ignores the mask, so the request has the other terms too.
+    let paths = args.set.iter().map(|(term, _)| term.field.to_owned()).collect();
+    let (terms, update_mask) = (!args.remove).then_some((own, prost_types::FieldMask { paths })).unzip();
+    let request = v1::SetTermsRequest { owner, terms, dry_run: args.dry_run, update_mask, etag: String::new() };
     let set = client.set_terms(request).await.map_err(|error| {
         let failure = Failure::from(error);
         let named = |(path, why): &(String, String)| Some((terms::of_path(path)?.name.to_owned(), why.clone()));

@@ -213,7 +213,7 @@ async fn campaigns_with(client: &Client, track: &str, owner: &str) -> Result<v1:
 fn table(tracks: &[BlockedTrack], titles: &Titles) -> String {
     let columns = if tracks.iter().any(|track| !track.owner.is_empty()) { 5 } else { 4 };
     let mut table = look::table(["track", "blocked", "by", "reason", "owner"].into_iter().take(columns));
-    for BlockedTrack { track_id, reason, author, blocked_ms, owner } in tracks {
+    for BlockedTrack { track_id, reason, author, blocked_ms, owner, .. } in tracks {
         let titled = titles.show(track_id);
         let [track, owner] = [&titled, owner].map(|name| if name.is_empty() { "all".into() } else { in_line(name) });
         let (at, reason) = (time::show(blocked_ms / 1_000 * 1_000), in_line(reason));

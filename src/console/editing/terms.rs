@@ -93,7 +93,8 @@ async fn take_step(visit: &Visit, form: &Fields) -> Result<Option<v1::SetTermsRe
     match step {
         "check" | "save" | "remove" => {
             let terms = if step == "remove" { None } else { Some(typed_terms(form)?) };
-            return Ok(Some(client.set_terms(v1::SetTermsRequest { owner, terms, dry_run: step == "check" }).await?));
+            let request = v1::SetTermsRequest { owner, terms, dry_run: step == "check", ..Default::default() };
+            return Ok(Some(client.set_terms(request).await?));
         }
         "credit" => {
             client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros: money(LIMIT)? }).await?;

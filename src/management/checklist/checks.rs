@@ -169,7 +169,7 @@ pub(super) fn of_blocked_tracks(
     let finding = blocks.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
         let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
         let verb = if blocked == 1 { "is" } else { "are" };
-        if first.owner.is_empty() && !is_operator {
+        if andante_base::blocked::is_confidential(first) && !is_operator {
             return format!("{of_all} {verb} blocked. The operator has blocked {:?}.", first.track_id);
         }
         format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
@@ -179,7 +179,7 @@ pub(super) fn of_blocked_tracks(
             bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
         let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
         let (count, named) = (bars.len(), named.join(", "));
-        let of_bars = format!("Its owner's terms bar {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
+        let of_bars = format!("The track register bars {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
         let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
         let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
         return advised(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice::BARRED);

@@ -14,6 +14,7 @@ use andante_base::{
         terms,
     },
     records::{OwnerCount, OwnerRecord},
+    register::Allowed,
 };
 use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
 use andante_cluster::host::SettingError;
@@ -215,6 +216,12 @@ pub fn terms_of(management: &Management, owner: &OwnerRecord) -> Option<OwnerTer
         record(management, DEFAULTS).own_terms(),
         management.cluster_settings().late_window_ms,
     )
+}
+
+/// The tracks that an owner's campaigns or opt-ins may promote. Unlike the other terms, this binds every caller.
+pub(super) fn allowed_tracks(management: &Management, owner: &str, is_opt_in: bool) -> Allowed {
+    let own_tracks_only = terms_of(management, &record(management, owner)).is_some_and(|terms| terms.own_tracks_only());
+    Allowed::of(management.shards.feature_level(), own_tracks_only, is_opt_in)
 }
 
 /// What an owner has booked in the shards, without the writes that are under way.

@@ -15,7 +15,7 @@ use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{campaign::check_owner, error::ApiError, owner};
-use crate::{Management, ReadError};
+use crate::{Management, ReadError, WriteError};
 
 /// Clients may retry after this time if the directory has no leader.
 const RETRY_AFTER_MS: u64 = 200;
@@ -34,15 +34,17 @@ pub async fn block(
     check_reason("reason", &reason)?;
     if !caller.owners.is_empty() {
         let others: Vec<BlockedTrack> = owner_blocks_of(&management.host().directory().borrow().clone()).collect();
-        let count =
-            |owner: &String| others.iter().filter(|one| one.owner == *owner && one.track_id != track_id).count();
+        let count = |owner: &String| {
+            others.iter().filter(|one| one.owner == *owner && one.track_id != track_id && !one.locked).count()
+        };
         if let Some(owner) = owners.iter().find(|owner| count(owner) >= OWNER_BLOCKS_MAX) {
             let why = format!("the owner {owner:?} has blocked {OWNER_BLOCKS_MAX} tracks, which is the limit");
             return Err(ApiError::TooMany(format!("{why}. Unblock tracks that no campaign has")));
         }
     }
     let author = caller.author.unwrap_or_default().name;
-    let track = BlockedTrack { track_id, reason, author, blocked_ms: management.agreed_ms(), owner };
+    let locked = caller.owners.is_empty() && !owner.is_empty();
+    let track = BlockedTrack { track_id, reason, author, blocked_ms: management.agreed_ms(), owner, locked };
     let blocks: Vec<_> = owners.iter().map(|owner| BlockedTrack { owner: owner.clone(), ..track.clone() }).collect();
     management.blocked.block(&blocks, deadline).await.map_err(|error| refusal(error, &track.track_id))?;
     tracing::info!(track = track.track_id, ?owners, reason = track.reason, by = track.author, "track blocked");
@@ -61,7 +63,7 @@ pub async fn unblock(
     read_directory(management, deadline).await?;
     let mut first = None;
     for owner in &owners {
-        match management.blocked.unblock(owner, &track_id, deadline).await {
+        match management.blocked.unblock(owner, &track_id, caller.owners.is_empty(), deadline).await {
             Ok(track) => first = first.or(Some(track)),
             Err(BlockError::NotBlocked) => {}
             Err(error) => return Err(refusal(error, &track_id)),
@@ -86,6 +88,9 @@ pub async fn list(
         tracks.retain(|track| request.with_owners || track.owner.is_empty());
     } else {
         tracks.retain(|track| caller.covers(&track.owner) && track.track_id != SUSPENSION);
+        for track in tracks.iter_mut().filter(|track| track.locked) {
+            (track.reason, track.author) = Default::default();
+        }
     }
     Ok(v1::ListBlockedTracksResponse { tracks })
 }
@@ -125,6 +130,7 @@ pub(super) fn refusal(error: BlockError, track_id: &str) -> ApiError {
     match error {
         BlockError::Full => ApiError::TooMany(error.to_string()),
         BlockError::NotBlocked => ApiError::NoSuchSubject(format!("blocked track {track_id:?}")),
+        BlockError::Locked => WriteError::Limited { reason: error.to_string() }.into(),
         BlockError::Setting(error) => error.into(),
     }
 }

@@ -7,9 +7,8 @@ mod reply;
 
 use std::collections::BTreeSet;
 
-use andante_api::v1::OwnerTerms;
 use andante_base::{
-    register::{self, Lookup},
+    register::{self, Allowed, Lookup},
     work::checkpoint,
 };
 use andante_campaign::{
@@ -20,10 +19,7 @@ use andante_campaign::{
 };
 use tokio::time::Instant;
 
-use super::{
-    admission::{record, terms_of},
-    error::ApiError,
-};
+use super::{admission::allowed_tracks, error::ApiError};
 use crate::Management;
 
 /// The tracks of one call.
@@ -48,7 +44,7 @@ struct Rights<'a> {
     asker: Asker<'a>,
     lookup: &'a Lookup,
     owner: &'a str,
-    terms: Option<OwnerTerms>,
+    allowed: Allowed,
 }
 
 impl<'a> Asker<'a> {
@@ -67,7 +63,7 @@ impl<'a> Asker<'a> {
     }
 
     fn rights(self, lookup: &'a Lookup, owner: &'a str) -> Rights<'a> {
-        Rights { asker: self, lookup, owner, terms: terms_of(self.management, &record(self.management, owner)) }
+        Rights { asker: self, lookup, owner, allowed: allowed_tracks(self.management, owner, false) }
     }
 }
 
@@ -77,7 +73,7 @@ impl Rights<'_> {
         let mut ids = BTreeSet::new();
         for name in names {
             checkpoint().await;
-            ids.extend(self.lookup.resolve(name, self.owner, self.terms.as_ref(), self.asker.is_bound()));
+            ids.extend(self.lookup.resolve(name, self.owner, self.allowed, self.asker.is_bound()));
         }
         Vec::from_iter(ids)
     }
@@ -100,7 +96,7 @@ impl Rights<'_> {
             checkpoint().await;
             let is_hidden = !self.may_see(id);
             hidden.extend(is_hidden.then(|| track_key(id)));
-            if is_hidden && like.is_empty() || self.lookup.forbids(self.terms.as_ref(), self.owner, id).is_some() {
+            if is_hidden && like.is_empty() || self.lookup.forbids(self.allowed, self.owner, id).is_some() {
                 excluded.insert(id.clone());
             }
         }
@@ -112,7 +108,7 @@ impl Rights<'_> {
         }
         if !like.is_empty() {
             wrong_track(like).map_or(Ok(()), |why| Err(ApiError::invalid(field, why)))?;
-            let ids = self.lookup.resolve(like, self.owner, None, self.asker.is_bound());
+            let ids = self.lookup.resolve(like, self.owner, Allowed::Any, self.asker.is_bound());
             let foreign = || ApiError::invalid(field, "must be one of your own tracks in the track register");
             campaign.like = Some(track_key(ids.iter().find(|id| self.may_see(id)).ok_or_else(foreign)?));
         }

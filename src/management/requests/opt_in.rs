@@ -2,6 +2,7 @@
 
 pub mod change;
 pub mod export;
+pub(crate) mod follow;
 pub mod lists;
 mod request;
 
@@ -10,7 +11,6 @@ use andante_campaign::proto::Caller;
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-pub(super) use self::change::pass_on_terms;
 use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};
 use crate::{Management, selection::Selection};
 

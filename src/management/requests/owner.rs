@@ -8,7 +8,7 @@ use andante_base::{
     feature,
     owners::{self, DEFAULTS, RecordError, terms},
     records::{OwnerRecord, Payment},
-    register::{self, Lookup},
+    register::{Allowed, Lookup},
     words,
     work::checkpoint,
 };
@@ -37,6 +37,8 @@ use crate::{ListFilter, ListQuery, Management, WriteError};
 const MISFITS_LISTED: usize = 1_000;
 /// The campaigns that are compared with new terms at once.
 const PAGE_CAMPAIGNS: usize = 500;
+/// The attempts to change terms that others are changing too.
+const TERMS_TRIES: u32 = 16;
 /// The payments of an owner that are recognised when they are repeated.
 const PAYMENTS_REMEMBERED: usize = 16;
 
@@ -86,25 +88,60 @@ pub async fn list(management: &Management, deadline: Instant) -> Result<v1::List
 pub async fn set_terms(
     management: &Management,
     request: v1::SetTermsRequest,
-    caller: Caller,
     by: String,
     deadline: Instant,
 ) -> Result<v1::SetTermsResponse, ApiError> {
     let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
     begin(management, deadline).await?;
-    let response = review_terms(management, &name, request.terms, deadline).await?;
-    if !request.dry_run {
+    for _ in 0..TERMS_TRIES {
+        let before = record(management, &name);
+        let new = wanted_terms(&request, &before)?;
+        let response = review_terms(management, &name, new, deadline).await?;
+        if request.dry_run {
+            return Ok(response);
+        }
+        // Merged terms can contradict each other, so they are written only as they were reviewed.
         let set = |record: &mut OwnerRecord| {
-            record.terms = request.terms.map(|terms| terms.encode_to_vec());
-            Ok::<_, ApiError>(())
+            let is_reviewed = wanted_terms(&request, record)? == new;
+            if is_reviewed {
+                record.terms = new.map(|terms| terms.encode_to_vec());
+            }
+            Ok::<_, ApiError>(is_reviewed)
         };
-        owners::change(management.host(), &name, deadline, set).await?;
-        tracing::info!(owner = name, terms = ?request.terms, by, "terms set");
-        // The terms are set, so a failure must not say that nothing changed.
-        let passed = Box::pin(opt_in::pass_on_terms(management, &name, &caller, deadline)).await;
-        passed.map_err(|_| WriteError::Unknown)?;
+        if !owners::change(management.host(), &name, deadline, set).await? {
+            continue;
+        }
+        tracing::info!(owner = name, terms = ?new, by, "terms set");
+        if name != DEFAULTS {
+            // The terms are set, so a failure must not say that nothing changed.
+            let updated = Box::pin(opt_in::follow::update_now(management, &name, deadline)).await;
+            updated.map_err(|_| WriteError::Unknown)?;
+        }
+        return Ok(response);
     }
-    Ok(response)
+    let reason = "other changes of these terms kept interfering".to_owned();
+    Err(WriteError::Unavailable { reason, retry_after_ms: 0 }.into())
+}
+
+/// The own terms that a request gives an owner with this record.
+fn wanted_terms(request: &v1::SetTermsRequest, record: &OwnerRecord) -> Result<Option<v1::OwnerTerms>, ApiError> {
+    let (old, unknown) = (record.own_terms(), |path| format!("must name fields of the terms, but has {path:?}"));
+    let new = match &request.update_mask {
+        Some(mask) => {
+            let merged = terms::merged(old.unwrap_or_default(), request.terms.unwrap_or_default(), &mask.paths);
+            Some(merged.map_err(|path| ApiError::invalid("update_mask", unknown(path)))?)
+        }
+        None => request.terms,
+    };
+    // The retry of an applied request finds its own result.
+    if !request.etag.is_empty() && request.etag != terms_etag(old) && new != old {
+        return Err(ApiError::Conflict("the terms have changed since they were read. Read them again".into()));
+    }
+    Ok(new)
+}
+
+fn terms_etag(own: Option<v1::OwnerTerms>) -> String {
+    format!("{:016x}", own.map_or(0, |terms| xxh3_64(&terms.encode_to_vec())))
 }
 
 /// Sets or removes a credit limit. `by` names the caller in the log.
@@ -169,10 +206,11 @@ pub async fn set_suspension(
     let changed = if suspended {
         check_reason("reason", &reason)?;
         let (author, blocked_ms) = (author.unwrap_or_default().name, management.agreed_ms());
-        let block = BlockedTrack { track_id: SUSPENSION.into(), reason, author, blocked_ms, owner: name.clone() };
+        let (track_id, owner) = (SUSPENSION.into(), name.clone());
+        let block = BlockedTrack { track_id, reason, author, blocked_ms, owner, locked: false };
         blocked.block(&[block], deadline).await
     } else {
-        blocked.unblock(&name, SUSPENSION, deadline).await.map(drop)
+        blocked.unblock(&name, SUSPENSION, true, deadline).await.map(drop)
     };
     match changed {
         Ok(()) | Err(BlockError::NotBlocked) => {}
@@ -210,6 +248,7 @@ fn shown(management: &Management, name: &str) -> v1::Owner {
     v1::Owner {
         terms: terms_of(management, &record),
         own_terms: record.own_terms(),
+        terms_etag: terms_etag(record.own_terms()),
         credit_limit_micros: record.credit_limit_micros,
         suspended: suspension.is_some(),
         suspension_reason: suspension.unwrap_or_default().reason,
@@ -248,7 +287,12 @@ async fn review_terms(
         }
         name => [name.to_owned()].into(),
     };
-    let owner = Some(v1::Owner { terms: in_force(name), own_terms: new, ..shown(management, name) });
+    let owner = Some(v1::Owner {
+        terms: in_force(name),
+        own_terms: new,
+        terms_etag: terms_etag(new),
+        ..shown(management, name)
+    });
     let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, management.agreed_ms());
     // This one term also binds the owners that have no token.
     let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
@@ -286,8 +330,8 @@ async fn review_terms(
 
 /// Says how many tracks of a campaign these terms would bar.
 fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
-    let mut bars =
-        spec.tracks.iter().filter_map(|id| register::forbids(Some(terms), &spec.owner, id, lookup.track(id)));
+    let allowed = if terms.own_tracks_only() { Allowed::Own } else { Allowed::Any };
+    let mut bars = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
     let (first, count) = (bars.next()?, 1 + bars.count());
     let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
     Some(FieldViolation::new(

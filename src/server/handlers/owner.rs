@@ -36,7 +36,7 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::SetTermsResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         api.answer(Method::SetTerms, &metadata, "", |deadline| {
-            owner::set_terms(api.management(), request, book_caller(&extensions), caller(&extensions), deadline)
+            owner::set_terms(api.management(), request, caller(&extensions), deadline)
         })
         .await
     }

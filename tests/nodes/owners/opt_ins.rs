@@ -203,3 +203,35 @@ async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
     assert_eq!(label.exported().await.0, "a/SEABC2700001/label b//label");
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_themselves() {
+    let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
+    let (operator, deadline) = (Caller::operator(&served), Instant::now() + TIMEOUT);
+    operator.limit_listener_cost().await;
+    let add = change(SelectionAction::Add, "label");
+    operator.select(&add, "a b").await.expect("changes");
+    let name = operator.selected().await.remove(0).campaign;
+
+    operator.set_terms("", OwnerTerms { max_boost_cap: Some(0.25), ..OwnerTerms::default() }).await;
+    while operator.carrier(&name).await.spec.expect("is always set").boost_cap != 0.25 {
+        assert!(Instant::now() < deadline, "the default terms did not arrive");
+    }
+    served
+        .node
+        .change_cluster_settings(|settings| settings.late_window_ms = 86_400_000, None, deadline)
+        .await
+        .expect("sets");
+    while operator.carrier(&name).await.spec.expect("is always set").late_window_ms() != 86_400_000 {
+        assert!(Instant::now() < deadline, "the late window did not arrive");
+    }
+
+    let foreign = |id: &str| v1::TrackUpdate { track_id: id.into(), owner: Some("rival".into()), ..Default::default() };
+    let request = v1::PutTracksRequest { tracks: ["b", "c"].map(foreign).into(), dry_run: false };
+    operator.call::<_, ()>(Method::PutTracks, request).await.expect("puts");
+    assert_eq!(operator.select(&add, "c").await.expect("changes nothing").refused_total, 1);
+    while operator.selected().await.iter().map(|track| track.stopped.is_empty()).ne([true, false]) {
+        assert!(Instant::now() < deadline, "the rival's track was not barred");
+    }
+    served.stop().await;
+}

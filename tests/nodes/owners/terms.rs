@@ -61,7 +61,7 @@ impl Caller<'_> {
     }
 
     pub(super) async fn set_terms(&self, owner: &str, terms: OwnerTerms) -> v1::SetTermsResponse {
-        let request = v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), dry_run: false };
+        let request = v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), ..Default::default() };
         self.call(Method::SetTerms, request).await.expect("sets")
     }
 
@@ -223,6 +223,17 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
         assert!(!(seen + &label.probe(Method::ListBlockedTracks, "").await.expect("is open")).contains(SECRET));
     }
 
+    let locked = v1::BlockTrackRequest { owner: "label".into(), ..block(SECRET) };
+    operator.call::<_, ()>(Method::BlockTrack, locked).await.expect("blocks");
+    assert!(is_limited(label.call::<_, ()>(Method::BlockTrack, block("mine")).await));
+    assert!(is_limited(label.call::<_, ()>(Method::UnblockTrack, unblock.clone()).await));
+    assert_eq!(stopped().await, ["own"]);
+    for method in [Method::ListBlockedTracks, Method::ExplainCampaign] {
+        assert!(!label.probe(method, "own").await.expect("is open").contains(SECRET), "{method:?}");
+    }
+    let lifted = v1::UnblockTrackRequest { owner: "label".into(), ..unblock.clone() };
+    operator.call::<_, ()>(Method::UnblockTrack, lifted).await.expect("unblocks");
+
     operator.call::<_, ()>(Method::BlockTrack, block(SECRET)).await.expect("blocks");
     assert_eq!(why(label.call::<_, ()>(Method::UnblockTrack, unblock).await).0, Code::NotFound);
     let created = label.try_create(CampaignSpec { track_ids: vec!["t".into()], ..spec("later") }).await;
@@ -231,6 +242,33 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
     for (caller, reads_reason) in [(&label, false), (&operator, true)] {
         assert_eq!(caller.probe(Method::ExplainCampaign, "own").await.expect("is open").contains(SECRET), reads_reason);
     }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let all = OwnerTerms {
+        min_price_micros: Some(UNIT),
+        max_campaigns: Some(3),
+        allows_goals: Some(true),
+        ..OwnerTerms::default()
+    };
+    let set = async |field: &str, terms: OwnerTerms, etag: &str| {
+        let (owner, update_mask) = ("label".into(), Some(FieldMask { paths: vec![field.into()] }));
+        let request = v1::SetTermsRequest { owner, terms: Some(terms), dry_run: false, update_mask, etag: etag.into() };
+        operator.call::<_, v1::SetTermsResponse>(Method::SetTerms, request).await.map(|set| set.owner.expect("is set"))
+    };
+    let read = operator.set_terms("label", OwnerTerms::default()).await.owner.expect("is set");
+    let sets = join_all(["min_price_micros", "max_campaigns", "allows_goals"].map(|field| set(field, all, ""))).await;
+    assert!(sets.iter().all(Result::is_ok), "{sets:?}");
+    assert_eq!(why(set("max_campaigns", OwnerTerms::default(), &read.terms_etag).await).0, Code::Aborted);
+    assert_eq!(fields(set("price", all, "").await), ["update_mask"]);
+    let merged = set("hold_ms", all, "").await.expect("changes nothing");
+    assert_eq!(merged.own_terms, Some(all));
+    let changed = set("max_campaigns", OwnerTerms::default(), &merged.terms_etag).await.expect("changes");
+    assert_eq!(changed.own_terms, Some(OwnerTerms { max_campaigns: None, ..all }));
     served.stop().await;
 }
 

@@ -1,10 +1,10 @@
-//! Admits the tracks of a campaign. The register replaces ISRCs by ids, and the term `own_tracks_only` refuses tracks.
+//! Admits the tracks of a campaign. The register replaces ISRCs by ids, and refuses the tracks that may not be promoted.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use andante_api::v1::{CampaignSpec, OwnerTerms};
+use andante_api::v1::CampaignSpec;
 use andante_base::{
-    register::{Lookup, READ_MAX},
+    register::{Allowed, Lookup, READ_MAX},
     work::checkpoint,
 };
 use andante_campaign::{proto::Spec, spec::wrong_track};
@@ -12,7 +12,7 @@ use andante_files::value;
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
-use super::{Admission, record, terms_of};
+use super::{Admission, allowed_tracks};
 use crate::{OPTIONAL_WAIT, ReadError, requests::error::ApiError};
 
 /// The forbidden tracks that a refusal names.
@@ -22,8 +22,7 @@ const NAMED_MAX: usize = 10;
 pub(in crate::requests) struct Tracks {
     lookup: Arc<Lookup>,
     owner: String,
-    /// The owner's terms. Unlike the other terms, `own_tracks_only` binds every caller.
-    terms: Option<OwnerTerms>,
+    allowed: Allowed,
     is_bound: bool,
     /// The tracks that the campaign already has under this owner. They stay as they are, and bars govern them.
     kept: BTreeSet<String>,
@@ -87,12 +86,11 @@ impl Admission<'_> {
     }
 
     fn without_lookup(&self, owner: &str) -> Tracks {
-        let (terms, is_bound) =
-            (terms_of(self.management, &record(self.management, owner)), !self.caller.owners.is_empty());
-        Tracks { lookup: Arc::default(), owner: owner.to_owned(), terms, is_bound, kept: BTreeSet::new() }
+        let (allowed, is_bound) = (allowed_tracks(self.management, owner, false), !self.caller.owners.is_empty());
+        Tracks { lookup: Arc::default(), owner: owner.to_owned(), allowed, is_bound, kept: BTreeSet::new() }
     }
 
-    /// A write does not fail for a lookup that could only lead to a warning.
+    /// A write does not fail for a lookup that usually finds nothing wrong. Its leader then bars an ineligible track.
     async fn look_up(&self, names: &[&str], is_restricted: bool, deadline: Instant) -> Result<Arc<Lookup>, ReadError> {
         let management = self.management;
         if names.is_empty() || !is_restricted && !management.register.may_have_register() {
@@ -108,7 +106,7 @@ impl Admission<'_> {
 
 impl Tracks {
     fn is_restricted(&self) -> bool {
-        self.terms.is_some_and(|terms| terms.own_tracks_only())
+        self.allowed == Allowed::Own
     }
 
     fn new_ones<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a String> {
@@ -122,7 +120,7 @@ impl Tracks {
         }
         let (mut ids, mut seen) = (Vec::new(), BTreeSet::from_iter(names.iter().cloned()));
         for name in names {
-            let found = self.lookup.resolve(name, &self.owner, self.terms.as_ref(), self.is_bound);
+            let found = self.lookup.resolve(name, &self.owner, self.allowed, self.is_bound);
             if self.kept.contains(name) || found.contains(name) {
                 ids.push(name.clone());
             } else {
@@ -137,18 +135,21 @@ impl Tracks {
         CampaignSpec { track_ids: self.resolve(&given.track_ids), ..given }
     }
 
-    /// The new tracks among these ids that the owner's terms forbid.
+    /// The new tracks among these ids that the owner may not promote.
     pub(in crate::requests) fn violations(&self, ids: &[String]) -> Vec<FieldViolation> {
-        let bars = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.terms.as_ref(), &self.owner, id));
+        let bars = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.allowed, &self.owner, id));
         let mut named: Vec<String> = bars.map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
         let more = named.split_off(named.len().min(NAMED_MAX)).len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let rule = "must be the owner's own eligible tracks under its terms. Remove";
+        let rule = match self.is_restricted() {
+            true => "must be the owner's own eligible tracks under its terms. Remove",
+            false => "must be eligible in the track register. Remove",
+        };
         let violation = || FieldViolation::new("spec.track_ids", format!("{rule} {}{more}", named.join(", ")));
         Vec::from_iter((!named.is_empty()).then(violation))
     }
 
-    /// Refuses settings with a new track that the owner's terms forbid.
+    /// Refuses settings with a new track that the owner may not promote.
     pub(in crate::requests) fn check(&self, new: &Spec) -> Result<(), ApiError> {
         let violations = self.violations(&new.tracks);
         if violations.is_empty() { Ok(()) } else { Err(ApiError::Invalid(violations)) }

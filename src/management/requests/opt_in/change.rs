@@ -5,19 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use andante_api::v1::{CampaignSpec, OptInTrack, OwnerTerms, SelectionAction, SelectionChange, SelectionDifference};
-use andante_base::{owners::terms, wire_spec, words, work::checkpoint};
-use andante_campaign::{
-    limits::{MICROS_MAX, OPT_IN_TRACKS_MAX},
-    proto::{Caller, Spec},
-};
+use andante_api::v1::{OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
+use andante_base::{words, work::checkpoint};
+use andante_campaign::{limits::OPT_IN_TRACKS_MAX, proto::Caller};
 use andante_files::value::fold;
-use andante_router::peer::v1::CarriersPart;
 use async_recursion::async_recursion as boxed;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
+    follow,
     lists::{self, NO_LIMIT},
     owner_of,
     request::{self, Resolved, Resolver},
@@ -55,9 +51,8 @@ pub async fn run(
     let owner = &owner_of(management, &asked.owner, caller)?;
     request::check(&asked, &tracks)?;
     read_directory(management, deadline).await?;
-    let terms = terms_in_force(management, owner);
-    let resolved =
-        Resolver { management, caller, owner, terms: terms.as_ref(), deadline }.resolve(&asked, &tracks).await?;
+    let allowed = admission::allowed_tracks(management, owner, true);
+    let resolved = Resolver { management, caller, owner, allowed, deadline }.resolve(&asked, &tracks).await?;
     drop(tracks);
     let job = Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, deadline };
     let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
@@ -72,35 +67,10 @@ pub async fn run(
     Ok(SelectionDifference { refused: resolved.refused, refused_total: resolved.refused_total, ..difference })
 }
 
-/// Gives an owner's carriers its present terms, or those of all owners for an empty name.
-pub(in crate::requests) async fn pass_on_terms(
-    management: &Management,
-    owner: &str,
-    caller: &Caller,
-    deadline: Instant,
-) -> Result<(), ApiError> {
-    let owners = Mutex::new(BTreeSet::new());
-    let take = |part: CarriersPart| {
-        owners.lock().extend(part.carriers.into_iter().filter_map(|view| Some(view.campaign?.spec?.owner)));
-    };
-    management.carriers.for_each_part_of_carriers(owner, &take, deadline).await?;
-    let change = &Change { action: SelectionAction::Add, ..Change::default() };
-    for owner in &owners.into_inner() {
-        let job = Job { management, caller, owner, change, etag: "", deadline };
-        if !job.plan(&job.room(0), false).await?.1.writes.is_empty() {
-            job.make().await?;
-        }
-    }
-    Ok(())
-}
-
-fn terms_in_force(management: &Management, owner: &str) -> Option<OwnerTerms> {
-    admission::terms_of(management, &admission::record(management, owner))
-}
-
 /// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
 pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
-    let terms = terms_in_force(management, owner).filter(|_| !caller.owners.is_empty());
+    let terms =
+        admission::terms_of(management, &admission::record(management, owner)).filter(|_| !caller.owners.is_empty());
     terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
 }
 
@@ -183,13 +153,7 @@ impl Job<'_> {
 
     /// What the owner's terms and the node's limits leave for the carriers.
     fn room(&self, stamp: u64) -> Room {
-        let (management, free) = (self.management, CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() });
-        let mut spec = match terms_in_force(self.management, self.owner) {
-            Some(terms) => terms::complete(&terms, &free, None),
-            None => free,
-        };
-        spec.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
-        let terms: Spec = selection::terms_of(&wire_spec::to_book(&spec, 0));
+        let (management, terms) = (self.management, follow::carrier_terms(self.management, self.owner));
         let artists_max = max_tracks(self.management, self.caller, self.owner).min(ARTISTS_MAX);
         let artists_max = artists_max.min(management.settings.max_campaigns / ARTISTS_PART) as usize;
         Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use andante_api::v1::{self, OptInTrack, OwnerTerms, RefusedTrack, SelectionAction, SelectionChange};
+use andante_api::v1::{self, OptInTrack, RefusedTrack, SelectionAction, SelectionChange};
 use andante_base::{
-    register::{self, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
+    register::{self, Allowed, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
     work::checkpoint,
 };
 use andante_campaign::{
@@ -78,8 +78,7 @@ pub(super) struct Resolver<'a> {
     pub(super) management: &'a Management,
     pub(super) caller: &'a Caller,
     pub(super) owner: &'a str,
-    /// The owner's terms in force.
-    pub(super) terms: Option<&'a OwnerTerms>,
+    pub(super) allowed: Allowed,
     pub(super) deadline: Instant,
 }
 
@@ -154,10 +153,10 @@ impl Resolver<'_> {
         // A cell of a spreadsheet can have several lines.
         let given = clean(artist).split_whitespace().collect::<Vec<_>>().join(" ");
         let mut refusal = Ok(());
-        for id in lookup.resolve(track, self.owner, self.terms, !self.caller.owners.is_empty()) {
+        for id in lookup.resolve(track, self.owner, self.allowed, !self.caller.owners.is_empty()) {
             let known = lookup.track(&id).filter(|known| register::is_visible(&self.caller.owners, known.borrowed()));
             let artist = known.map(|known| &known.artist).filter(|artist| !artist.is_empty()).unwrap_or(&given);
-            let why = match lookup.forbids(self.terms, self.owner, &id) {
+            let why = match lookup.forbids(self.allowed, self.owner, &id) {
                 Some(bar) => bar.why(),
                 None if artist.is_empty() || is_text(artist, NAME_BYTES_MAX) => {
                     let named = change.tracks.entry(id).or_default();

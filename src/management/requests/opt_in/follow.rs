@@ -1,0 +1,155 @@
+//! Gives the carriers of opt-ins the settings that follow from their owners' terms and from the cluster's late window.
+//!
+//! Each leader checks its own carriers when those may have changed and when it begins to lead, so no crash loses a change.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
+
+use andante_actor::shard::Role;
+use andante_api::v1::{CampaignSpec, SelectionAction};
+use andante_base::{
+    feature,
+    owners::{self, terms},
+    wire_spec,
+    work::{Job, Tenant},
+};
+use andante_campaign::{
+    limits::MICROS_MAX,
+    proto::{Author, Spec},
+};
+use andante_cluster::{ShardId, directory::Directory};
+use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCarriers};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Duration, Instant, sleep};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::{
+    Management, WriteError,
+    requests::{admission, blocked::read_directory, error::ApiError},
+    selection::{self, Change, Room, Selection},
+};
+
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The longest wait for the writes to one part of a shard.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The owners whose carriers are written at the same time.
+const OWNERS_AT_ONCE: usize = 16;
+/// The author of these changes in the change log and in the feed.
+const AUTHOR: &str = "owner's terms";
+/// The attempts for carriers that keep changing. After them, their leader goes on.
+const TRIES: u32 = 3;
+
+/// The settings that an owner's carriers must have.
+pub(super) fn carrier_terms(management: &Management, owner: &str) -> Spec {
+    let free = CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() };
+    let mut spec = match admission::terms_of(management, &admission::record(management, owner)) {
+        Some(terms) => terms::complete(&terms, &free, None),
+        None => free,
+    };
+    spec.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
+    selection::terms_of(&wire_spec::to_book(&spec, 0))
+}
+
+/// Updates one owner's carriers in all shards, without waiting for their leaders' next round.
+pub(in crate::requests) async fn update_now(
+    management: &Management,
+    owner: &str,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    for _ in 0..TRIES {
+        let views = Mutex::new(Vec::new());
+        let take = |part: CarriersPart| views.lock().extend(part.carriers);
+        management.carriers.for_each_part_of_carriers(owner, &take, deadline).await?;
+        if update(management, owner.to_owned(), views.into_inner(), deadline).await? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the carriers in the shards that this node leads up to date.
+pub(crate) async fn keep_updated(management: Arc<Management>) {
+    let job = Job::new(management.register.workload.clone(), Tenant::OPERATOR, true);
+    let mut directory = management.host().directory();
+    directory.mark_changed();
+    let mut terms_hash = 0;
+    // The hash of the terms and the late window for which each shard has been checked.
+    let mut checked: BTreeMap<ShardId, (u64, u64)> = BTreeMap::new();
+    loop {
+        sleep(PAUSE).await;
+        if directory.has_changed().unwrap_or(false) {
+            let current = directory.borrow_and_update().clone();
+            terms_hash = hash_of_terms(&current);
+        }
+        let wanted = (terms_hash, management.cluster_settings().late_window_ms);
+        let is_used = management.shards.feature_level() >= feature::OPT_INS;
+        for shard in management.topology.shards.iter() {
+            let leads = is_used && shard.role() == Role::Leading && !shard.book().is_restoring();
+            if leads && checked.get(&shard.id) == Some(&wanted) {
+                continue;
+            }
+            checked.remove(&shard.id);
+            if leads && job.run(pin!(update_shard(&management, shard.id))).await {
+                checked.insert(shard.id, wanted);
+            }
+        }
+    }
+}
+
+fn hash_of_terms(directory: &Directory) -> u64 {
+    let mut hash = Xxh3Default::new();
+    for (name, terms) in owners::records(directory).filter_map(|record| Some((record.name, record.terms?))) {
+        [name.as_bytes(), b"\n", &terms, b"\n"].into_iter().for_each(|part| hash.update(part));
+    }
+    hash.digest()
+}
+
+/// Updates the carriers of a shard's local replica. Returns whether all of them are up to date.
+async fn update_shard(management: &Management, shard: ShardId) -> bool {
+    let (mut next, mut is_done) = (Some(ReadCarriers { shard: shard.0, ..ReadCarriers::default() }), true);
+    while let Some(query) = next {
+        let Some(part) = management.carriers.carriers_here(&query).await else { return false };
+        let deadline = Instant::now() + WAIT_MAX;
+        // A node that is behind would bring back old terms.
+        if !part.carriers.is_empty() && read_directory(management, deadline).await.is_err() {
+            return false;
+        }
+        let mut by_owner: BTreeMap<String, Vec<CarrierView>> = BTreeMap::new();
+        for view in part.carriers {
+            let spec = view.campaign.as_ref().and_then(|campaign| campaign.spec.as_ref());
+            let owner = spec.map(|spec| spec.owner.clone()).unwrap_or_default();
+            by_owner.entry(owner).or_default().push(view);
+        }
+        while !by_owner.is_empty() {
+            let mut updates = Vec::new();
+            while updates.len() < OWNERS_AT_ONCE
+                && let Some((owner, views)) = by_owner.pop_first()
+            {
+                updates.push(update(management, owner, views, deadline));
+            }
+            // A refusal would only be repeated.
+            let is_final = |result: Result<bool, WriteError>| matches!(result, Ok(true) | Err(WriteError::Full { .. }));
+            is_done &= join_all(updates).await.into_iter().all(is_final);
+        }
+        next = part.next;
+    }
+    is_done
+}
+
+/// Updates some carriers of one owner. Returns false if one of them has changed since it was read.
+async fn update(
+    management: &Management,
+    owner: String,
+    views: Vec<CarrierView>,
+    deadline: Instant,
+) -> Result<bool, WriteError> {
+    let before = Selection::new(&owner, views, 0, management.agreed_ms()).await;
+    let change = Change { action: SelectionAction::Add, ..Change::default() };
+    let room = Room { terms: carrier_terms(management, &owner), ..Room::default() };
+    let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
+    // These writes move no track, so they may pass every fence. Their revisions protect a change that is under way.
+    let (order, author) = ((u64::MAX, before.at_ms), Author { name: AUTHOR.into(), ..Author::default() });
+    let unwritten = Box::pin(management.carriers.set_carriers(&owner, order, writes, Some(&author), deadline)).await?;
+    Ok(!unwritten.is_stale)
+}
