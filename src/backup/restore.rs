@@ -185,7 +185,7 @@ impl Reader {
             LaterSpend::Paused => {
                 let mut changed = decoded()?;
                 let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
-                // An opt-in spends no money, and a pause would have to end its rows in the export.
+                // The pause protects budgets. An opt-in has no budget, so it keeps running.
                 let ledgers =
                     ledgers.filter(|campaign| campaign.spec.as_ref().is_some_and(|spec| spec.opt_in.is_none()));
                 for campaign in ledgers.filter(|campaign| matches!(campaign.state(), State::Active | State::Paused)) {

@@ -43,7 +43,7 @@ pub enum Allowed {
     Eligible,
     /// The same, unless the register names another owner. Only the holder of the rights can agree to a commission.
     NotOfOthers,
-    /// Only the owner's eligible tracks in the register.
+    /// Only tracks that the register lists as eligible and as belonging to the campaign's owner.
     Own,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Protection {
     pub(crate) paid_plays: u64,
     /// The spares that all nodes have reported.
     pub(crate) spared: u64,
-    /// The tokens that all nodes have reported taking since the pacer was restored.
+    /// Its placements on all nodes. The count is not stored, so it begins at 0 when the campaign's actor starts.
     pub(crate) placements: u64,
 }
 

@@ -92,7 +92,7 @@ impl Plays {
         let is_open = !self.closed.contains(&token.allowance());
         match status {
             Billed | RefusedClosed if play.hold_out => return broken("the token is a hold-out"),
-            // Once its allowance has been forgotten, a hold-out's report has nothing left to change.
+            // The book may forget an allowance once it has closed. A node then answers a hold-out's report with RELEASED.
             Released if play.hold_out && is_open && event.kind() != OutcomeKind::NotUsed => {
                 return broken("the outcomes of a hold-out must be recorded");
             }

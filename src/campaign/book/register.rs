@@ -129,7 +129,7 @@ pub(super) struct Register {
     len: usize,
     /// The number of each page by its first id.
     firsts: BTreeMap<Box<str>, u32>,
-    /// The hash of each ISRC and of each owner, with each page that has it.
+    /// Finds the pages that contain an ISRC or an owner. Each entry is the hash of that text and a page's number.
     texts: BTreeSet<(u32, u32)>,
     /// The keys of the latest tracks whose rights have changed, each after the stamp from before its change.
     recent: VecDeque<(u64, u64)>,

@@ -52,7 +52,7 @@ struct Finding {
 pub struct KnownSkips {
     /// The key is a track with an owner or a targeting.
     findings: BTreeMap<(u64, u64), Finding>,
-    /// The plays that are too few to judge a track, by track, owner and campaign.
+    /// The counts of campaigns that have played a track too rarely to judge it. The key is track, owner and campaign.
     few_plays: BTreeMap<(u64, u64, u64), TrackPlays>,
     /// When the expired entries were last removed.
     swept_ms: u64,

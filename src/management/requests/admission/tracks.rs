@@ -90,7 +90,8 @@ impl Admission<'_> {
         Tracks { lookup: Arc::default(), owner: owner.to_owned(), allowed, is_bound, kept: BTreeSet::new() }
     }
 
-    /// A write does not fail for a lookup that usually finds nothing wrong. Its leader then bars an ineligible track.
+    /// Unless the owner has `own_tracks_only` or a name is an ISRC, the write goes ahead if the register does not answer.
+    /// The shard's leader bars any ineligible track afterwards.
     async fn look_up(&self, names: &[&str], is_restricted: bool, deadline: Instant) -> Result<Arc<Lookup>, ReadError> {
         let management = self.management;
         if names.is_empty() || !is_restricted && !management.register.may_have_register() {

@@ -37,7 +37,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const OWNERS_AT_ONCE: usize = 16;
 /// The author of these changes in the change log and in the feed.
 const AUTHOR: &str = "owner's terms";
-/// The attempts for carriers that keep changing. After them, their leader goes on.
+/// How often a call tries to update carriers that others are changing. Their shard's leader updates them in any case.
 const TRIES: u32 = 3;
 
 /// The settings that an owner's carriers must have.
@@ -148,7 +148,8 @@ async fn update(
     let change = Change { action: SelectionAction::Add, ..Change::default() };
     let room = Room { terms: carrier_terms(management, &owner), ..Room::default() };
     let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
-    // These writes move no track, so they may pass every fence. Their revisions protect a change that is under way.
+    // Fences keep a track out of two carriers. These writes move no track, so they use a stamp that no fence stops.
+    // Each write names the revision that it has read, so it cannot overwrite a concurrent change.
     let (order, author) = ((u64::MAX, before.at_ms), Author { name: AUTHOR.into(), ..Author::default() });
     let unwritten = Box::pin(management.carriers.set_carriers(&owner, order, writes, Some(&author), deadline)).await?;
     Ok(!unwritten.is_stale)
