@@ -99,10 +99,7 @@ impl Auction {
     ) -> Awarded {
         let (contest, protected) = self.fair_contest(lot, &cells, offers, room);
         if lot.query.intent != Intent::Preview && !lot.is_dry_run {
-            for (position, _) in lot.organic.slate().rev().take(contest.contested()) {
-                let protector = protected.iter().find(|(candidate, _)| *candidate == position);
-                protector.inspect(|(_, place)| cells(position)[*place].as_ref().spare(lot.query));
-            }
+            self.charge_protection(lot, &cells, &contest, &protected);
             for position in contest.displaced_by_paid() {
                 let track = lot.tracks[position as usize];
                 cells(position).iter().for_each(|cell| cell.as_ref().count_displaced(lot.query, track));
@@ -129,6 +126,28 @@ impl Auction {
         // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
         opt_ins.boost_cap = self.opt_in_offers.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
         Awarded { contest, protected, opt_ins, losers }
+    }
+
+    /// Takes spares from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
+    /// boost can make up for, each track in the way counts. Otherwise only a part of the tracks that it has saved count.
+    fn charge_protection<'c, C: AsRef<Cell> + 'c>(
+        &self,
+        lot: &Lot<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        contest: &Contest,
+        protected: &[(u32, usize)],
+    ) {
+        let is_shut_out = |(candidate, _, bid): &(u32, u32, SlateBid)| {
+            let standing = Standing::of(contest, *candidate);
+            bid.is_shut_out(self.terms, standing) && !contest.is_opt_in(*candidate)
+        };
+        let is_harmful = contest.keeps_out() && self.bids.iter().any(is_shut_out);
+        let charged = if is_harmful { contest.contested() } else { contest.outranked() };
+        for (position, _) in lot.organic.slate().rev().take(charged) {
+            if let Some((_, place)) = protected.iter().find(|(candidate, _)| *candidate == position) {
+                cells(position)[*place].as_ref().spare(lot.query, lot.tracks[position as usize], is_harmful);
+            }
+        }
     }
 
     /// Plays the contest without the offers for which a label would pay although it gains nothing. Those are the offers

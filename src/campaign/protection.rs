@@ -6,6 +6,10 @@
 /// Each paid play earns this many spares. With three, ordinary campaigns lost up to a quarter of their net gain.
 pub const SPARES_PER_PLAY: f64 = 10.0;
 
+/// The share of the spares that count while the other campaigns can make up for them with higher boosts. If all counted, a
+/// small budget for a popular track would lose a third of its gain. If none did, protection would be free again.
+pub const HARMLESS_SPARES_COUNTED: f64 = 0.1;
+
 /// The spares that each node gives an owner in a day for its campaigns without any. They protect a new campaign until its
 /// first placement. They belong to the owner, so that splitting or rebooking a campaign gains none.
 pub const FREE_SPARES_PER_DAY: u64 = 10;

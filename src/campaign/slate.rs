@@ -172,6 +172,8 @@ pub struct Contest {
     unnamed: usize,
     /// How many of the first of them are in the way of promotion.
     contested: usize,
+    /// Whether more candidates would have entered without protection.
+    keeps_out: bool,
 }
 
 /// The unprotected tracks of a slate.
@@ -214,7 +216,7 @@ impl Contest {
         let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
         highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
 
-        let Self { winners, places, rising, contested, .. } = self;
+        let Self { winners, places, rising, contested, keeps_out, .. } = self;
         let (earlier, mut displaceable) = (winners.len(), displaceable.peekable());
         let contenders = highest.iter().filter(|(_, bid)| places[bid.candidate as usize].is_none());
         let pairs = contenders.zip(&rising[earlier..]).take(room.saturating_sub(earlier));
@@ -241,6 +243,7 @@ impl Contest {
             (false, false) => unhindered,
         };
         *contested = in_the_way.max(*contested);
+        *keeps_out |= unhindered > entered;
         // Every campaign whose own boost is enough competes for the track.
         for bid in bids {
             if let Some(place) = places[bid.candidate as usize].map(usize::from)
@@ -293,6 +296,16 @@ impl Contest {
     /// those of them that stay.
     pub fn contested(&self) -> usize {
         self.contested.saturating_sub(self.unnamed)
+    }
+
+    /// How many of those candidates the winners would have displaced if none were protected.
+    pub fn outranked(&self) -> usize {
+        self.winners.len().saturating_sub(self.unnamed)
+    }
+
+    /// Whether protection has kept a candidate out of the slate.
+    pub fn keeps_out(&self) -> bool {
+        self.keeps_out
     }
 
     /// The positions of the tracks that the paid winners displace.

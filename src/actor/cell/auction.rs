@@ -73,6 +73,13 @@ impl SlateBid {
         self.refusal.is_none() && self.score > need(self.relevance, terms.cutoff)
     }
 
+    /// Whether the bid has lost although it would have won alone, and its campaign cannot win by raising its boost. All
+    /// opt-ins share one ceiling, so none of them can.
+    pub fn is_shut_out(&self, terms: SlateTerms, standing: Standing) -> bool {
+        let is_highest = self.is_opt_in || self.score < self.wanted || self.wanted >= quoted_score(self.cap).into();
+        self.can_win(terms) && standing.winner.is_none() && (is_highest || standing.cutoff.is_infinite())
+    }
+
     /// The campaign's score for the candidate.
     pub fn score(&self) -> f64 {
         self.score

@@ -1,6 +1,6 @@
 //! Whether a campaign keeps its tracks in a slate. [`andante_campaign::protection`] says how it earns that.
 
-use andante_campaign::goal::GoalKind;
+use andante_campaign::{goal::GoalKind, protection::HARMLESS_SPARES_COUNTED};
 
 use super::{Cell, HolderState, ScoreQuery, View};
 
@@ -21,14 +21,18 @@ impl Cell {
             && (settings.goal == GoalKind::OptIn || has_spare())
     }
 
-    /// Counts that the campaign's protection has kept a track in its slate.
-    pub fn spare(&self, query: &ScoreQuery) {
+    /// Counts that the campaign's protection has kept a track in its slate. Chance decides whether an earned spare
+    /// counts if it was not harmful to another campaign. A free spare always counts.
+    pub fn spare(&self, query: &ScoreQuery, track: u64, is_harmful: bool) {
         let view = self.view.load();
         if view.settings.goal == GoalKind::OptIn {
             return;
         }
         if !self.has_earned_spare(&view) {
             return self.shard.memory.use_free_spare(&view.settings.owner, query.now_ms);
+        }
+        if !is_harmful && query.random(self.key, track) >= HARMLESS_SPARES_COUNTED {
+            return;
         }
         self.traffic().count_spare();
         if self.has_earned_spare(&view) {

@@ -39,6 +39,7 @@ fn protection_spares_only_the_tracks_that_are_in_the_way_of_a_bid() {
         let contest = of_length(3).contest(&RELEVANCES, bids, 9, |position| protected.contains(&position));
         let exposure = Exposure { tracks, displaced, displaced_by_paid: displaced };
         assert_eq!((contest.contested(), contest.exposure(&contest.winners)), (contested, exposure), "{case}");
+        assert_eq!((contest.outranked(), contest.keeps_out()), (displaced as usize, contested > displaced as usize));
     }
 }
 
