@@ -30,6 +30,10 @@ const OPT_IN_START: f32 = 0.1;
 const OWN_WINS_PRIOR: f32 = 15.0;
 /// About this share of a slate's tracks is in the way of promotion, and needs a spare to stay.
 const CONTESTED_SHARE: f64 = 0.1;
+/// Without a limit on listener cost, few campaigns are at their highest boosts, so far fewer spares count.
+const CONTESTED_SHARE_WITHOUT_LIMIT: f64 = 0.02;
+/// A campaign's wins in the replay may exceed those that its goal needs by this many standard deviations.
+const CHANCE_DEVIATIONS: f32 = 3.0;
 
 /// Who takes part.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,7 +97,8 @@ impl Dial {
 
 /// The boosts and ceilings of one pass.
 struct State {
-    /// For each bidder, whether it takes part, its boost, and the share of its bids that its frequency cap allows.
+    /// For each bidder, whether it takes part, its boost, and the share of its bids that its frequency cap and its
+    /// goal allow.
     is_present: Vec<bool>,
     boosts: Vec<f32>,
     allowed: Vec<f32>,
@@ -129,9 +134,16 @@ impl Taken {
 struct Pass {
     reaches: Vec<Reach>,
     surfaces: Vec<Taken>,
-    /// For each campaign, the bids that its highest boost would have won.
+    /// For each campaign, the bids that its highest boost would have won, and those that its present boost would have.
     wins: Vec<f32>,
+    paced_wins: Vec<f32>,
     bystanders: [f64; 2],
+}
+
+/// The share of its wins that a campaign takes. If many requests need the same boost, no boost wins only a few of them.
+/// The pacer then lets a part of them pass.
+fn throttle(wins: f32, due_wins: f32) -> f32 {
+    if wins > due_wins + CHANCE_DEVIATIONS * (due_wins + 1.0).sqrt() { due_wins / wins } else { 1.0 }
 }
 
 /// Computes the boosts and the plays of competing campaigns in repeated passes. It holds the inputs that all passes
@@ -170,10 +182,11 @@ impl<'a> Solver<'a> {
             (first, market.cost_limits.get(&source.surface).copied())
         };
         let (prices, surfaces) = (bidders.iter().map(price).collect(), sources.iter().map(surface).collect());
+        let contested = if market.cost_limits.is_empty() { CONTESTED_SHARE_WITHOUT_LIMIT } else { CONTESTED_SHARE };
         let mut is_protected = Vec::new();
         for (campaign, supply) in market.campaigns.iter().zip(&supplies) {
             let organic: f64 = supply.tracks.iter().map(|track| f64::from(track.organic)).sum();
-            is_protected.push(SPARES_PER_PLAY * (campaign.billed + campaign.goal_plays) >= CONTESTED_SHARE * organic);
+            is_protected.push(SPARES_PER_PLAY * (campaign.billed + campaign.goal_plays) >= contested * organic);
         }
         is_protected.extend(market.bystanders.iter().map(|bystander| bystander.protects));
         let alone = Reach::alone();
@@ -252,6 +265,7 @@ impl<'a> Solver<'a> {
             reaches: Vec::new(),
             surfaces: vec![Taken { highest: LOWEST, ..Taken::default() }; self.sources.len()],
             wins: vec![0.0; campaigns],
+            paced_wins: vec![0.0; campaigns],
             bystanders: [0.0; 2],
         };
         let (mut needs, mut played) = (vec![Needs::NONE; self.sources.len()], Played::default());
@@ -262,7 +276,9 @@ impl<'a> Solver<'a> {
             slate.probe(&played, &mut needs[slate.source]);
             let weight = source.share / source.counted.slates.len() as f64;
             for bid in slate.bids.iter().filter(|bid| bid.bidder < campaigns) {
-                pass.wins[bid.bidder] += f32::from(slate.needed_by(bid, &played) < limited(bid, TOP));
+                let needed = slate.needed_by(bid, &played);
+                pass.wins[bid.bidder] += f32::from(needed < limited(bid, TOP));
+                pass.paced_wins[bid.bidder] += f32::from(needed < limited(bid, state.boosts[bid.bidder]));
             }
             for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
                 if bid.bidder >= campaigns && !bid.is_assumed && round(bid.bidder) == 1 {
@@ -327,7 +343,8 @@ impl<'a> Solver<'a> {
             // Half a step keeps rivals from overtaking each other in turns. A campaign that lacks plays takes a whole one.
             standing.boost =
                 if before > 0.0 && goal < 2.0 * standing.plays { (before * wanted).sqrt() } else { wanted };
-            let allowed = (standing.within_frequency as f32).max(LOWEST);
+            let due_wins = pass.wins[number] * (goal / standing.plays).min(1.0) as f32;
+            let allowed = (standing.within_frequency as f32 * throttle(pass.paced_wins[number], due_wins)).max(LOWEST);
             moved = moved.max((standing.boost / before).ln().abs()).max((allowed / state.allowed[number]).ln().abs());
             (state.boosts[number], state.allowed[number]) = (standing.boost, allowed);
             standings.push(standing);

@@ -56,6 +56,35 @@ impl World {
         world
     }
 
+    /// A world whose 200 requests all have the first tracks with these relevances, and a slate of three.
+    fn of_equal_requests(relevances: &[f64]) -> Self {
+        let mut world = Self::new(20, 0.0);
+        let rule = SlateRule { length: 3, ..SLATE };
+        for _ in 0..200 {
+            world.now_ms += world.every_ms;
+            let seed = world.seed();
+            let request = Request {
+                now_ms: world.now_ms,
+                seed,
+                listener: seed,
+                surface: "radio",
+                slot: 1,
+                market: *b"SE",
+                has_offers: true,
+                tracks: &world.keys[..relevances.len()],
+                relevances,
+                typical_relevance: 1.0,
+                organic: &Organic::new(rule, relevances),
+                skipped: &[],
+                room: rule.length,
+            };
+            let weight =
+                request_weight(relevances.len(), world.nodes[0].thinning(), seed).expect("few requests all count");
+            world.nodes[0].count(&request, weight, 1);
+        }
+        world
+    }
+
     fn seed(&mut self) -> u64 {
         self.draws += 1;
         chance(self.draws, 7)
@@ -248,35 +277,27 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 #[test]
 fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_displaced_share() {
     for relevance in [0.7, 0.75, 0.78, 0.79] {
-        let mut world = World::new(20, 0.0);
-        let (relevances, rule) = ([1.0, 0.9, 0.8, relevance], SlateRule { length: 3, ..SLATE });
-        for _ in 0..200 {
-            world.now_ms += world.every_ms;
-            let seed = world.seed();
-            let request = Request {
-                now_ms: world.now_ms,
-                seed,
-                listener: seed,
-                surface: "radio",
-                slot: 1,
-                market: *b"SE",
-                has_offers: true,
-                tracks: &world.keys[..relevances.len()],
-                relevances: &relevances,
-                typical_relevance: 1.0,
-                organic: &Organic::new(rule, &relevances),
-                skipped: &[],
-                room: rule.length,
-            };
-            let weight =
-                request_weight(relevances.len(), world.nodes[0].thinning(), seed).expect("few requests all count");
-            world.nodes[0].count(&request, weight, 1);
-        }
+        let world = World::of_equal_requests(&[1.0, 0.9, 0.8, relevance]);
         let (mut market, evidence) = (world.market(vec![world.campaign([3], 200)]), world.evidence());
         let unlimited = expected(&predict(&evidence, &market).predictions[0]);
         market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
         let limited = expected(&predict(&evidence, &market).predictions[0]);
-        assert!(limited > 0.1 * unlimited && limited <= unlimited, "{relevance}: {limited} of {unlimited}");
+        assert!(limited > 0.1 * unlimited && limited < 0.95 * unlimited, "{relevance}: {limited} of {unlimited}");
+    }
+}
+
+#[test]
+fn a_dear_rival_that_wants_few_plays_takes_few_of_the_equal_requests() {
+    for relevance in [0.62, 0.66, 0.7, 0.74] {
+        let world = World::of_equal_requests(&[1.0, 0.9, 0.8, 0.78, relevance]);
+        let (mut market, evidence) = (world.market(vec![world.campaign([3], 100_000)]), world.evidence());
+        market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
+        let alone = expected(&predict(&evidence, &market).predictions[0]);
+        let mut rival = Campaign { goal_plays: 5.0, ..world.campaign([4], 100_000) };
+        rival.bidder.price_micros *= 50;
+        market.campaigns.push(rival);
+        let beside = expected(&predict(&evidence, &market).predictions[0]);
+        assert!(alone > 1_000.0 && beside > 0.5 * alone, "{relevance}: {beside} of {alone}");
     }
 }
 
