@@ -10,7 +10,7 @@ use andante_campaign::{
     merge::{Offer, Selection, chance},
     relevance::SourceScale,
     score::Intent,
-    slate::Organic,
+    slate::{Contest, Organic},
     token::surface_hash,
     traffic::HOUR_MS,
 };
@@ -24,12 +24,9 @@ use super::{
     cluster::{Cluster, Placed},
     record::{Placement, Record},
     visit::{Candidate, Request, Slate, Visit},
-    world::{Milestone, World},
+    world::{Fate, Milestone, World},
 };
-use crate::{
-    backtest::KnownWeek,
-    slate::{Boost, listener_cost},
-};
+use crate::{backtest::KnownWeek, slate::listener_cost};
 
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
@@ -88,10 +85,10 @@ struct Draft {
     claims: Vec<(Offer, Option<WaitingClaim>)>,
     /// The offers of the reply and the cost that the node has computed for them, if the ranker reports its usage.
     offered: Option<(usize, f64)>,
-    /// The scores of the placed and the protected candidates.
-    boosts: Vec<Boost>,
-    /// It has no tracks until the claims are decided, unless the node has finished it.
-    slate: Slate,
+    /// The placements so far, each with its token and its time.
+    placed: Vec<(Offer, Taken, u64)>,
+    /// The contest, if the request had a slate length.
+    contest: Option<Contest>,
 }
 
 impl<'a> Market<'a> {
@@ -181,10 +178,8 @@ impl<'a> Market<'a> {
                 }
                 return self.waiting.push(draft);
             }
-            let Draft { visit, source, offered, boosts, mut slate, .. } = draft;
-            if slate.tracks.is_empty() {
-                slate.tracks = visit.request.slate(self.world.slate_length(), boosts);
-            }
+            let slate = self.finish(&draft);
+            let Draft { visit, source, offered, .. } = draft;
             if let Some((offers, offered_cost)) = offered {
                 let (request, usage) = (&visit.request, &mut self.sources.entry(source).or_default().usage);
                 let organic = request.slate(self.world.slate_length(), []);
@@ -223,8 +218,8 @@ impl<'a> Market<'a> {
         };
         let unit = self.record.unit(request, query.typical_relevance);
         let withholds_length = self.options.situation.is_some_and(|of| of.withholds_length(self.options.seed, request));
-        let (claims, boosts, slate) = Default::default();
-        let mut draft = Draft { visit, node, source, query, unit, claims, offered: None, boosts, slate };
+        let (claims, placed) = Default::default();
+        let mut draft = Draft { visit, node, source, query, unit, claims, offered: None, placed, contest: None };
         if self.world.slate_rule().length > 0 && !withholds_length {
             self.score_with_length(&mut draft);
         } else {
@@ -251,14 +246,12 @@ impl<'a> Market<'a> {
         let mut played: Vec<Offer> = awarded.contest.winners.iter().map(by_position).collect();
         if self.options.slots {
             played.retain(|offer| self.take(draft, offer));
-            draft.slate.tracks = awarded.contest.slate(&relevances, &played);
         } else {
             played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
             let is_used = |offer: &&Offer| {
                 !self.options.situation.is_some_and(|of| of.rejects(draft.query.seed, offer.candidate))
             };
             draft.claims.extend(played.iter().filter(is_used).map(|offer| (*offer, None)));
-            draft.boosts.extend(awarded.contest.protections(&played).iter().map(|kept| (kept.candidate, kept.score)));
         }
         let mut cost = auction.cost(&awarded, &relevances, &played);
         let source = self.sources.entry(draft.source).or_default();
@@ -268,6 +261,7 @@ impl<'a> Market<'a> {
         }
         self.opt_in_costs += cost.opt_ins.cost;
         self.measured = (self.measured.0 + 1, self.measured.1 + source.meter.observe(cost, draft.query.monotonic_ms));
+        draft.contest = Some(awarded.contest);
     }
 
     /// Holds an auction among the cells of the draft's node. The result's offers name their campaigns by key.
@@ -344,17 +338,15 @@ impl<'a> Market<'a> {
     /// Fills a slot. Returns whether the campaign had a token.
     fn take(&mut self, draft: &mut Draft, offer: &Offer) -> bool {
         let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query);
-        // The caller plays a slot's track whatever its score.
-        token
-            .map(|token| self.play(draft, Offer { score: f64::INFINITY, ..*offer }, token, draft.query.now_ms))
-            .is_some()
+        draft.placed.extend(token.map(|token| (*offer, token, draft.query.now_ms)));
+        token.is_some()
     }
 
     /// Makes one attempt to claim an offer.
     fn claim(&mut self, draft: &mut Draft, offer: Offer, now_ms: u64) {
         let (query, campaign) = (ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query }, offer.campaign as usize);
         match self.cluster.claim(draft.node, campaign, &query) {
-            Ok(token) => self.play(draft, offer, token, now_ms),
+            Ok(token) => draft.placed.push((offer, token, now_ms)),
             Err(ClaimRefused::Final(_)) => {}
             Err(ClaimRefused::NotYet) if now_ms >= draft.query.now_ms + CLAIM_DEADLINE_MS => {
                 self.cluster.cell(draft.node, campaign).claim_timed_out(now_ms);
@@ -365,21 +357,34 @@ impl<'a> Market<'a> {
         }
     }
 
-    /// Counts a placement and schedules its outcome.
-    fn play(&mut self, draft: &mut Draft, offer: Offer, token: Taken, now_ms: u64) {
-        let (request, campaign) = (&draft.visit.request, offer.campaign as usize);
-        let candidate = request.candidates[offer.candidate as usize];
-        let (value, fate) = (candidate.relevance / draft.unit, self.world.fate(request.number, candidate));
-        if campaign < self.world.campaigns.len() {
-            self.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros: token.price_micros, fate });
-            draft.slate.paid.push((offer.candidate, campaign));
+    /// Builds the slate whose claims are all decided, counts its placements and schedules their outcomes.
+    fn finish(&mut self, draft: &Draft) -> Slate {
+        let request = &draft.visit.request;
+        let played: Vec<Offer> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
+        // The caller plays a slot's track whatever its score.
+        let boost = |offer: &Offer| (offer.candidate, if self.options.slots { f64::INFINITY } else { offer.score });
+        let tracks = match &draft.contest {
+            Some(contest) => contest.slate(&request.relevances().collect::<Vec<f64>>(), &played),
+            None => request.slate(self.world.slate_length(), played.iter().map(boost)),
+        };
+        let mut paid = Vec::new();
+        for &(offer, token, at_ms) in &draft.placed {
+            let campaign = offer.campaign as usize;
+            let candidate = request.candidates[offer.candidate as usize];
+            let is_unheard = tracks.iter().skip(draft.visit.patience).any(|at| *at == offer.candidate);
+            let fate = if is_unheard { Some(Fate::UNHEARD) } else { self.world.fate(request.number, candidate) };
+            if campaign < self.world.campaigns.len() {
+                let value = candidate.relevance / draft.unit;
+                self.record.placement(campaign, Placement { at_ms, value, price_micros: token.price_micros, fate });
+                paid.push((offer.candidate, campaign));
+            }
+            if let Some(fate) = fate {
+                let (track, surface) = (self.world.track_keys[candidate.track as usize], request.surface as u32);
+                let placed = Placed { campaign, token, track, surface, issued_ms: at_ms };
+                self.cluster.report_at(at_ms + fate.delay_ms, placed, fate);
+            }
         }
-        if let Some(fate) = fate {
-            let (track, surface) = (self.world.track_keys[candidate.track as usize], request.surface as u32);
-            let placed = Placed { campaign, token, track, surface, issued_ms: now_ms };
-            self.cluster.report_at(now_ms + fate.delay_ms, placed, fate);
-        }
-        draft.boosts.push((offer.candidate, offer.score));
+        Slate { tracks, paid }
     }
 
     /// The bids of one node's cells for a request without a slate length. It has `terms` if its surface has a limit.

@@ -16,10 +16,13 @@ const FLAT_POWER: f64 = 0.1;
 /// The share of the visits whose caller withholds the slate's length, and of the offers that a selective ranker uses.
 const WITHOUT_LENGTH: f64 = 0.2;
 const USED_OFFERS: f64 = 0.5;
+/// The chance that a listener who may leave goes on to the next track. Half of them then hear 17 tracks.
+const STAYS: f64 = 0.96;
 
 /// Salts of chance.
 const LENGTH: u64 = 0x1e;
 const OFFER: u64 = 0x0ff;
+const LEAVE: u64 = 0x1ea;
 
 /// A situation that a market can play.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -34,8 +37,10 @@ pub enum Situation {
     MixedModels,
     /// A fifth of the requests do not say how long their slate is.
     SomeWithoutLength,
-    /// A rule of the rankers rejects half of the offers, and they report that.
+    /// A rule of the rankers, such as one track for each artist, rejects half of the offers, and they report that.
     SelectiveRankers,
+    /// After each track, one listener in 25 leaves without hearing the rest of the slate.
+    LeavingListeners,
 }
 
 impl Situation {
@@ -77,6 +82,14 @@ impl Situation {
     /// Whether the caller keeps the length of this slate to itself.
     pub(super) fn withholds_length(self, seed: u64, request: &Request) -> bool {
         self == Self::SomeWithoutLength && uniform(seed, request.number, LENGTH) < WITHOUT_LENGTH
+    }
+
+    /// The most tracks that the listener hears in the visit with this number.
+    pub(super) fn patience(self, seed: u64, visit: u64) -> usize {
+        match self {
+            Self::LeavingListeners => 1 + (1.0 - uniform(seed, visit, LEAVE)).log(STAYS) as usize,
+            _ => usize::MAX,
+        }
     }
 
     /// Whether the ranker's own rule rejects the offer for a candidate. `seed` is that of the request.

@@ -91,22 +91,28 @@ pub(super) struct Visit {
     slates: usize,
     /// The slates of the visit's earlier parts.
     pub(super) slates_before: usize,
+    /// The further tracks after which the listener leaves.
+    pub(super) patience: usize,
     /// Its organic tracks are those of all its slates from the start.
     pub(super) history: History,
 }
 
 impl Visit {
-    pub(super) fn new(request: Request, slates: usize, length: usize) -> Self {
-        let organic = request.slate(slates * length, []).iter().map(|at| request.candidates[*at as usize]).collect();
-        Self { request, slates_done: 0, slates, slates_before: 0, history: History { organic, heard: Vec::new() } }
+    pub(super) fn new(request: Request, slates: usize, length: usize, patience: usize) -> Self {
+        let organic = request.slate(patience.min(slates * length), []);
+        let organic = organic.iter().map(|at| request.candidates[*at as usize]).collect();
+        let history = History { organic, heard: Vec::new() };
+        Self { request, slates_done: 0, slates, slates_before: 0, patience, history }
     }
 
     /// Plays a slate. Returns whether another one follows.
     pub(super) fn hear(&mut self, slate: &Slate) -> bool {
         let candidates = &mut self.request.candidates;
-        self.history.heard.extend(slate.tracks.iter().map(|at| (candidates[*at as usize], slate.payer(*at))));
+        let heard = slate.tracks.iter().take(self.patience);
+        self.history.heard.extend(heard.map(|at| (candidates[*at as usize], slate.payer(*at))));
+        self.patience = self.patience.saturating_sub(slate.tracks.len());
         self.slates_done += 1;
-        if self.slates_done == self.slates {
+        if self.slates_done == self.slates || self.patience == 0 {
             return false;
         }
         let unheard = (0..).zip(&*candidates).filter(|(at, _)| !slate.tracks.contains(at));

@@ -142,6 +142,11 @@ pub(super) struct Fate {
     pub(super) delay_ms: u64,
 }
 
+impl Fate {
+    /// The report for a placement that the listener has not reached.
+    pub(super) const UNHEARD: Self = Self { kind: Kind::NotUsed, stream_ms: 0, last: true, delay_ms: 1_000 };
+}
+
 /// A campaign to create.
 pub(super) struct Plan {
     pub(super) spec: Spec,
@@ -484,7 +489,8 @@ impl World {
         let goes_on =
             |slate: &u64| uniform(self.options.seed, number << 8 | slate, SLATES) * self.options.slates >= 1.0;
         let slates = 1 + (1..SLATES_MAX as u64).take_while(goes_on).count();
-        Visit::new(self.request(number), slates, self.slate_length())
+        let patience = self.options.situation.map_or(usize::MAX, |of| of.patience(self.options.seed, number));
+        Visit::new(self.request(number), slates, self.slate_length(), patience)
     }
 
     /// The parts of the visit with this number.

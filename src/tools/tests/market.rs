@@ -299,6 +299,25 @@ fn a_thrifty_label_takes_no_plays_from_the_others() {
 }
 
 #[test]
+fn a_thrifty_label_cannot_stop_a_market_without_a_limit() {
+    let [usual, thrifty] = [None, Some(Situation::Thrifty)].map(|situation| {
+        let options = Options { slate_length: Some(10), reports: Reports::Complete, situation, ..Options::default() };
+        run(&Options { requests: 6_000, optimum_slates: 0, ..options }).unwrap().billed
+    });
+    assert!(usual > 1_000 && 100 * thrifty >= 95 * usual, "{thrifty} of {usual}");
+}
+
+#[test]
+fn campaigns_keep_their_gain_although_listeners_leave_in_the_middle_of_long_slates() {
+    let [usual, leaving] = [None, Some(Situation::LeavingListeners)].map(|situation| {
+        let options = Options { slate_length: Some(30), reports: Reports::Complete, situation, ..Options::default() };
+        run(&Options { requests: 6_000, optimum_slates: 0, cost_limit: Some(0.01), ..options }).unwrap()
+    });
+    assert!(leaving.billed > 500 && 10 * leaving.billed < 9 * usual.billed, "{} of {}", leaving.billed, usual.billed);
+    assert!(leaving.allocation.net_gain_share >= 0.95, "{}", brief(&leaving.allocation));
+}
+
+#[test]
 fn artists_who_do_not_opt_in_keep_most_of_their_streams() {
     for (opt_ins, situation) in [(0.8, None), (0.95, None), (0.5, Some(Situation::FlatScale))] {
         let found = limited(situation, Options { campaigns: 2, opt_ins, ..Options::default() }).allocation;
