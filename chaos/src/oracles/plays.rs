@@ -27,6 +27,8 @@ struct Play {
     is_billed: bool,
     /// Whether a last report was answered with RELEASED.
     is_finished: bool,
+    /// Whether a ledger no longer knew its allowance when a report came.
+    is_forgotten: bool,
 }
 
 /// Follows each token from its placement to its billing.
@@ -56,7 +58,7 @@ impl Plays {
     }
 
     fn settled(&mut self, outcome: &proto::Outcome, status: proto::OutcomeStatus) -> Found {
-        use proto::OutcomeStatus::{Billed, BilledLate, Released};
+        use proto::OutcomeStatus::{Billed, BilledLate, ClosedUnknown, Released};
         let token = TokenId::from(outcome);
         match (status, self.plays.get_mut(&token)) {
             (Billed | BilledLate, Some(Play { hold_out: true, .. })) => {
@@ -66,6 +68,7 @@ impl Plays {
                 return Err(format!("{token:?} is billed after its last report was answered as released"));
             }
             (Billed | BilledLate, Some(play)) => play.is_billed = true,
+            (ClosedUnknown, Some(play)) => play.is_forgotten = true,
             // The node may free the money even before the client has the token.
             (Released, None | Some(Play { is_reported: false, .. })) if outcome.hold_out => {
                 self.markers.hit("hold-out-freed-unreported");
@@ -92,8 +95,8 @@ impl Plays {
         let is_open = !self.closed.contains(&token.allowance());
         match status {
             Billed | RefusedClosed if play.hold_out => return broken("the token is a hold-out"),
-            // The book may forget an allowance once it has closed. A node then answers a hold-out's report with RELEASED.
-            Released if play.hold_out && is_open && event.kind() != OutcomeKind::NotUsed => {
+            // A node answers a hold-out's report with RELEASED if the book has forgotten its allowance.
+            Released if play.hold_out && (is_open || !play.is_forgotten) && event.kind() != OutcomeKind::NotUsed => {
                 return broken("the outcomes of a hold-out must be recorded");
             }
             Recorded if play.hold_out && is_long => self.markers.hit("hold-out-streamed"),
