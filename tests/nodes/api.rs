@@ -317,7 +317,10 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
 async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
     let settings = Settings { max_events_in_flight: 1_000, ..Settings::default() };
     let served = Served::start_with(settings).await;
-    let events = vec![v1::OutcomeEvent { kind: 1, ..Default::default() }; 1_000];
+    served.create(spec("c1")).await;
+    // A valid token makes each report wait for the log, so reports overlap even if the node has only one thread.
+    let token = served.place("track-c1").await.token;
+    let events = vec![v1::OutcomeEvent { token, kind: 1, ..Default::default() }; 1_000];
     // The limit admits one such report at a time: concurrent ones are sent until one is refused.
     let refused = async {
         loop {
