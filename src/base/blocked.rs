@@ -20,15 +20,18 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{task::AbortHandle, time::Instant};
 
-use crate::{directory_setting, owners};
+use crate::{directory_setting, feature, owners};
 
 /// The number of settings over which the tracks are spread. Together they hold about 30,000 tracks with short reasons,
 /// and their list fits into one gRPC message.
 const PARTS: u64 = 48;
 /// The number of further settings for the blocks of owners. They hold about 10,000 blocks.
 const OWNER_PARTS: u64 = 12;
-/// The last setting, which has the suspensions.
+/// The setting that has the suspensions from before feature level 6.
 const SUSPENSIONS_PART: u64 = PARTS + OWNER_PARTS;
+/// The number of further settings for later suspensions. They hold about 18,000 with short reasons.
+const LATER_SUSPENSIONS_PARTS: u64 = 20;
+const LAST_PART: u64 = SUSPENSIONS_PART + LATER_SUSPENSIONS_PARTS;
 /// The track id of a block that suspends its owner.
 pub const SUSPENSION: &str = "";
 /// The longest reason, in bytes.
@@ -64,7 +67,7 @@ impl OwnerBlocks {
 #[derive(Debug, thiserror::Error)]
 pub enum BlockError {
     #[error(
-        "the list is full. It holds about 30,000 blocked tracks, 10,000 blocks of owners and 1,000 suspensions. Lift \
+        "the list is full. It holds about 30,000 blocked tracks, 10,000 blocks of owners and 15,000 suspensions. Lift \
          those that no campaign needs"
     )]
     /// The list has reached its limit. Remove a block first.
@@ -141,7 +144,12 @@ impl Blocked {
 
     /// The suspension of an owner, if it has one.
     pub fn suspension(&self, owner: &str) -> Option<BlockedTrack> {
-        self.find(&owners::normal(owner), SUSPENSION)
+        self.is_suspended(owner).then(|| self.find(&owners::normal(owner), SUSPENSION)).flatten()
+    }
+
+    /// The suspended owners, in no particular order.
+    pub fn suspended_owners(&self) -> Vec<String> {
+        self.of_owners().iter().flat_map(|blocks| &blocks.suspended).cloned().collect()
     }
 
     /// The block that keeps a track out of this owner's campaigns, if there is one. A block for all campaigns comes first.
@@ -153,7 +161,7 @@ impl Blocked {
     }
 
     fn find(&self, owner: &str, track_id: &str) -> Option<BlockedTrack> {
-        let blocks = part(&self.host.directory().borrow(), part_of(owner, track_id));
+        let blocks = part(&self.host.directory().borrow().clone(), self.part_of(owner, track_id));
         blocks.into_iter().find(|block| key(block) == (owner, track_id))
     }
 
@@ -162,7 +170,7 @@ impl Blocked {
     pub async fn block(&self, tracks: &[BlockedTrack], deadline: Instant) -> Result<(), BlockError> {
         let mut parts: BTreeMap<u64, BTreeMap<(&str, &str), &BlockedTrack>> = BTreeMap::new();
         for track in tracks {
-            parts.entry(part_of(&track.owner, &track.track_id)).or_default().insert(key(track), track);
+            parts.entry(self.part_of(&track.owner, &track.track_id)).or_default().insert(key(track), track);
         }
         for (number, added) in parts {
             let add = |tracks: &mut Vec<BlockedTrack>| {
@@ -193,7 +201,22 @@ impl Blocked {
             Some(track) if track.locked && !is_operator => Err(BlockError::Locked),
             removed => removed.ok_or(BlockError::NotBlocked),
         };
-        self.change(part_of(owner, track_id), remove, deadline).await
+        self.change(self.part_of(owner, track_id), remove, deadline).await
+    }
+
+    /// The number of the setting that has a block, or that would get it.
+    fn part_of(&self, owner: &str, track_id: &str) -> u64 {
+        let directory = self.host.directory().borrow().clone();
+        let is_early = || {
+            feature::level(&directory) < feature::ACCOUNTS
+                || part(&directory, SUSPENSIONS_PART).iter().any(|block| block.owner == owner)
+        };
+        match (owner, track_id) {
+            ("", _) => track_key(track_id) % PARTS,
+            (_, SUSPENSION) if is_early() => SUSPENSIONS_PART,
+            (_, SUSPENSION) => SUSPENSIONS_PART + 1 + track_key(owner) % LATER_SUSPENSIONS_PARTS,
+            _ => PARTS + track_key(track_id) % OWNER_PARTS,
+        }
     }
 
     async fn change<T>(
@@ -218,14 +241,14 @@ impl Blocked {
 
 /// All blocks and suspensions in a directory, sorted by track and owner.
 pub fn blocked_tracks_of(directory: &Directory) -> Vec<BlockedTrack> {
-    let mut tracks: Vec<BlockedTrack> = (0..=SUSPENSIONS_PART).flat_map(|number| part(directory, number)).collect();
+    let mut tracks: Vec<BlockedTrack> = (0..=LAST_PART).flat_map(|number| part(directory, number)).collect();
     tracks.sort_by(|one, other| (&one.track_id, &one.owner).cmp(&(&other.track_id, &other.owner)));
     tracks
 }
 
 /// The suspensions in a directory.
-pub fn suspensions_of(directory: &Directory) -> Vec<BlockedTrack> {
-    part(directory, SUSPENSIONS_PART)
+fn suspensions_of(directory: &Directory) -> impl Iterator<Item = BlockedTrack> {
+    (SUSPENSIONS_PART..=LAST_PART).flat_map(|number| part(directory, number))
 }
 
 /// The tracks that single owners have blocked.
@@ -248,14 +271,14 @@ pub fn describe(block: &BlockedTrack, is_operator: bool) -> String {
 
 impl Known {
     fn refresh(&self, directory: &Directory) {
-        let stored = (0..=SUSPENSIONS_PART).filter_map(|number| directory.settings.get(&setting(number)));
+        let stored = (0..=LAST_PART).filter_map(|number| directory.settings.get(&setting(number)));
         let revisions = stored.map(|setting| setting.revision).sum();
         let mut known = self.revisions.lock();
         if revisions > *known {
             *known = revisions;
             let tracks = (0..PARTS).flat_map(|number| part(directory, number));
             self.tracks.store(Arc::new(tracks.map(|track| track_key(&track.track_id)).collect()));
-            let suspended = suspensions_of(directory).into_iter().map(|block| block.owner).collect();
+            let suspended = suspensions_of(directory).map(|block| block.owner).collect();
             let mut blocks = OwnerBlocks { suspended, ..OwnerBlocks::default() };
             for block in owner_blocks_of(directory) {
                 blocks.by_track.entry(track_key(&block.track_id)).or_default().push(block.owner);
@@ -270,23 +293,14 @@ impl Known {
 /// fullest setting.
 pub fn fill(directory: &Directory) -> [f64; 3] {
     let bytes = |number| directory.settings.get(&setting(number)).map_or(0, |setting| setting.value.len());
-    let fullest =
-        [(0..PARTS).map(bytes).max(), (PARTS..SUSPENSIONS_PART).map(bytes).max(), Some(bytes(SUSPENSIONS_PART))];
+    let first_open = SUSPENSIONS_PART + u64::from(feature::level(directory) >= feature::ACCOUNTS);
+    let fullest = [0..PARTS, PARTS..SUSPENSIONS_PART, first_open..LAST_PART + 1].map(|parts| parts.map(bytes).max());
     fullest.map(|bytes| bytes.unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64)
 }
 
 /// What distinguishes a block from all others.
 fn key(block: &BlockedTrack) -> (&str, &str) {
     (&block.owner, &block.track_id)
-}
-
-/// The number of the setting that has a block.
-fn part_of(owner: &str, track_id: &str) -> u64 {
-    match (owner, track_id) {
-        ("", _) => track_key(track_id) % PARTS,
-        (_, SUSPENSION) => SUSPENSIONS_PART,
-        _ => PARTS + track_key(track_id) % OWNER_PARTS,
-    }
 }
 
 fn setting(number: u64) -> String {

@@ -85,6 +85,11 @@ pub fn today(book: &Book, campaign: &CampaignState, now_ms: u64) -> Option<Today
     Some(Today { day, starts_ms: start_ms(&zone, date), settled_micros })
 }
 
+/// The days of the month that contains a day.
+pub fn month(day: u32) -> RangeInclusive<u32> {
+    number(date(day).first_of_month())..=number(date(day).last_of_month())
+}
+
 /// Reads the period of a report as days since 1970. `today` gives words such as `yesterday` their meaning.
 ///
 /// # Errors

@@ -79,6 +79,8 @@
 //!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
 //!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
 //!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]).
+//!   - The accounts of owners, and the feed's rows about them and about rights ([`ACCOUNTS`]). The directory's records of
+//!     single owners no longer change, and it has more room for suspensions and tokens with the role `seller`.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -235,6 +237,9 @@ pub const LATE_REPORTS: u32 = 6;
 
 /// From this level on no campaign promotes an ineligible track, and no opt-in the track of another owner.
 pub const RIGHTS: u32 = 6;
+
+/// From this level on each owner has an account with a journal, in the shard of its name.
+pub const ACCOUNTS: u32 = 6;
 
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =

@@ -1,9 +1,13 @@
-//! The terms and the credit of owners. The directory holds them, so every node checks a write against its own copy.
+//! The terms and the credit of owners. [`terms`] decides which settings fit, [`credit`] keeps an owner's bookings within its
+//! limits, and [`account`] makes the entries of its journal.
 //!
-//! The setting `owners/N` has the records of the owners whose hash modulo 48 is N. [`terms`] decides which settings fit,
-//! and `credit` keeps an owner's bookings within its limits.
+//! This file keeps the records in the directory. The setting `owners/N` has those of the owners whose hash modulo 48 is N.
+//! From feature level 6 on, only the record with the default terms changes, and an owner's account replaces its record.
+//! The old records stay, so that no backup and no reader can miss an owner while it moves.
 
+pub mod account;
 pub mod credit;
+mod level_5;
 pub mod terms;
 
 use std::{borrow::Cow, collections::BTreeMap};
@@ -13,12 +17,13 @@ use andante_cluster::{
     directory::{Directory, MAX_SETTING_BYTES},
     host::{Host, SettingError},
 };
+use futures::future::try_join_all;
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    directory_setting,
+    directory_setting, feature,
     records::{OwnerRecord, OwnerRecords},
 };
 
@@ -26,6 +31,8 @@ use crate::{
 pub const PARTS: usize = 48;
 /// The name of the record with the default terms. No owner can have it.
 pub const DEFAULTS: &str = "";
+/// The directory has this setting once an account may exist.
+const ACCOUNTS_SETTING: &str = "accounts";
 /// A record that only has a count can make room when its stamp is this much older than the latest one.
 const IDLE_MS: u64 = 86_400_000;
 
@@ -33,11 +40,16 @@ const IDLE_MS: u64 = 86_400_000;
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// The owner's part of the directory has no room, so nothing changed.
-    #[error("the cluster has no room for another owner. It holds about 5,000 owners with a credit limit")]
+    #[error(
+        "the cluster has no room for another owner. Before feature level 6, it holds about 5,000 with a credit limit"
+    )]
     Full,
     /// The stored records cannot be decoded, so nothing changed.
     #[error("the record of an owner cannot be decoded")]
     Damaged,
+    /// The cluster has just reached the feature level at which owners have accounts, so nothing changed.
+    #[error("the cluster has just been upgraded. Try again")]
+    Moved,
     /// The directory did not confirm the write.
     #[error(transparent)]
     Setting(#[from] SettingError),
@@ -86,11 +98,42 @@ pub async fn change<T, E: From<SettingError> + From<RecordError>>(
 ) -> Result<T, E> {
     let number = part_of(&normal(owner));
     let changed = |directory: &Directory| -> Result<_, E> {
+        if owner != DEFAULTS && feature::level(directory) >= feature::ACCOUNTS {
+            return Err(RecordError::Moved.into());
+        }
         let mut record = record(directory, owner);
         let result = change(&mut record)?;
         Ok((part_with(directory, number, &[record])?, result))
     };
     Ok(directory_setting::change(host, &setting(number), deadline, changed).await?.0)
+}
+
+/// Whether a shard may have an account. Until then, no call needs to ask the shards.
+pub fn has_accounts(directory: &Directory) -> bool {
+    directory.settings.contains_key(ACCOUNTS_SETTING)
+}
+
+/// Tells all nodes that the shards may have accounts. It must precede the first change of one.
+///
+/// It first writes every setting again. A node that has not learned of the new feature level then fails to change one.
+pub async fn announce_accounts(host: &Host, deadline: Instant) -> Result<(), SettingError> {
+    if has_accounts(&host.directory().borrow()) {
+        return Ok(());
+    }
+    let rewrite = async |name: String| {
+        let same = |directory: &Directory| {
+            let value = directory.settings.get(&name).map(|setting| setting.value.to_vec());
+            Ok::<_, SettingError>((value.unwrap_or_default(), ()))
+        };
+        directory_setting::change(host, &name, deadline, same).await
+    };
+    try_join_all((0..PARTS).map(setting).map(rewrite).collect::<Vec<_>>()).await?;
+    rewrite(ACCOUNTS_SETTING.to_owned()).await.map(drop)
+}
+
+/// A number that grows with every change of a record.
+pub fn revision(directory: &Directory) -> u64 {
+    (0..PARTS).filter_map(|number| directory.settings.get(&setting(number))).map(|setting| setting.revision).sum()
 }
 
 /// Writes the records of a backup. They are not from the same moment as its campaigns, so their counts expire.
@@ -111,7 +154,16 @@ pub async fn restore(host: &Host, backup: &[Vec<u8>], deadline: Instant) -> Resu
 impl OwnerRecord {
     /// The terms that were set for this owner alone.
     pub fn own_terms(&self) -> Option<OwnerTerms> {
-        self.terms.as_ref().map(|bytes| OwnerTerms::decode(&bytes[..]).unwrap_or_default())
+        let terms = OwnerTerms::decode(&self.terms.as_ref()?[..]).unwrap_or_default();
+        Some(OwnerTerms { credit_limit_micros: self.limit_micros, ..terms })
+    }
+
+    /// Whether an operator has given the owner terms or credit.
+    pub fn is_set_up(&self) -> bool {
+        self.terms.is_some()
+            || self.credit_limit_micros.is_some()
+            || self.limit_micros.is_some()
+            || self.paid_micros != 0
     }
 }
 
@@ -146,9 +198,7 @@ fn part_with(directory: &Directory, number: usize, changed: &[OwnerRecord]) -> R
 /// Drops the records that only have an old count of an owner's campaigns. The owner's next booking counts them again.
 fn needed(mut records: Vec<OwnerRecord>) -> Vec<OwnerRecord> {
     let latest = records.iter().map(|record| record.stamp).max().unwrap_or(0);
-    records.retain(|record| {
-        record.terms.is_some() || record.credit_limit_micros.is_some() || latest - record.stamp < IDLE_MS
-    });
+    records.retain(|record| record.is_set_up() || latest - record.stamp < IDLE_MS);
     records
 }
 

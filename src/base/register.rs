@@ -168,6 +168,14 @@ pub struct Lookup {
 }
 
 impl Lookup {
+    /// Whether a caller who is bound to these owners may learn about a track's traffic. An unknown track looks like that of
+    /// another owner.
+    pub fn shows_traffic(&self, owners: &[String], id: &str) -> bool {
+        owners.is_empty()
+            || !self.has_register
+            || self.track(id).is_some_and(|track| is_visible(owners, track.borrowed()))
+    }
+
     /// Adds a track that was found by its id.
     pub fn add(&mut self, track: Track) {
         self.by_id.insert(track.id.clone(), track);

@@ -164,6 +164,7 @@ impl Method {
                 | UnblockTrack
                 | ListBlockedTracks
                 | GetOwner
+                | ListJournal
                 | ChangeSelection
                 | WithdrawTracks
                 | GetSelection
@@ -205,7 +206,7 @@ rpcs! {
         WatchPacing: Some(Role::Reader), READS, Watches;
         ListCampaignChanges: Some(Role::Reader), READS, Calls;
         GetReport: Some(Role::Reader), READS, Reports;
-        BookAdjustment: Some(Role::Operator), WRITES, Calls;
+        BookAdjustment: Some(Role::Seller), WRITES, Calls;
         GetLift: Some(Role::Reader), READS, Reports;
         BlockTrack: Some(Role::Campaign), WRITES, Calls;
         UnblockTrack: Some(Role::Campaign), WRITES, Calls;
@@ -213,11 +214,12 @@ rpcs! {
     }
     OwnerService {
         GetOwner: Some(Role::Reader), READS, Calls;
-        ListOwners: Some(Role::Operator), READS, Queries;
-        SetTerms: Some(Role::Operator), WRITES, Calls;
-        SetCreditLimit: Some(Role::Operator), WRITES, Calls;
-        RecordPayment: Some(Role::Operator), WRITES, Calls;
-        SetSuspension: Some(Role::Operator), WRITES, Calls;
+        ListOwners: Some(Role::Seller), READS, Queries;
+        SetTerms: Some(Role::Seller), WRITES, Calls;
+        SetCreditLimit: Some(Role::Seller), WRITES, Calls;
+        RecordPayment: Some(Role::Seller), WRITES, Calls;
+        SetSuspension: Some(Role::Seller), WRITES, Calls;
+        ListJournal: Some(Role::Reader), READS, Queries;
     }
     OptInService {
         ChangeSelection: Some(Role::Campaign), WRITES, Imports;

@@ -12,7 +12,7 @@ use crate::{
     book::CampaignState,
     day::{DAY_MS, HOUR_MS},
     history::{Dimension, History},
-    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, SKEW_MARGIN_MAX_MS},
+    limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_KEPT_MS, HOLD_MAX_MS, SKEW_MARGIN_MAX_MS},
     proto::{LostTime, TokenTerms},
     request::admits,
 };
@@ -68,6 +68,23 @@ impl Period<'_> {
         open_until_ms
     }
 
+    /// The most that these owners' tokens can still bill in a campaign that has since been given to another owner.
+    pub fn former_open_micros(&self, state: &CampaignState) -> u64 {
+        if state.spec.counts_plays || admits(self.owners, &state.spec.owner) {
+            return 0;
+        }
+        let all = state.terms_so_far();
+        let mut open_micros = 0u64;
+        for (position, terms) in all.iter().enumerate().filter(|(_, terms)| admits(self.owners, &terms.owner)) {
+            if self.now_ms < terms.late_until_ms {
+                return state.spec.budget_micros.saturating_sub(state.ledger.settled_micros());
+            }
+            let numbers = terms.from_allowance..all.get(position + 1).map_or(u32::MAX, |next| next.from_allowance);
+            open_micros += state.open.range(numbers).map(|(_, allowance)| allowance.outstanding_micros()).sum::<u64>();
+        }
+        open_micros
+    }
+
     /// Whether tokens with these terms may belong to the statement.
     fn covers(&self, terms: &TokenTerms, state: &CampaignState, history: &History) -> bool {
         let is_assumed = terms.assumed_window_ms.is_some();
@@ -97,6 +114,12 @@ pub fn finality(last_day: u32, open_until_ms: u64, now_ms: u64) -> Finality {
 /// The last day whose statements may be final at this time.
 pub fn last_day_over(now_ms: u64) -> u32 {
     (now_ms.saturating_sub(billable_until_ms(0)) / DAY_MS) as u32
+}
+
+/// Whether a history with money of this day may have expired. That happens at the earliest a fixed time after the day has
+/// begun anywhere.
+pub fn may_have_expired(day: u32, now_ms: u64) -> bool {
+    u64::from(day.saturating_sub(1)) * DAY_MS + HISTORY_KEPT_MS < now_ms
 }
 
 /// Whether the commands of a lost time may have billed or credited money of these days, in any time zone.

@@ -346,12 +346,14 @@ impl Client {
         list_owners(Read, ListOwnersRequest) -> ListOwnersResponse;
         /// Replaces or removes terms, and lists the campaigns that do not fit.
         set_terms(Write, SetTermsRequest) -> SetTermsResponse;
-        /// Sets or removes an owner's credit limit.
+        /// Replaces an owner's credit limit together with its payments, or removes it.
         set_credit_limit(Write, SetCreditLimitRequest) -> SetCreditLimitResponse;
-        /// Raises an owner's credit limit by a payment. A repeated reference counts once.
+        /// Records or corrects a payment. A repeated reference counts once.
         record_payment(Write, RecordPaymentRequest) -> RecordPaymentResponse;
         /// Suspends an owner, or ends the suspension.
         set_suspension(Write, SetSuspensionRequest) -> SetSuspensionResponse;
+        /// A page of an owner's journal. It needs feature level 6.
+        list_journal(Read, ListJournalRequest) -> ListJournalResponse;
     }
 
     calls! { Access:

@@ -84,7 +84,7 @@ pub struct Protection {
     /// Where a proxy offers the console.
     pub root: Root,
     /// The sign-on proxy that may vouch for visitors.
-    pub sign_on: Option<SignOn>,
+    pub sign_on: Option<Arc<SignOn>>,
 }
 
 /// What all requests share.

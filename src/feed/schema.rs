@@ -45,12 +45,20 @@ pub(crate) static FEED: Table<FeedRow> = Table {
         ("hold_out", Boolean(|row| Some(of_token(row)?.hold_out))),
         ("reason", Text(|row| text(&row.reason))),
         ("author", Text(|row| text(&row.author))),
-        ("changes", Json(|row| Some(serde_json::to_string(&of(row, &[Kind::Change])?.changes).ok()?.into()))),
+        (
+            "changes",
+            Json(|row| {
+                Some(
+                    serde_json::to_string(&of(row, &[Kind::Change, Kind::Account, Kind::Rights])?.changes).ok()?.into(),
+                )
+            }),
+        ),
         ("until_position", Integer(|row| number(of(row, &[Kind::Gap])?.until_position))),
         ("placement_id", Text(|row| text(&row.placement_id))),
         ("labels", Text(|row| Some(serde_json::to_string(&described(row)?.labels).ok()?.into()))),
         ("display_name", Text(|row| text(&row.display_name))),
         ("time_zone", Text(|row| text(&row.time_zone))),
+        ("entry_id", Text(|row| text(&row.entry_id))),
     ],
 };
 
@@ -145,7 +153,7 @@ fn of<'a>(row: &'a FeedRow, kinds: &[Kind]) -> Option<&'a FeedRow> {
 }
 
 fn of_campaign(row: &FeedRow) -> Option<&FeedRow> {
-    (!matches!(row.kind(), Kind::Gap | Kind::Adjustment)).then_some(row)
+    (!matches!(row.kind(), Kind::Gap | Kind::Adjustment | Kind::Account | Kind::Rights)).then_some(row)
 }
 
 fn described(row: &FeedRow) -> Option<&FeedRow> {

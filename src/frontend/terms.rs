@@ -88,6 +88,13 @@ pub const TERMS: &[Term] = &[
         "Whether the owner may promote only its own eligible tracks: true or false."
     ),
     term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
+    term!(
+        credit_limit_micros,
+        "credit-limit",
+        |micros| u64::try_from(micros).map_or("none".to_owned(), money_text),
+        credit_limit,
+        "How far debts and open budgets may exceed the payments, or none."
+    ),
 ];
 
 fn plain(value: impl std::fmt::Display) -> String {
@@ -103,6 +110,15 @@ fn length(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("none") { Ok(0) } else { super::time::duration(text) }
 }
 
+/// An amount, or `none` for -1.
+fn credit_limit(text: &str) -> Result<i64, String> {
+    if text.eq_ignore_ascii_case("none") {
+        Ok(-1)
+    } else {
+        typed::money(text).map(|micros| micros.try_into().unwrap_or(i64::MAX))
+    }
+}
+
 fn switch(text: &str) -> Result<bool, String> {
     text.to_lowercase().parse().map_err(|_| "write true or false".to_owned())
 }
@@ -110,7 +126,7 @@ fn switch(text: &str) -> Result<bool, String> {
 /// An owner without its usage. The empty name stands for the default terms.
 pub async fn read(client: &Client, name: &str) -> Result<v1::Owner, CallError> {
     let owner = match name {
-        "" => client.list_owners(v1::ListOwnersRequest {}).await?.defaults,
+        "" => client.list_owners(v1::ListOwnersRequest { page_size: 1, ..Default::default() }).await?.defaults,
         name => client.get_owner(v1::GetOwnerRequest { owner: name.to_owned(), with_usage: false }).await?.owner,
     };
     Ok(owner.unwrap_or_default())
@@ -130,6 +146,12 @@ pub fn misfit(campaign: &v1::MisfitCampaign) -> String {
     campaign.violations.iter().map(sentence).collect::<Vec<_>>().join("; ")
 }
 
+/// What an owner with a credit limit can still book. A program before version 0.6 does not send it.
+pub fn credit_left_micros(owner: &v1::Owner, usage: v1::OwnerUsage) -> Option<u64> {
+    let sent = usage.free_credit_micros.map(|micros| micros.max(0).unsigned_abs());
+    sent.or(owner.credit_limit_micros.map(|limit| limit.saturating_sub(usage.booked_micros)))
+}
+
 /// Each fact about an owner's credit and state, with its title.
 pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static str, String)> {
     let state = match (owner.suspended, &*owner.suspension_reason) {
@@ -139,9 +161,11 @@ pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static 
     };
     let mut facts =
         vec![("state", state), ("credit limit", owner.credit_limit_micros.map_or("none".into(), money_text))];
+    if owner.paid_micros > 0 {
+        facts.push(("payments", money_text(owner.paid_micros.unsigned_abs())));
+    }
     if let Some(usage) = usage {
-        if let Some(limit_micros) = owner.credit_limit_micros {
-            let left_micros = limit_micros.saturating_sub(usage.booked_micros);
+        if let Some(left_micros) = credit_left_micros(owner, usage) {
             facts.extend([("booked", money_text(usage.booked_micros)), ("credit left", money_text(left_micros))]);
         }
         facts.push(("campaigns", usage.campaigns.to_string()));
@@ -181,6 +205,7 @@ mod tests {
             "5000",
             "true",
             "20000",
+            "none",
         ];
         let (mut terms, mut again) = (OwnerTerms::default(), OwnerTerms::default());
         for (term, text) in TERMS.iter().zip(typed) {

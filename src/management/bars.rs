@@ -32,7 +32,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{ListFilter, Register, register, scan::Scan};
+use super::{ListFilter, Register, accounts::Accounts, register, scan::Scan};
 
 /// The pause between two rounds, and the longer one after a shard has not answered.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -54,9 +54,12 @@ struct Restricted {
 }
 
 impl Restricted {
-    fn of(directory: &Directory) -> Self {
-        let terms = owners::records(directory).filter_map(|one| Some((one.own_terms()?.own_tracks_only?, one.name)));
-        let terms: Vec<(bool, String)> = terms.collect();
+    fn of(directory: &Directory, accounts: &Accounts) -> Self {
+        let mut terms: Vec<(bool, String)> = Vec::new();
+        accounts.for_each_record(|record| {
+            let own_tracks_only = record.own_terms().and_then(|terms| terms.own_tracks_only);
+            terms.extend(own_tracks_only.map(|is_on| (is_on, record.name.clone())));
+        });
         let by_default = terms.iter().any(|(is_on, name)| *is_on && name == DEFAULTS);
         let exceptions = terms.into_iter().filter(|(is_on, _)| *is_on != by_default).map(|(_, name)| name).collect();
         let has_rights = feature::level(directory) >= feature::RIGHTS && register::is_announced(directory);
@@ -78,10 +81,15 @@ impl Restricted {
     }
 }
 
+/// The version of the terms, the feature level, and whether there is a register.
+type Basis = (u64, u32, bool);
+
 /// What one node knows between two rounds.
 struct Enforcer {
     register: Arc<Register>,
-    directory: watch::Receiver<Arc<Directory>>,
+    accounts: Arc<Accounts>,
+    /// What `restricted` was computed from.
+    basis: Option<Basis>,
     roles: BTreeMap<ShardId, watch::Receiver<Role>>,
     restricted: Restricted,
     /// The shards that this node has led since they were last scanned.
@@ -96,10 +104,11 @@ struct Enforcer {
 
 impl Register {
     /// Starts the task that keeps the bars up to date.
-    pub fn enforce_register(self: &Arc<Self>) -> JoinHandle<()> {
+    pub(crate) fn enforce_register(self: &Arc<Self>, accounts: Arc<Accounts>) -> JoinHandle<()> {
         let mut enforcer = Enforcer {
             register: self.clone(),
-            directory: self.topology.host.directory(),
+            accounts,
+            basis: None,
             roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
             restricted: Restricted::default(),
             led: BTreeSet::new(),
@@ -107,7 +116,6 @@ impl Register {
             pending: BTreeSet::new(),
             silent: BTreeSet::new(),
         };
-        enforcer.directory.mark_changed();
         let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
         self.topology.host.tasks().vital("bars", async move {
             loop {
@@ -134,9 +142,11 @@ impl Enforcer {
     /// Collects what needs no message. It is `None` if there is nothing to do.
     fn news(&mut self) -> Option<News> {
         let (before, topology) = (self.restricted.clone(), &self.register.topology);
-        if self.directory.has_changed().unwrap_or(false) {
-            let directory = self.directory.borrow_and_update().clone();
-            self.restricted = Restricted::of(&directory);
+        let basis = Some(self.current_basis());
+        if basis != self.basis {
+            self.basis = basis;
+            let directory = topology.host.directory().borrow().clone();
+            self.restricted = Restricted::of(&directory, &self.accounts);
         }
         let (mut gained, mut has_bars, mut has_tracks) = (Vec::new(), false, false);
         for (shard, roles) in topology.shards.iter().zip(self.roles.values_mut()) {
@@ -191,12 +201,20 @@ impl Enforcer {
         self.compare(&batch).await;
     }
 
-    /// Whether this node's copy of the terms was behind. Bars are still set while the directory does not answer.
+    fn current_basis(&self) -> Basis {
+        (self.accounts.terms_version(), self.register.shards.feature_level(), self.register.may_have_register())
+    }
+
+    /// Whether this node's copy of the terms was behind, or lacks a shard. Bars are still set by an earlier copy while the
+    /// directory or a shard does not answer.
     async fn has_old_terms(&self) -> bool {
         let host = &self.register.topology.host;
-        let is_current = Box::pin(host.read_directory(Instant::now() + PAUSE)).await.is_ok();
+        let _is_silent = Box::pin(host.read_directory(Instant::now() + PAUSE)).await.is_err();
+        if Box::pin(self.accounts.catch_up_all(Instant::now() + WAIT_MAX)).await.is_err() {
+            return true;
+        }
         let directory = host.directory().borrow().clone();
-        is_current && Restricted::of(&directory) != self.restricted
+        Some(self.current_basis()) != self.basis && Restricted::of(&directory, &self.accounts) != self.restricted
     }
 
     /// Notes the campaigns with tracks whose rights have changed. Returns false if some of the changes are not known.

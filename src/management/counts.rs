@@ -1,18 +1,19 @@
 //! Reads what an owner has booked from all shards. [`credit`](andante_base::owners::credit) explains the steps.
 
-use andante_api::v1::{ReportDimension, ReportRow};
+use andante_api::v1::{ReportDimension, ReportFigures, ReportRow};
 use andante_base::{
     calendar, owners,
-    records::{OwnerCount, OwnerRecord},
+    records::{OwnerCount, OwnerRecord, OwnerSpend},
 };
 use andante_campaign::{
     day::DAY_MS,
+    history::FOLDED_DAY,
     proto::{Fence, command::Kind},
 };
 use andante_cluster::ShardId;
 use andante_router::peer::v1::{Days, ReadReport};
 use futures::future::try_join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     CampaignView, ListFilter, ListQuery, Management, ReadError, ReportError, WriteError, shard_client::unavailable,
@@ -22,6 +23,8 @@ use super::{
 const PAGE_CAMPAIGNS: usize = 1_000;
 /// A campaign's date can be one day ahead of UTC, and another node's clock may be ahead too.
 const DAYS_AHEAD: u32 = 2;
+/// The first real day. The one before it stands for the days that a carrier has added up.
+pub(crate) const FIRST_DAY: u32 = FOLDED_DAY + 1;
 
 impl Management {
     /// Raises the fence of every shard. Returns the highest fence that a shard has afterwards.
@@ -54,8 +57,8 @@ impl Management {
         }
     }
 
-    /// Adds an owner's campaigns to an empty count, and its spend if it has a credit limit. Also returns the other forms
-    /// of its name.
+    /// Adds an owner's campaigns to an empty count, and its debts if it has a credit limit. Also returns the other forms of
+    /// its name.
     pub async fn count(
         &self,
         record: &OwnerRecord,
@@ -68,25 +71,73 @@ impl Management {
             view.campaign.spec.iter().for_each(|spec| record.add_spelling(&spec.owner));
         })
         .await?;
-        if record.credit_limit_micros.is_none() {
+        if record.credit_micros(self.default_limit_micros()).is_none() {
             return Ok((count, record.spellings));
         }
-        let owners = record.spellings.iter().chain([&record.name]).cloned().collect();
-        let (now_ms, today) = (self.topology.clock.now_ms(), (count.at_ms / DAY_MS) as u32);
-        let first = record.first_recent_day(today);
-        let last = first.max((now_ms / DAY_MS) as u32) + DAYS_AHEAD;
+        let today = (count.at_ms / DAY_MS) as u32;
+        let is_at_level_5 = record.credit_limit_micros.is_some();
+        let first = if is_at_level_5 { record.first_recent_day(today) } else { record.closed_until_day };
+        let owed = self.owed(&record, first, count.at_ms, deadline).await?;
+        count.unspent_micros = count.unspent_micros.saturating_add(owed.former_open_micros);
+        count.spend = Some(match is_at_level_5 {
+            true => record.spend(&owed.days, today),
+            false => OwnerSpend { micros: record.closed_micros.saturating_add(owed.sum()), ..OwnerSpend::default() },
+        });
+        Ok((count, record.spellings))
+    }
+
+    /// What the histories have of an owner from this day on. `verified_ms` decides which late windows are over.
+    pub(crate) async fn owed(
+        &self,
+        record: &OwnerRecord,
+        first: u32,
+        verified_ms: u64,
+        deadline: Instant,
+    ) -> Result<Owed, ReadError> {
+        let first = first.max(FIRST_DAY);
+        let last = first.max((self.topology.clock.now_ms() / DAY_MS) as u32) + DAYS_AHEAD;
         let (days, detail) = (Some(Days { first, last }), ReportDimension::Day.into());
-        let report =
-            self.reports.report(ReadReport { owners, days, detail, now_ms, ..ReadReport::default() }, deadline).await;
-        let report = report.map_err(|error| match error {
+        let query = ReadReport { owners: names_of(record), days, detail, now_ms: verified_ms, ..ReadReport::default() };
+        let report = self.reports.collect(&query, deadline).await.map_err(|error| match error {
             ReportError::Read(error) => error,
             other => unavailable(other.to_string()),
         })?;
-        let owed = |row: &ReportRow| {
-            let (day, figures) = (calendar::period(&row.key, today).ok()?, row.figures?);
-            Some((*day.start(), figures.spent_micros.wrapping_sub(figures.credited_micros).cast_signed()))
-        };
-        let owed: Vec<(u32, i64)> = report.rows.iter().filter_map(owed).collect();
-        Ok((OwnerCount { spend: Some(record.spend(&owed, today)), ..count }, record.spellings))
+        let former_open_micros = report.former_open_micros;
+        let owed = |row: &ReportRow| Some((*calendar::period(&row.key, 0).ok()?.start(), owed_micros(row.figures?)));
+        Ok(Owed { days: report.finish(&query).await.rows.iter().filter_map(owed).collect(), former_open_micros })
     }
+
+    /// The credit limit in the default terms.
+    pub(crate) fn default_limit_micros(&self) -> Option<i64> {
+        self.accounts.record(owners::DEFAULTS).limit_micros
+    }
+
+    /// The time by which credit returns.
+    pub(crate) async fn verified_ms(&self, deadline: Instant) -> Result<u64, ReadError> {
+        let verified = timeout_at(deadline, self.topology.clock.until_verified()).await;
+        verified.map_err(|_| unavailable("this node is new, and no other node has told it the time yet".into()))
+    }
+}
+
+/// What an owner owes for the days that are not closed.
+pub(crate) struct Owed {
+    /// The money of each day, in order.
+    pub(crate) days: Vec<(u32, i64)>,
+    /// What its placements can still bill in campaigns that now belong to others.
+    former_open_micros: u64,
+}
+
+impl Owed {
+    pub(crate) fn sum(&self) -> i64 {
+        self.days.iter().fold(0, |sum, (_, micros)| sum.saturating_add(*micros))
+    }
+}
+
+/// All forms of an owner's name.
+pub(crate) fn names_of(record: &OwnerRecord) -> Vec<String> {
+    record.spellings.iter().chain([&record.name]).cloned().collect()
+}
+
+pub(crate) fn owed_micros(figures: ReportFigures) -> i64 {
+    figures.spent_micros.wrapping_sub(figures.credited_micros).cast_signed()
 }

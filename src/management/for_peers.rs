@@ -23,6 +23,7 @@ impl Management {
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
             Read::Register(tracks) => &[ShardId(tracks.shard)][..],
+            Read::Accounts(accounts) => &[ShardId(accounts.shard)][..],
             Read::Decisions(take) => {
                 response.decisions = self.feed.decision_log.take(take).map(|taken| taken.encode_to_vec());
                 return response;
@@ -90,6 +91,10 @@ impl Management {
             }
             Read::Register(tracks) => {
                 response.register = self.register.register_here(tracks).await;
+                Vec::new()
+            }
+            Read::Accounts(accounts) => {
+                response.accounts = self.accounts.accounts_here(accounts).await;
                 Vec::new()
             }
             Read::Decisions(_) | Read::Counts(_) => Vec::new(),

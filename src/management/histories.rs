@@ -84,6 +84,11 @@ impl Reports {
     /// Makes a report. The fields `shard` and `after` of the query are ignored. The summary of the result is that of a
     /// [`ReportPart`], with the total.
     pub async fn report(&self, query: ReadReport, deadline: Instant) -> Result<GetReportResponse, ReportError> {
+        Ok(self.collect(&query, deadline).await?.finish(&query).await)
+    }
+
+    /// Adds up the parts of all shards.
+    pub(super) async fn collect(&self, query: &ReadReport, deadline: Instant) -> Result<Report, ReportError> {
         let report = Mutex::new(Report::default());
         let merge = |part: ReportPart| {
             let report = &report;
@@ -92,8 +97,8 @@ impl Reports {
                 if rows.map_err(unavailable)? > ROWS_MAX { Err(ReportError::TooLarge) } else { Ok(()) }
             }
         };
-        self.read_parts(&query, &merge, deadline).await?;
-        Ok(report.into_inner().finish(&query).await)
+        self.read_parts(query, &merge, deadline).await?;
+        Ok(report.into_inner())
     }
 
     /// Adds up the lift of the campaigns that a query selects.

@@ -11,11 +11,12 @@
 //! - `forecast` collects the counts of all nodes and the competing campaigns for the model.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
-//! - `counts` reads what an owner has booked.
+//! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
 //! - `carriers` reads and writes the campaigns that carry opt-ins.
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 
+mod accounts;
 pub mod advice;
 mod attention;
 mod backup;

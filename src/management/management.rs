@@ -18,6 +18,7 @@ use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use super::{
     Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports,
+    accounts::Accounts,
     requests::{error::ApiError, opt_in::follow},
     shard_client::ShardClient,
 };
@@ -40,6 +41,7 @@ pub struct Management {
     pub feed: Arc<Feed>,
     /// Whole shards.
     pub backups: Arc<Backups>,
+    pub(crate) accounts: Arc<Accounts>,
     pub(crate) access: Arc<Access>,
     pub(crate) blocked: Arc<Blocked>,
     pub(crate) shards: ShardClient,
@@ -47,8 +49,8 @@ pub struct Management {
     pub(crate) settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     rng: Arc<dyn Rng>,
-    /// One lock for each part of the owners' records. Bookings take turns, so that those of one node neither conflict
-    /// in the directory nor fence each other.
+    /// The locks of owners, by the hashes of their names. Bookings take turns, so that those of one node neither conflict
+    /// nor fence each other.
     pub(crate) bookings: [Mutex<()>; owners::PARTS],
 }
 
@@ -110,6 +112,7 @@ impl Management {
             reports,
             feed,
             backups,
+            accounts: Arc::new(Accounts::new(topology.clone(), shards.clone())),
             blocked: blocked.clone(),
             shards,
             topology,
@@ -121,13 +124,15 @@ impl Management {
         })
     }
 
-    /// Starts the tasks that keep the bars, the terms of opt-ins and the flags of the campaigns up to date.
-    pub fn start_tasks(self: &Arc<Self>) -> [JoinHandle<()>; 3] {
-        [
-            self.register.enforce_register(),
+    /// Starts the tasks that keep the bars, the terms of opt-ins, the flags of the campaigns and the accounts up to date.
+    pub fn start_tasks(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
+        let mut tasks = vec![
+            self.register.enforce_register(self.accounts.clone()),
             self.host().tasks().vital("opt_in_terms", follow::keep_updated(self.clone())),
             self.host().tasks().advisory("attention", self.diagnoses.clone(), Diagnoses::watch_attention),
-        ]
+        ];
+        tasks.extend(self.keep_accounts());
+        tasks
     }
 
     /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.

@@ -64,6 +64,8 @@ pub enum Read {
     Decisions(v1::TakeDecisions),
     /// A node's counts for forecasts.
     Counts(v1::ReadCounts),
+    /// Accounts of one shard.
+    Accounts(v1::ReadAccounts),
 }
 
 impl Read {
@@ -82,6 +84,7 @@ impl Read {
             Wire::Register(tracks) => Read::Register(tracks),
             Wire::Decisions(take) => Read::Decisions(take),
             Wire::Counts(counts) => Read::Counts(counts),
+            Wire::Accounts(accounts) => Read::Accounts(accounts),
             Wire::List(list) => Read::List(List::from_wire(list)),
         })
     }
@@ -116,6 +119,7 @@ impl Read {
             Read::Register(tracks) => Wire::Register(tracks.clone()),
             Read::Decisions(take) => Wire::Decisions(take.clone()),
             Read::Counts(counts) => Wire::Counts(counts.clone()),
+            Read::Accounts(accounts) => Wire::Accounts(accounts.clone()),
             Read::List(list) => Wire::List(list.to_wire()),
         };
         v1::ReadCampaignsRequest { read: Some(read) }

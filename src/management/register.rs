@@ -222,6 +222,7 @@ impl Register {
     pub async fn change_tracks(
         &self,
         changes: Vec<TrackChange>,
+        author: &str,
         deadline: Instant,
     ) -> Result<Vec<TrackResult>, WriteError> {
         if changes.iter().any(|change| !change.removes) {
@@ -236,7 +237,7 @@ impl Register {
         for (position, change) in changes.into_iter().enumerate() {
             shards.entry(self.shard_of_track(&change.id)).or_default().push((position, change));
         }
-        let writes = shards.into_iter().map(|(shard, changes)| self.change_tracks_of(shard, changes, deadline));
+        let writes = shards.into_iter().map(|(shard, changes)| self.change_tracks_of(shard, changes, author, deadline));
         let written: Vec<_> = ShardClient::fan_out(writes, SHARDS_AT_ONCE, |write| write).collect().await;
         let error = written.iter().find_map(|(_, error)| error.clone());
         let is_untouched = |(done, error): &(Vec<_>, _)| done.is_empty() && !matches!(error, Some(WriteError::Unknown));
@@ -253,6 +254,7 @@ impl Register {
         &self,
         shard: ShardId,
         changes: Vec<(usize, TrackChange)>,
+        author: &str,
         deadline: Instant,
     ) -> (Vec<(usize, TrackResult)>, Option<WriteError>) {
         let tracks_max = register::shard_tracks_max(self.topology.shards.count());
@@ -261,7 +263,9 @@ impl Register {
             checkpoint().await;
             let count = if work::is_yielding() { YIELDING_COMMAND_CHANGES } else { COMMAND_CHANGES };
             let (positions, changes): (Vec<usize>, _) = rest.by_ref().take(count).unzip();
-            let command = Kind::Register(RegisterChange { changes, tracks_max });
+            let author = (self.shards.feature_level() >= feature::ACCOUNTS).then(|| author.to_owned());
+            let now_ms = author.as_ref().map_or(0, |_| self.topology.clock.agreed_ms());
+            let command = Kind::Register(RegisterChange { changes, tracks_max, author, now_ms });
             // The command is idempotent, and a write with an id is retried while its result is unknown.
             match self.shards.write(shard, command, "tracks", deadline).await {
                 Ok(reply) => done.extend(positions.into_iter().zip(reply.track_results())),

@@ -54,6 +54,8 @@ pub(super) struct Report {
     /// The time until which tokens of the period may still bill or be reversed, or 0.
     open_until_ms: u64,
     may_be_incomplete: bool,
+    /// What the query's owners may still be billed in campaigns that now belong to others.
+    pub(super) former_open_micros: u64,
 }
 
 /// A `GetReportResponse` whose rows stay encoded, so that they can be decoded one by one.
@@ -135,6 +137,7 @@ impl Report {
         let Some(days) = query.days else { return };
         let period = Period { owners: &query.owners, first_day: days.first, last_day: days.last, now_ms: query.now_ms };
         self.open_until_ms = self.open_until_ms.max(period.open_until_ms(state, history, first_window_end_ms));
+        self.former_open_micros = self.former_open_micros.saturating_add(period.former_open_micros(state));
     }
 
     /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, label, hour or surface.
@@ -165,6 +168,7 @@ impl Report {
 
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
     pub(super) async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
+        self.former_open_micros = self.former_open_micros.saturating_add(part.former_open_micros);
         self.audiences.merge(part.audience, part.audiences).await?;
         let part = EncodedPart::decode(Bytes::from(part.report)).map_err(|error| error.to_string())?;
         let summary = part.summary.unwrap_or_default();
@@ -183,6 +187,30 @@ impl Report {
             );
         }
         Ok(self.len())
+    }
+
+    /// Turns a statement by owner and campaign into one with the groups of this query.
+    pub(super) async fn regrouped(statement: GetReportResponse, query: &ReadReport) -> GetReportResponse {
+        let ReportSummary { undated_micros, final_from_ms, may_be_incomplete, .. } =
+            statement.summary.unwrap_or_default();
+        let mut report = Self { undated_micros, open_until_ms: final_from_ms, may_be_incomplete, ..Self::default() };
+        for mut row in statement.rows {
+            checkpoint().await;
+            if !query.by_campaign {
+                row = ReportRow {
+                    owner: row.owner,
+                    kind: ReportRowKind::Named.into(),
+                    figures: row.figures,
+                    ..ReportRow::default()
+                };
+            }
+            let kind = row.kind();
+            let ReportRow { owner, campaign, display_name, deleted, key, figures, opt_in, .. } = row;
+            let owner = if query.by_owner || opt_in { owner } else { String::new() };
+            let sum = Sum { display_name, deleted, figures: figures.unwrap_or_default(), ..Sum::default() };
+            report.add_row((owner, campaign, kind, key), sum);
+        }
+        report.finish(query).await
     }
 
     fn add_row(&mut self, group: Group, added: Sum) {
@@ -231,6 +259,7 @@ impl Report {
     /// The encoded rows with their listeners.
     pub(super) async fn into_part(mut self, query: &ReadReport) -> ReportPart {
         let mut audiences = std::mem::take(&mut self.audiences);
+        let former_open_micros = self.former_open_micros;
         let (summary, rows) = self.into_rows().await;
         let mut part = GetReportResponse { summary: Some(summary), rows: Vec::new() }.encode_to_vec();
         for mut row in rows {
@@ -243,7 +272,13 @@ impl Report {
             GetReportResponse { summary: None, rows: vec![row] }.encode(&mut part).expect("a vector grows");
         }
         let (audience, audiences) = audiences.into_part().await;
-        ReportPart { report: part, audience: query.audience.then_some(audience), audiences, ..ReportPart::default() }
+        ReportPart {
+            report: part,
+            audience: query.audience.then_some(audience),
+            audiences,
+            former_open_micros,
+            ..ReportPart::default()
+        }
     }
 
     /// The rows in their final order, with their total.

@@ -1,5 +1,6 @@
 //! Tests of whole nodes and clusters inside one process, on stores in memory.
 
+mod accountant;
 mod allocation;
 mod api;
 mod audience;

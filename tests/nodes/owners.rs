@@ -1,5 +1,6 @@
 //! Access tokens that are bound to owners, or that can only read.
 
+mod accounts;
 mod edits;
 mod opt_ins;
 mod terms;
@@ -240,6 +241,13 @@ impl<'a> Caller<'a> {
             ListBlockedTracks => {
                 let request = v1::ListBlockedTracksRequest { with_owners: true };
                 self.sees::<v1::ListBlockedTracksResponse>(method, request).await
+            }
+            ListJournal => {
+                let list = |owner: &str| {
+                    let request = v1::ListJournalRequest { owner: owner.into(), ..Default::default() };
+                    self.sees::<v1::ListJournalResponse>(method, request)
+                };
+                list("").await + &list(SECRET).await
             }
             GetOwner => {
                 self.sees::<v1::GetOwnerResponse>(

@@ -113,6 +113,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::GetReport
             | Method::GetLift
             | Method::GetOwner
+            | Method::ListJournal
             | Method::ListBlockedTracks
             | Method::GetTracks
             | Method::ListTracks
@@ -124,15 +125,16 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::ForecastCampaigns
             | Method::ForecastOptIn
             | Method::SuggestTracks,
-        ) => vec![Role::Campaign, Role::Reader],
+        ) => vec![Role::Campaign, Role::Reader, Role::Seller],
         (_, Method::Reverse) => vec![Role::Reversal],
         (_, Method::LookUpListeners) => vec![Role::Privacy],
-        (_, Method::SetFeedLimit | Method::BookAdjustment) => vec![],
+        (_, Method::SetFeedLimit) => vec![],
+        (_, Method::BookAdjustment) | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
         (Some("andante.v1.CampaignService" | "andante.v1.OptInService" | "andante.v1.TrackService"), _) => {
-            vec![Role::Campaign]
+            vec![Role::Campaign, Role::Seller]
         }
         _ => vec![],
     }

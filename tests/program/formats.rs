@@ -139,6 +139,8 @@ fn data_from_level_5_on_keeps_its_payments_adjustments_credit_and_opt_ins() {
         for (line, expected) in [
             ("owner get north", json!({"usage": {"campaigns": 1, "booked_micros": 50_000_000 + ADJUSTED_MICROS}})),
             ("owner pay north 20.00 --reference invoice-1", json!({"repeated": true})),
+            ("owner get north", json!({"owner": {"credit_limit_micros": 120_000_000, "paid_micros": 20_000_000}})),
+            ("owner get north", json!({"usage": {"free_credit_micros": 70_000_000 - ADJUSTED_MICROS}})),
             ("adjust note-1 --owner north --charge 7.00 --reason again", json!({"repeated": true})),
             ("opt-in show --owner north", json!({"selection": {"next_month": {"tracks": 2, "artists": 2}}})),
             ("campaign get barred", json!({"campaign": {"barred_tracks": [{"track_id": "n-2"}]}})),
@@ -167,7 +169,9 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
 }
 
 fn check_feed(cluster: &Cluster, level: u32) {
-    let rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
+    let mut rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
+    // After the upgrade, the node adds rows by itself when it creates accounts and closes months. They bill nothing.
+    assert!(rows.extract_if(.., |row| row["kind"] == "account").all(|row| row["amount_micros"] == 0));
     let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
     let counts = if level >= 5 { [68, 1, 17, 1] } else { [68, 1, 12, 0] };
     assert_eq!(["billing", "reversal", "change", "adjustment"].map(count), counts);

@@ -84,7 +84,7 @@ class Prepared(
 
     Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
-    GetOwner = ListOwners = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
+    GetOwner = ListOwners = ListJournal = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
     PutTracks = RemoveTracks = GetTracks = ListTracks = answer
     ListSelectedTracks = ExportOptIns = answer
     WatchPacing = ReadFeed = stream

@@ -227,6 +227,10 @@ pub enum Role {
     ///
     /// It needs feature level 5.
     Privacy = 8,
+    /// Allows all that `campaign` does, and managing the terms, payments, adjustments and suspensions of owners.
+    ///
+    /// It needs feature level 6.
+    Seller = 9,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -244,6 +248,7 @@ impl Role {
             Self::Feed => "ROLE_FEED",
             Self::Reversal => "ROLE_REVERSAL",
             Self::Privacy => "ROLE_PRIVACY",
+            Self::Seller => "ROLE_SELLER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -258,6 +263,7 @@ impl Role {
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
             "ROLE_PRIVACY" => Some(Self::Privacy),
+            "ROLE_SELLER" => Some(Self::Seller),
             _ => None,
         }
     }
@@ -9686,7 +9692,7 @@ pub struct FeedRow {
     /// reader that omits listeners, and in a row that a reversal by placement id has caused.
     #[prost(string, tag = "16")]
     pub listener: ::prost::alloc::string::String,
-    /// The promoted track. It is empty if it is not known, as for tokens from before feature level 4.
+    /// The promoted track, or the one whose rights have changed. It is empty if it is not known, as for tokens from before feature level 4.
     #[prost(string, tag = "17")]
     pub track_id: ::prost::alloc::string::String,
     /// The surface of the request.
@@ -9705,7 +9711,8 @@ pub struct FeedRow {
     #[prost(string, tag = "22")]
     pub day: ::prost::alloc::string::String,
     /// What happened: `impression`, `stream`, `short_stream`, `skip`, `save` or `released` for a token, and `created`,
-    /// `updated` or `deleted` for a CHANGE.
+    /// `updated` or `deleted` for a CHANGE. For an ACCOUNT it is the event of the entry. For RIGHTS it is `created`,
+    /// `updated`, `removed`, `blocked` or `unblocked`.
     #[prost(string, tag = "23")]
     pub event: ::prost::alloc::string::String,
     /// The length of the play as it was reported, in milliseconds.
@@ -9717,10 +9724,10 @@ pub struct FeedRow {
     /// Whether the token is a hold-out.
     #[prost(bool, tag = "26")]
     pub hold_out: bool,
-    /// The reason for a REVERSAL or an ADJUSTMENT.
+    /// The reason for a REVERSAL, an ADJUSTMENT, a suspension or a block.
     #[prost(string, tag = "27")]
     pub reason: ::prost::alloc::string::String,
-    /// The name of the access token that made a REVERSAL, an ADJUSTMENT or a CHANGE.
+    /// The name of the access token that caused the row, unless an outcome did.
     #[prost(string, tag = "28")]
     pub author: ::prost::alloc::string::String,
     /// The settings that a CHANGE has changed. A new campaign lists its flight, its money and its tracks. Unlike in the
@@ -9746,6 +9753,9 @@ pub struct FeedRow {
     /// The campaign's time zone, such as `UTC`. It is set in exactly the rows that have the labels and the display name.
     #[prost(string, tag = "34")]
     pub time_zone: ::prost::alloc::string::String,
+    /// The id of an ACCOUNT's entry, or of an ADJUSTMENT that was booked at feature level 6 or later.
+    #[prost(string, tag = "35")]
+    pub entry_id: ::prost::alloc::string::String,
 }
 /// The request of AcknowledgeFeed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10019,6 +10029,12 @@ pub enum FeedRowKind {
     /// An operator booked an adjustment. The row has an owner, an amount, a day, a reason and an author, but no campaign.
     /// A new reader also gets the earlier adjustments.
     Adjustment = 8,
+    /// An owner's journal got an entry. The row has its owner, id, event, author, reason and changes. A payment bills
+    /// nothing, so an entry's amount is among the changes, as `amount_micros`. It needs feature level 6.
+    Account = 9,
+    /// A registered track was removed or got another owner, a track's eligibility changed, or a block was set or lifted.
+    /// It needs feature level 6.
+    Rights = 10,
 }
 impl FeedRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -10036,6 +10052,8 @@ impl FeedRowKind {
             Self::Outcome => "FEED_ROW_KIND_OUTCOME",
             Self::Gap => "FEED_ROW_KIND_GAP",
             Self::Adjustment => "FEED_ROW_KIND_ADJUSTMENT",
+            Self::Account => "FEED_ROW_KIND_ACCOUNT",
+            Self::Rights => "FEED_ROW_KIND_RIGHTS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -10050,6 +10068,8 @@ impl FeedRowKind {
             "FEED_ROW_KIND_OUTCOME" => Some(Self::Outcome),
             "FEED_ROW_KIND_GAP" => Some(Self::Gap),
             "FEED_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
+            "FEED_ROW_KIND_ACCOUNT" => Some(Self::Account),
+            "FEED_ROW_KIND_RIGHTS" => Some(Self::Rights),
             _ => None,
         }
     }
@@ -13926,6 +13946,11 @@ pub struct OwnerTerms {
     /// The most tracks that the owner may opt in, up to 100,000. Opt-ins cost nothing, so the standard is 0.
     #[prost(uint64, optional, tag = "15")]
     pub max_opt_in_tracks: ::core::option::Option<u64>,
+    /// How far what the owner owes and has booked may exceed its payments, in micros. -1 means no limit, which is the
+    /// standard. It binds every caller, and stops no campaign that is already booked. It needs feature level 6. A request
+    /// that leaves it unset keeps it, unless its `update_mask` names it. Removing one owner's terms keeps it too.
+    #[prost(int64, optional, tag = "16")]
+    pub credit_limit_micros: ::core::option::Option<i64>,
 }
 /// An owner's terms and credit.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -13934,7 +13959,7 @@ pub struct Owner {
     /// The owner's name in its normal form.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The terms in force, with every field set. They are unset if there are neither default terms nor own terms.
+    /// The terms in force, with every field set but a credit limit of -1. They are unset if there are neither default terms nor own terms.
     #[prost(message, optional, tag = "2")]
     pub terms: ::core::option::Option<OwnerTerms>,
     /// The terms that were set for this owner alone, if any.
@@ -13952,6 +13977,9 @@ pub struct Owner {
     /// Identifies the value of `own_terms`.
     #[prost(string, tag = "7")]
     pub terms_etag: ::prost::alloc::string::String,
+    /// The sum of its payments, in micros. It needs feature level 6.
+    #[prost(int64, tag = "8")]
+    pub paid_micros: i64,
 }
 /// How much of its limits an owner uses.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -13960,9 +13988,12 @@ pub struct OwnerUsage {
     /// The number of its campaigns, including ended ones.
     #[prost(uint64, tag = "1")]
     pub campaigns: u64,
-    /// What it has spent since it got a credit limit, plus what its campaigns can still spend, in micros.
+    /// What its campaigns can still spend, in micros. With a credit limit, it includes the debts that use credit.
     #[prost(uint64, tag = "2")]
     pub booked_micros: u64,
+    /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
+    #[prost(int64, optional, tag = "3")]
+    pub free_credit_micros: ::core::option::Option<i64>,
 }
 /// The request of GetOwner.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -13984,10 +14015,31 @@ pub struct GetOwnerResponse {
     /// Set only if the request has `with_usage`.
     #[prost(message, optional, tag = "2")]
     pub usage: ::core::option::Option<OwnerUsage>,
+    /// The times in which changes of the account may be missing. Set only if the request has `with_usage`.
+    #[prost(message, repeated, tag = "3")]
+    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
+}
+/// A time whose changes a restore or a forced recovery may have lost.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingTime {
+    /// The data is complete up to this time, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// The time of the restore or the recovery.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
 }
 /// The request of ListOwners.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListOwnersRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOwnersRequest {
+    /// The most owners in the response, up to 1,000. 0 means all of them, which fails if they do not fit into a message.
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous response.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
 /// The response of ListOwners.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -13998,6 +14050,9 @@ pub struct ListOwnersResponse {
     /// The owners, sorted by name.
     #[prost(message, repeated, tag = "2")]
     pub owners: ::prost::alloc::vec::Vec<Owner>,
+    /// It is empty on the last page.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 /// The request of SetTerms.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -14026,7 +14081,7 @@ pub struct SetTermsResponse {
     #[prost(message, optional, tag = "1")]
     pub owner: ::core::option::Option<Owner>,
     /// The first 1,000 campaigns that can still deliver and do not fit their terms, sorted by name. For the default terms,
-    /// the campaigns of all owners that an access token is bound to are checked.
+    /// the campaigns of all owners that an access token or a group of the called node's sign-on is bound to are checked.
     #[prost(message, repeated, tag = "2")]
     pub misfits: ::prost::alloc::vec::Vec<MisfitCampaign>,
     /// The number of all such campaigns.
@@ -14064,11 +14119,14 @@ pub struct SetCreditLimitResponse {
     /// The owner afterwards.
     #[prost(message, optional, tag = "1")]
     pub owner: ::core::option::Option<Owner>,
+    /// The payments that no longer add to the owner's credit because of this call, in micros.
+    #[prost(uint64, tag = "2")]
+    pub cancelled_payments_micros: u64,
 }
 /// The request of RecordPayment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordPaymentRequest {
-    /// Required. The owner, which must have a credit limit.
+    /// Required. The owner. Before feature level 6, it must have a credit limit.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
     /// Required. The amount in micros.
@@ -14077,6 +14135,10 @@ pub struct RecordPaymentRequest {
     /// Required. What identifies the payment, such as an invoice number, in up to 200 bytes.
     #[prost(string, tag = "3")]
     pub reference: ::prost::alloc::string::String,
+    /// If true, `amount_micros` replaces the amount of the earlier payment with this reference, and 0 cancels that payment.
+    /// It needs feature level 6.
+    #[prost(bool, tag = "4")]
+    pub corrects: bool,
 }
 /// The response of RecordPayment.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -14109,6 +14171,64 @@ pub struct SetSuspensionResponse {
     /// The owner afterwards.
     #[prost(message, optional, tag = "1")]
     pub owner: ::core::option::Option<Owner>,
+}
+/// The request of ListJournal.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListJournalRequest {
+    /// The owner. Empty means the default terms.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The most entries in the response, up to 1,000. 0 means 1,000.
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous response.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// The response of ListJournal.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListJournalResponse {
+    /// The entries, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<JournalEntry>,
+    /// It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The times in which entries may be missing.
+    #[prost(message, repeated, tag = "3")]
+    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
+}
+/// An entry in an owner's journal.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JournalEntry {
+    /// The reference of a payment, the id of an adjustment, a month such as `2027-03`, or an id that the cluster has made.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// What happened: `terms`, `credit_limit`, `payment`, `correction`, `adjustment`, `suspended`, `reinstated`,
+    /// `month_closed`, `month_reopened` or `migrated`.
+    #[prost(string, tag = "2")]
+    pub event: ::prost::alloc::string::String,
+    /// When it was recorded, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub at_ms: u64,
+    /// The name of the caller's access token. It is empty for the cluster's own entries, and without authentication.
+    #[prost(string, tag = "4")]
+    pub author: ::prost::alloc::string::String,
+    /// The operator's reason. It is empty for an access token that is bound to owners.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// What it adds to the owner's debt, in micros. A payment is negative. A closed month has only its plays, because its
+    /// adjustments have entries of their own.
+    #[prost(int64, tag = "6")]
+    pub amount_micros: i64,
+    /// The sum of the amounts up to this entry.
+    #[prost(int64, tag = "7")]
+    pub balance_micros: i64,
+    /// The values that it changed.
+    #[prost(message, repeated, tag = "8")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
 /// Generated client implementations.
 pub mod owner_service_client {
@@ -14218,7 +14338,7 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Lists the default terms, and the owners that have terms of their own, a credit limit or a suspension.
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_owners(
@@ -14274,7 +14394,8 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Sets or removes an owner's credit limit. It binds every caller, and does not stop campaigns that are already booked.
+        /// Replaces an owner's credit limit together with its payments, or removes it. What the owner owed before it had a
+        /// limit uses no credit. To keep the payments, set the term `credit_limit_micros` instead.
         ///
         /// Safe to repeat, unless a payment was recorded in between.
         pub async fn set_credit_limit(
@@ -14301,9 +14422,9 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Raises an owner's credit limit by the amount of a payment.
+        /// Records or corrects a payment, which adds to the owner's credit.
         ///
-        /// Safe to repeat. The references of an owner's latest 16 payments are remembered.
+        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
         pub async fn record_payment(
             &mut self,
             request: impl tonic::IntoRequest<super::RecordPaymentRequest>,
@@ -14356,6 +14477,33 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
+        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_journal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListJournalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJournalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/ListJournal",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListJournal"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
     }
 }
 /// Generated server implementations.
@@ -14381,7 +14529,7 @@ pub mod owner_service_server {
             tonic::Response<super::GetOwnerResponse>,
             tonic::Status,
         >;
-        /// Lists the default terms, and the owners that have terms of their own, a credit limit or a suspension.
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_owners(
@@ -14403,7 +14551,8 @@ pub mod owner_service_server {
             tonic::Response<super::SetTermsResponse>,
             tonic::Status,
         >;
-        /// Sets or removes an owner's credit limit. It binds every caller, and does not stop campaigns that are already booked.
+        /// Replaces an owner's credit limit together with its payments, or removes it. What the owner owed before it had a
+        /// limit uses no credit. To keep the payments, set the term `credit_limit_micros` instead.
         ///
         /// Safe to repeat, unless a payment was recorded in between.
         async fn set_credit_limit(
@@ -14413,9 +14562,9 @@ pub mod owner_service_server {
             tonic::Response<super::SetCreditLimitResponse>,
             tonic::Status,
         >;
-        /// Raises an owner's credit limit by the amount of a payment.
+        /// Records or corrects a payment, which adds to the owner's credit.
         ///
-        /// Safe to repeat. The references of an owner's latest 16 payments are remembered.
+        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
         async fn record_payment(
             &self,
             request: tonic::Request<super::RecordPaymentRequest>,
@@ -14432,6 +14581,16 @@ pub mod owner_service_server {
             request: tonic::Request<super::SetSuspensionRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetSuspensionResponse>,
+            tonic::Status,
+        >;
+        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_journal(
+            &self,
+            request: tonic::Request<super::ListJournalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJournalResponse>,
             tonic::Status,
         >;
     }
@@ -14767,6 +14926,51 @@ pub mod owner_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetSuspensionSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/ListJournal" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListJournalSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::ListJournalRequest>
+                    for ListJournalSvc<T> {
+                        type Response = super::ListJournalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListJournalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::list_journal(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListJournalSvc(inner);
                         let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -177,7 +177,10 @@ const PRINTED: &[&str] = &[
     "TrackForecast",
     // Owners.
     "GetOwnerResponse",
+    "JournalEntry",
+    "ListJournalResponse",
     "ListOwnersResponse",
+    "MissingTime",
     "MisfitCampaign",
     "Owner",
     "OwnerTerms",

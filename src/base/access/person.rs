@@ -81,6 +81,11 @@ impl Groups {
         entries.into_iter().map(group).collect::<Result<_, _>>().map(Self)
     }
 
+    /// The owners to which some group is bound.
+    pub(super) fn owners(&self) -> impl Iterator<Item = &String> {
+        self.0.values().flat_map(|group| &group.owners)
+    }
+
     /// The person with this name and these groups. The error is a text for that person.
     pub(super) fn person(&self, name: &str, groups: &BTreeSet<&str>) -> Result<Person, String> {
         if !is_text(name, NAME_BYTES_MAX) {

@@ -21,11 +21,13 @@ pub enum Role {
     Reversal = 7,
     /// Look up the hashes of listeners.
     Privacy = 8,
+    /// Manage campaigns and the accounts of owners.
+    Seller = 9,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Role; 8] = [
+    pub const ALL: [Role; 9] = [
         Role::Score,
         Role::Outcome,
         Role::Campaign,
@@ -34,6 +36,7 @@ impl Role {
         Role::Feed,
         Role::Reversal,
         Role::Privacy,
+        Role::Seller,
     ];
 
     /// Its name for people.
@@ -47,6 +50,7 @@ impl Role {
             Role::Feed => "feed",
             Role::Reversal => "reversal",
             Role::Privacy => "privacy",
+            Role::Seller => "seller",
         }
     }
 
@@ -72,10 +76,15 @@ impl fmt::Display for Role {
 pub struct Roles(u16);
 
 impl Roles {
-    /// Whether a call that needs `role` is allowed. Operators may do everything, and who may change campaigns may
-    /// read them.
+    /// Whether a call that needs `role` is allowed. Operators may do everything, sellers may change campaigns, and who
+    /// may change campaigns may read them.
     pub fn allow(self, role: Role) -> bool {
-        self.has(role) || self.has(Role::Operator) || role == Role::Reader && self.has(Role::Campaign)
+        let is_included = match role {
+            Role::Reader => self.allow(Role::Campaign),
+            Role::Campaign => self.has(Role::Seller),
+            _ => false,
+        };
+        is_included || self.has(role) || self.has(Role::Operator)
     }
 
     /// Whether the set has this very role.
@@ -136,7 +145,9 @@ mod tests {
         for held in Role::ALL {
             let roles = Roles::from_iter([held]);
             for needed in Role::ALL {
-                let is_included = held == Role::Operator || (held, needed) == (Role::Campaign, Role::Reader);
+                let included =
+                    [(Role::Campaign, Role::Reader), (Role::Seller, Role::Campaign), (Role::Seller, Role::Reader)];
+                let is_included = held == Role::Operator || included.contains(&(held, needed));
                 assert_eq!(roles.allow(needed), held == needed || is_included, "{held} for {needed}");
             }
         }

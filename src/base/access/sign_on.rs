@@ -147,6 +147,12 @@ impl SignOn {
         rules.groups.person(name, &groups.collect()).map(Some).map_err(SignOnError::Refused)
     }
 
+    /// The owners to which some group was bound when the files were last read.
+    pub(super) fn owners(&self) -> Vec<String> {
+        let rules = self.state.lock().rules.clone();
+        rules.iter().flat_map(|rules| rules.groups.owners()).cloned().collect()
+    }
+
     fn rules(&self) -> Option<Arc<Rules>> {
         let mut state = self.state.lock();
         if state.read_at.elapsed() >= REREAD_AFTER {

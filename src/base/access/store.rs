@@ -100,6 +100,7 @@ pub struct Access {
     clock: Arc<NodeClock>,
     table: Arc<ArcSwap<AccessTable>>,
     follower: AbortHandle,
+    sign_on: ArcSwapOption<super::SignOn>,
 }
 
 impl Drop for Access {
@@ -109,13 +110,25 @@ impl Drop for Access {
 }
 
 impl Access {
+    /// Lets [`Access::bound_owners`] include the groups of this node's sign-on.
+    pub fn add_sign_on(&self, sign_on: Arc<super::SignOn>) {
+        self.sign_on.store(Some(sign_on));
+    }
+
+    /// The owners to which an access token or a group of the sign-on is bound. A name can come several times.
+    pub fn bound_owners(&self) -> Vec<String> {
+        let mut owners = self.sign_on.load().as_ref().map(|sign_on| sign_on.owners()).unwrap_or_default();
+        owners.extend(self.list().iter().flat_map(|token| token.owners.clone()));
+        owners
+    }
+
     /// Reads the tokens and follows the directory from now on.
     pub fn start(host: Arc<Host>, clock: Arc<NodeClock>, rng: Arc<dyn Rng>) -> Self {
         let directory = host.directory();
         let table = Arc::new(ArcSwap::<AccessTable>::default());
         refresh(&table, &directory.borrow());
         let follower = host.tasks().vital("access_tokens", follow(Arc::clone(&table), directory)).abort_handle();
-        Self { host, rng, shown: Arc::default(), clock, table, follower }
+        Self { host, rng, shown: Arc::default(), clock, table, follower, sign_on: ArcSwapOption::empty() }
     }
 
     /// The certificate that the node shows to clients, if they connect with TLS.

@@ -15,28 +15,26 @@
 //! pass a time that has not jumped ahead.
 
 use andante_campaign::{
-    day::DAY_MS,
-    limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_KEPT_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS},
+    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS},
     proto::{Campaign, Spec, State},
 };
 use andante_files::value::money_text;
 use andante_machine::mutant;
 
-use crate::records::{OwnerCount, OwnerRecord, OwnerSpend};
+use super::terms::NO_LIMIT;
+use crate::records::{OwnerCount, OwnerRecord};
 
 /// A count is repeated after this time, so that it includes what was booked without a reservation. The operator's
 /// campaigns for an owner without a credit limit are booked in that way.
 const COUNT_VALID_MS: u64 = 3_600_000;
-/// The money of a day can change for less than this number of days.
-const RECENT_DAYS: u32 = (LATE_WINDOW_MAX_MS / DAY_MS) as u32 + 25;
 /// The other forms of an owner's name whose spend counts. No new ones can be stored.
 const SPELLINGS_MAX: usize = 8;
 
 /// What an owner has booked, or what a write adds to that.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The money that counts towards the credit limit.
-    pub micros: u64,
+    /// The money that counts towards the credit limit. Credit notes can make it negative.
+    pub micros: i64,
     /// The campaigns that count towards the quota.
     pub campaigns: u64,
 }
@@ -50,6 +48,8 @@ pub struct Booking<'a> {
     pub new: &'a Spec,
     /// The most campaigns that the caller may bring the owner to. 0 means no limit.
     pub quota: u64,
+    /// The credit limit in the default terms.
+    pub default_limit_micros: Option<i64>,
 }
 
 /// Why nothing was reserved.
@@ -69,7 +69,7 @@ impl Booking<'_> {
 
     /// Whether one of the owner's limits applies to this booking.
     pub fn is_limited(&self, record: &OwnerRecord) -> bool {
-        let (new, has_limit) = (self.new, record.credit_limit_micros.is_some());
+        let (new, has_limit) = (self.new, record.credit_micros(self.default_limit_micros).is_some());
         let Some((_, old)) = self.kept() else { return has_limit || self.quota > 0 };
         has_limit
             && (new.budget_micros > old.budget_micros
@@ -85,7 +85,7 @@ impl Booking<'_> {
             if is_over { 0 } else { spec.budget_micros.saturating_sub(settled_micros) }
         };
         let before = self.kept().map(|(_, old)| unspent(old, now_ms.max(counted_ms)));
-        let micros = unspent(self.new, now_ms).saturating_sub(before.unwrap_or(0));
+        let micros = unspent(self.new, now_ms).saturating_sub(before.unwrap_or(0)).cast_signed();
         Usage { micros, campaigns: before.is_none().into() }
     }
 
@@ -98,9 +98,10 @@ impl Booking<'_> {
                  over, or ask the operator for a higher quota"
             ));
         }
-        match record.credit_limit_micros {
+        match record.credit_micros(self.default_limit_micros) {
             Some(limit) if more.micros > 0 && after.micros > limit => {
-                let [needed, free, limit] = [more.micros, limit.saturating_sub(booked.micros), limit].map(money_text);
+                let [needed, free, limit] = [more.micros, limit.saturating_sub(booked.micros), limit]
+                    .map(|micros| money_text(micros.max(0).cast_unsigned()));
                 Err(format!(
                     "this books {needed}, but the owner {owner:?} has only {free} left of its credit limit of {limit}. \
                      Lower a budget, or ask the operator for more credit"
@@ -114,13 +115,13 @@ impl Booking<'_> {
     pub fn reserve(&self, record: &mut OwnerRecord, now_ms: u64) -> Result<u64, Shortage> {
         let is_valid = |count: &OwnerCount| {
             count.at_ms.abs_diff(now_ms) < COUNT_VALID_MS
-                && count.spend.is_some() == record.credit_limit_micros.is_some()
+                && count.spend.is_some() == record.credit_micros(self.default_limit_micros).is_some()
         };
         let count = record.count.filter(is_valid).ok_or(Shortage::Uncounted)?;
         let more = self.increase(now_ms, count.at_ms);
         self.add(record, record.booked(), more).map_err(Shortage::Exceeds)?;
         if !(self.old.is_some() && mutant!(RaiseNotReserved)) {
-            record.reserved_micros = record.reserved_micros.wrapping_add(more.micros);
+            record.reserved_micros = record.reserved_micros.wrapping_add_signed(more.micros);
         }
         record.reserved_campaigns = record.reserved_campaigns.wrapping_add(more.campaigns);
         record.stamp = record.stamp.max(now_ms);
@@ -138,12 +139,6 @@ impl Usage {
 }
 
 impl OwnerCount {
-    /// What the count has found.
-    pub fn usage(&self) -> Usage {
-        let spent_micros = self.spend.map_or(0, |spend| spend.micros);
-        Usage { micros: self.unspent_micros.saturating_add_signed(spent_micros), campaigns: self.campaigns }
-    }
-
     /// Counts one of the owner's campaigns.
     pub fn add(&mut self, campaign: &Campaign) {
         let unspent_micros = match &campaign.spec {
@@ -159,11 +154,25 @@ impl OwnerCount {
 }
 
 impl OwnerRecord {
+    /// The most that the owner may have booked, which is its credit limit plus its payments. `None` means no limit.
+    pub fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64> {
+        let limit_micros = self.limit_micros.or(default_limit_micros).filter(|limit| *limit != NO_LIMIT);
+        let with_payments = limit_micros.map(|limit| limit.saturating_add(self.paid_micros - self.ignored_paid_micros));
+        self.credit_limit_micros.map(u64::cast_signed).or(with_payments)
+    }
+
+    /// What a count has found.
+    pub fn usage(&self, count: &OwnerCount) -> Usage {
+        let owed_micros = count.spend.map_or(0, |spend| spend.micros.saturating_sub(self.ignored_owed_micros));
+        Usage { micros: owed_micros.saturating_add_unsigned(count.unspent_micros), campaigns: count.campaigns }
+    }
+
     /// An upper bound on what the owner has booked.
-    fn booked(&self) -> Usage {
+    pub(super) fn booked(&self) -> Usage {
         let count = self.count.unwrap_or_default();
-        count.usage().plus(Usage {
-            micros: self.reserved_micros.wrapping_sub(count.reserved_micros),
+        let reserved_micros = self.reserved_micros.wrapping_sub(count.reserved_micros);
+        self.usage(&count).plus(Usage {
+            micros: i64::try_from(reserved_micros).unwrap_or(i64::MAX),
             campaigns: self.reserved_campaigns.wrapping_sub(count.reserved_campaigns),
         })
     }
@@ -191,29 +200,6 @@ impl OwnerRecord {
             self.spellings.push(name.to_owned());
         }
     }
-
-    /// The first day for which [`OwnerRecord::spend`] needs what is owed.
-    pub fn first_recent_day(&self, today: u32) -> u32 {
-        self.count.and_then(|count| count.spend).map_or(today.saturating_sub(RECENT_DAYS), |spend| spend.from_day)
-    }
-
-    /// What the owner has spent since it got a credit limit. `owed` has the money of each recent day, in order.
-    pub fn spend(&self, owed: &[(u32, i64)], today: u32) -> OwnerSpend {
-        let since = |from_day: u32| {
-            owed.iter().filter(|(day, _)| *day >= from_day).fold(0_i64, |sum, (_, micros)| sum.saturating_add(*micros))
-        };
-        let first_day = self.first_recent_day(today);
-        let micros = match self.count.and_then(|count| Some((count.at_ms, count.spend?))) {
-            None => 0,
-            // Histories may have expired since the last count, so all that was booked then counts as spent.
-            Some((at_ms @ 1.., _)) if u64::from(today) * DAY_MS > at_ms + HISTORY_KEPT_MS => {
-                i64::try_from(self.booked().micros).unwrap_or(i64::MAX)
-            }
-            Some((_, old)) => old.micros.saturating_add(since(first_day).saturating_sub(old.recent_micros)),
-        };
-        let from_day = first_day.max(today.saturating_sub(RECENT_DAYS));
-        OwnerSpend { micros, from_day, recent_micros: since(from_day) }
-    }
 }
 
 /// Whether a campaign with these settings can bill nothing beyond its open allowances.
@@ -230,7 +216,10 @@ fn is_over(campaign: &Campaign, spec: &Spec, at_ms: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use andante_campaign::day::DAY_MS;
+
     use super::*;
+    use crate::records::OwnerSpend;
 
     const NOW_MS: u64 = 20_000 * DAY_MS;
 
@@ -260,7 +249,8 @@ mod tests {
     fn a_count_returns_only_what_was_reserved_before_its_fence() {
         let mut record = OwnerRecord { credit_limit_micros: Some(100), ..OwnerRecord::default() };
         let reserve = |record: &mut OwnerRecord, micros| {
-            Booking { old: None, new: &spec(micros, NOW_MS + 1), quota: 0 }.reserve(record, NOW_MS)
+            Booking { old: None, new: &spec(micros, NOW_MS + 1), quota: 0, default_limit_micros: None }
+                .reserve(record, NOW_MS)
         };
         assert_eq!(reserve(&mut record, 1), Err(Shortage::Uncounted));
         let first = record.begin_count(NOW_MS);
@@ -290,23 +280,10 @@ mod tests {
             assert_eq!(count.unspent_micros, unspent_micros, "{state:?} at {at_ms}");
         }
         let (old, new) = (campaign(spec(100, NOW_MS + 1), State::Active), spec(110, NOW_MS + DAY_MS));
-        let increase = |new, counted_ms| Booking { old: Some(&old), new, quota: 0 }.increase(NOW_MS, counted_ms);
+        let increase = |new, counted_ms| {
+            Booking { old: Some(&old), new, quota: 0, default_limit_micros: None }.increase(NOW_MS, counted_ms)
+        };
         assert_eq!([NOW_MS, NOW_MS + 1].map(|counted_ms| increase(&new, counted_ms).micros), [10, 80]);
         assert_eq!(increase(&Spec { owner: "south".into(), ..new.clone() }, 0), Usage { micros: 80, campaigns: 1 });
-    }
-
-    #[test]
-    fn spend_counts_from_the_first_count_and_outlives_the_histories() {
-        let mut record = OwnerRecord::default();
-        let mut count = |owed: &[(u32, i64)], today: u32| {
-            let (spend, at_ms) = (record.spend(owed, today), u64::from(today) * DAY_MS);
-            record.count = Some(OwnerCount { at_ms, unspent_micros: 7, spend: Some(spend), ..OwnerCount::default() });
-            spend.micros
-        };
-        assert_eq!(count(&[(999, 50)], 1_000), 0);
-        assert_eq!(count(&[(999, 53), (1_001, 10)], 1_001), 13, "a late play counts");
-        assert_eq!(count(&[(999, 53), (1_001, 8)], 1_300), 11, "a reversal returns credit");
-        assert_eq!(count(&[(1_600, 1)], 1_600), 12);
-        assert_eq!(count(&[], 2_200), 19);
     }
 }

@@ -10,6 +10,8 @@ use tonic_types::FieldViolation;
 
 use crate::words;
 
+/// The value of the term `credit_limit_micros` that means no limit.
+pub const NO_LIMIT: i64 = -1;
 /// The standard of the lowest price, which is a hundredth of the currency.
 const MIN_PRICE_MICROS: u64 = 10_000;
 /// The standard quota. It leaves room for other owners even in a cluster that holds only a thousand campaigns.
@@ -108,6 +110,7 @@ pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_wind
         ($($field:ident: $standard:expr,)+) => {
             OwnerTerms {
                 billable: billable.unwrap_or(BillableKind::Stream.into()),
+                credit_limit_micros: own.credit_limit_micros.or(defaults.credit_limit_micros).filter(|limit| *limit != NO_LIMIT),
                 $($field: own.$field.or(defaults.$field).or(Some($standard)),)+
             }
         };
@@ -150,9 +153,29 @@ pub fn merged(mut old: OwnerTerms, new: OwnerTerms, fields: &[String]) -> Result
     copy!(
         min_price_micros max_price_micros billable min_stream_ms hold_ms late_window_ms max_boost_cap min_relevance_floor
         min_relative_floor max_frequency_cap min_frequency_window_ms allows_goals max_campaigns own_tracks_only
-        max_opt_in_tracks
+        max_opt_in_tracks credit_limit_micros
     );
     Ok(old)
+}
+
+/// Each field with its value as text. An unset field has an empty text.
+pub(super) fn texts(terms: &OwnerTerms) -> Vec<(&'static str, String)> {
+    let billable = (terms.billable != 0).then(|| terms.billable().as_str_name().trim_start_matches("BILLABLE_KIND_"));
+    macro_rules! texts {
+        ($($field:ident)+) => {{
+            // A new term does not compile until it is listed.
+            let OwnerTerms { billable: _, $($field),+ } = terms;
+            vec![
+                ("billable", billable.unwrap_or_default().to_owned()),
+                $((stringify!($field), $field.map(|value| value.to_string()).unwrap_or_default())),+
+            ]
+        }};
+    }
+    texts!(
+        min_price_micros max_price_micros min_stream_ms hold_ms late_window_ms max_boost_cap min_relevance_floor
+        min_relative_floor max_frequency_cap min_frequency_window_ms allows_goals max_campaigns own_tracks_only
+        max_opt_in_tracks credit_limit_micros
+    )
 }
 
 /// The fields of terms in force under which no campaign could be created, or none could bill.
@@ -171,7 +194,9 @@ pub fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
     let boosts = format!("must be above 0 and at most {BOOST_CAP_MAX}");
     let caps = format!("must be at most {FREQUENCY_CAP_MAX}");
     let opt_ins = format!("must be at most {OPT_IN_TRACKS_MAX}");
+    let credit = format!("must be from 0 to {}, or none", words::amount(MICROS_MAX));
     let faults = [
+        ("credit_limit_micros", unless((0..=MICROS_MAX.cast_signed()).contains(&terms.credit_limit_micros()), credit)),
         ("min_price_micros", unless((1..=MICROS_MAX).contains(&min_price), prices)),
         ("max_price_micros", unless(max_price == 0 || max_price >= min_price, above_lowest)),
         ("billable", unless(BillableKind::try_from(terms.billable).is_ok(), "must be IMPRESSION or STREAM".into())),

@@ -82,6 +82,11 @@ impl Book {
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
             Some(Kind::Adjust(adjustment)) => self.adjust(adjustment),
+            Some(Kind::Account(change)) => self.change_account(change),
+            Some(Kind::Notice(notice)) => {
+                self.feed_rights(notice, Vec::new());
+                Reply::default()
+            }
             Some(Kind::Register(change)) => self.change_register(change),
             Some(Kind::SetBars(bars)) => self.set_bars(bars),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),

@@ -1,5 +1,5 @@
 //! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories, their tails,
-//! the older rows of the feed, the journal, and the track register.
+//! the older rows of the feed, the journal, the track register, and the accounts of owners.
 //!
 //! The records stay outside [`CampaignState`](super::CampaignState), so that an idle campaign remains small and a
 //! history can outlive its campaign. The recent history of the campaigns with the latest outcomes is also kept decoded.
@@ -19,7 +19,7 @@ use crate::{
     book::{
         history::{recent::Recent, span::Span},
         key_hash::KeyState,
-        records::{FEED, HISTORY, JOURNAL, REGISTER, TAIL},
+        records::{ACCOUNT, FEED, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
     },
     proto::{ArchiveRecord, Campaign, RecentHistory},
 };
@@ -75,6 +75,10 @@ pub(super) enum Key {
     Journal(u64),
     /// A page of the track register.
     Register(u32),
+    /// The hash of an owner, and the number of an entry of its account. The account's state has the number 0.
+    Account(u64, u32),
+    /// The first day of a month, the hash of an owner, and the number of a part of its statement.
+    Statement(u32, u64, u32),
 }
 
 impl Key {
@@ -375,6 +379,12 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
         (FEED, _) if rest.is_empty() => Key::Feed(first),
         (JOURNAL, _) if rest.is_empty() => Key::Journal(first),
         (REGISTER, _) if rest.is_empty() => Key::Register(first.try_into().ok()?),
+        (ACCOUNT, Some((number, []))) => Key::Account(first, number),
+        (STATEMENT, _) => {
+            let (owner, number) = rest.split_first_chunk()?;
+            let number = u32::from_be_bytes(number.try_into().ok()?);
+            Key::Statement(first.try_into().ok()?, u64::from_be_bytes(*owner), number)
+        }
         _ => return None,
     };
     Some((key, record.value[..].into()))
@@ -396,5 +406,9 @@ fn record_key(key: Key) -> Vec<u8> {
         Key::Feed(position) => [&[FEED], &position.to_be_bytes()[..]].concat(),
         Key::Journal(hash) => [&[JOURNAL], &hash.to_be_bytes()[..]].concat(),
         Key::Register(page) => [&[REGISTER], &u64::from(page).to_be_bytes()[..]].concat(),
+        Key::Account(owner, number) => [&[ACCOUNT], &owner.to_be_bytes()[..], &number.to_be_bytes()].concat(),
+        Key::Statement(day, owner, number) => {
+            [&[STATEMENT], &u64::from(day).to_be_bytes()[..], &owner.to_be_bytes(), &number.to_be_bytes()].concat()
+        }
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, Loss, RegisterPage, StoredCampaign,
+        Book, CampaignState, Effect, Loss, RegisterPage, StoredCampaign, accounts,
         allowance::{Allowance, Note},
         apply::refused,
         archive::{Archive, Records},
@@ -63,7 +63,7 @@ impl ShardBackup {
         self.campaigns.clone().into_iter().map(move |stored| stored.state().to_backup(&archive))
     }
 
-    /// The entries of the removed campaigns and of the journal, as `RestoreCampaigns.final_ledgers` has them.
+    /// The entries of the removed campaigns, the journal and the accounts, as `RestoreCampaigns.final_ledgers` has them.
     pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
         let archive = self.archive.clone();
         let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| {
@@ -71,7 +71,7 @@ impl ShardBackup {
                 proto::Campaign { key, incarnation, ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default() };
             archive.records((key, incarnation)).to_backup(entry)
         });
-        removed.chain(journal::to_backup(&self.archive))
+        removed.chain(journal::to_backup(&self.archive)).chain(accounts::to_backup(&self.archive))
     }
 }
 

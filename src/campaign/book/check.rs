@@ -75,6 +75,7 @@ impl Book {
         }
         self.check_tails()?;
         self.check_journal()?;
+        self.check_accounts()?;
         self.check_register()?;
         self.check_bars()?;
         self.check_owners()?;

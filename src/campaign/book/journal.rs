@@ -37,7 +37,7 @@ impl Adjustment {
     }
 
     fn is_valid(&self) -> bool {
-        let Self { id, owner, amount_micros, reason, author, at_ms } = self;
+        let Self { id, owner, amount_micros, reason, author, at_ms, feeds_id: _ } = self;
         [id, owner, reason].into_iter().all(|text| (1..=ADJUSTMENT_TEXT_BYTES_MAX).contains(&text.len()))
             && author.len() <= ADJUSTMENT_TEXT_BYTES_MAX
             && (1..=MICROS_MAX).contains(&amount_micros.unsigned_abs())
@@ -51,6 +51,7 @@ impl JournalEntry {
         match &self.entry {
             Some(Entry::Adjustment(adjustment)) => adjustment.is_valid() && adjustment.key() == key,
             Some(Entry::Lost(_)) => true,
+            Some(Entry::Account(record)) => record.is_valid(key),
             None => false,
         }
     }
@@ -64,6 +65,8 @@ impl Book {
             match entry.entry.expect(CHECKED) {
                 Entry::Adjustment(adjustment) => journal.adjustments.push(adjustment),
                 Entry::Lost(lost) => journal.lost.push(lost),
+                // Only a backup has the accounts among these entries.
+                Entry::Account(_) => {}
             }
         }
         journal
@@ -123,7 +126,7 @@ impl Book {
                 lost.until_ms = lost.until_ms.max(known.until_ms);
                 lost.late_window_ms = lost.late_window_ms.max(known.late_window_ms);
             }
-            Some(Entry::Adjustment(_)) => return,
+            Some(Entry::Adjustment(_) | Entry::Account(_)) => return,
             None => {}
         }
         self.write_journal(key, Entry::Lost(lost));
@@ -138,6 +141,7 @@ impl Book {
                 self.write_journal(key, Entry::Adjustment(adjustment));
             }
             Entry::Adjustment(_) => {}
+            Entry::Account(record) => self.restore_account_record(key, record, at_ms),
         }
     }
 

@@ -77,6 +77,10 @@ pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
 pub const TOKEN_TERMS_MAX: usize = 256;
 /// Adjustments per shard. At the limit, a new one replaces one that is older than [`HISTORY_KEPT_MS`].
 pub const ADJUSTMENTS_MAX: usize = 4_096;
+/// The accounts of a shard. Every node keeps the terms of all accounts in memory.
+pub const ACCOUNTS_PER_SHARD_MAX: usize = 250_000;
+/// The entries of one account, which are enough for 25 a day in ten years.
+pub const ACCOUNT_ENTRIES_MAX: usize = 100_000;
 /// Bytes of each text of an adjustment.
 pub const ADJUSTMENT_TEXT_BYTES_MAX: usize = 200;
 /// Tracks of a carrier in one month.

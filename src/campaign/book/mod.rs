@@ -17,12 +17,13 @@
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
 //! | `token_terms` | Remembers the owner and the daily cap under which tokens were issued. |
 //! | `journal` | Keeps adjustments, and the times that a restore or a recovery has lost. |
+//! | `accounts` | Keeps the state, the entries and the closed months of owners' accounts. |
 //! | `carriers` | Changes and renews the campaigns that carry opt-ins, and logs their tracks. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
 //! | `periods` | Keeps each campaign's tracks and listeners by month and by week. |
-//! | `archive` | The map of encoded records that holds the histories, the tails, the feed, the journal and the register. |
+//! | `archive` | The map of encoded records that holds histories, tails, the feed, the journal, the register and accounts. |
 //! | `register` | Keeps the shard's part of the track register. |
 //! | `bars` | Records the tracks that a campaign must not promote. |
 //! | `by_owner` | Finds the campaigns and the histories of an owner. |
@@ -59,6 +60,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+mod accounts;
 pub mod allowance;
 mod apply;
 mod archive;
@@ -185,6 +187,7 @@ pub struct Book {
     /// The longest late window of the campaigns that the book has had since it was opened.
     longest_late_window_ms: u64,
     totals: Totals,
+    account_stamps: accounts::Stamps,
 
     // ---- bookkeeping for the caller
     effects: Effects,
@@ -240,6 +243,7 @@ impl Book {
             carriers_due: BTreeSet::new(),
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
+            account_stamps: accounts::Stamps::new(),
             effects: Effects::default(),
             pack_candidates: Mutex::default(),
             changes: records::Changes::new(),

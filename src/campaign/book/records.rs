@@ -17,6 +17,8 @@
 //! | 12, position | `FeedChunk`, from feature level 4 on |
 //! | 13, hash | `JournalEntry`, from feature level 5 on |
 //! | 14, number | A page of the track register, from feature level 5 on |
+//! | 15, owner, number | `Account` with the number 0, and otherwise `AccountEntry`, from feature level 6 on |
+//! | 16, day, owner, number | The lines of a `StatementPart`, from feature level 6 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -64,6 +66,8 @@ pub(super) const TAIL: u8 = 11;
 pub(super) const FEED: u8 = 12;
 pub(super) const JOURNAL: u8 = 13;
 pub(super) const REGISTER: u8 = 14;
+pub(super) const ACCOUNT: u8 = 15;
+pub(super) const STATEMENT: u8 = 16;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

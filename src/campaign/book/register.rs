@@ -18,7 +18,7 @@ use crate::{
         keys::track_key,
         limits::{REGISTER_PAGE_BYTES, REGISTER_TEXT_BYTES_MAX},
     },
-    proto::{RegisterChange, Reply, Track, TrackChange, TrackResult},
+    proto::{FieldChange, RegisterChange, Reply, RightsNotice, Track, TrackChange, TrackResult},
 };
 
 /// The latest changes of rights that a book remembers. No reply, record or digest depends on this number.
@@ -296,7 +296,10 @@ impl Book {
             let old = page.into_iter().flat_map(|number| lines(self.register_page(number)));
             let (mut lines, mut has_changed): (Vec<String>, _) = (old.map(Into::into).collect(), false);
             for (position, change) in &rest[..count] {
+                let rights = |lines: &[String]| Rights::of(lines, &change.id).filter(|_| command.author.is_some());
+                let before = rights(&lines);
                 let result = self.register.change(&mut lines, change, command.tracks_max);
+                self.feed_changed_rights(command, &change.id, before, rights(&lines));
                 has_changed |= matches!(result, TrackResult::Created | TrackResult::Updated | TrackResult::Removed);
                 track_results[*position] = result.into();
             }
@@ -317,7 +320,11 @@ impl Book {
             let eligible = Some(ineligible.is_none());
             TrackChange { id, title, artist, isrc, owner, eligible, reason: ineligible, removes: false }
         };
-        self.change_register(&RegisterChange { changes: tracks.iter().map(change).collect(), tracks_max: u64::MAX });
+        self.change_register(&RegisterChange {
+            changes: tracks.iter().map(change).collect(),
+            tracks_max: u64::MAX,
+            ..RegisterChange::default()
+        });
     }
 
     pub(super) fn check_register(&self) -> Result<(), String> {
@@ -328,6 +335,54 @@ impl Book {
 
     fn register_page(&self, number: u32) -> &Arc<[u8]> {
         self.archive.get(Key::Register(number)).expect("indexes point at pages")
+    }
+}
+
+/// The owner of a registered track, and why it is not eligible.
+#[derive(Default, PartialEq)]
+struct Rights {
+    owner: String,
+    ineligible: Option<String>,
+}
+
+impl Rights {
+    fn of(lines: &[String], id: &str) -> Option<Self> {
+        let track = TrackRef::read(&lines[lines.binary_search_by(|line| id_of(line).cmp(id)).ok()?]);
+        Some(Self { owner: track.owner.to_owned(), ineligible: track.ineligible.map(str::to_owned) })
+    }
+}
+
+impl Book {
+    /// A new eligible track gets no row, because the import of a catalogue would flood the feed.
+    fn feed_changed_rights(
+        &mut self,
+        command: &RegisterChange,
+        id: &str,
+        before: Option<Rights>,
+        after: Option<Rights>,
+    ) {
+        let what = match (&before, &after) {
+            (None, Some(Rights { ineligible: Some(_), .. })) => "created",
+            (Some(_), None) => "removed",
+            (Some(before), Some(after)) if before != after => "updated",
+            _ => return,
+        };
+        let [before, after] = [before, after].map(Option::unwrap_or_default);
+        let eligible = |rights: &Rights| rights.ineligible.is_none().to_string();
+        let values =
+            [("owner", before.owner.clone(), after.owner.clone()), ("eligible", eligible(&before), eligible(&after))];
+        let changed = values.into_iter().filter(|(_, before, after)| before != after);
+        let changes =
+            changed.map(|(field, before, after)| FieldChange { field: field.into(), before, after, before_hash: 0 });
+        let notice = RightsNotice {
+            track_id: id.to_owned(),
+            owner: after.owner,
+            what: what.to_owned(),
+            author: command.author.clone().unwrap_or_default(),
+            reason: after.ineligible.unwrap_or_default(),
+            now_ms: command.now_ms,
+        };
+        self.feed_rights(&notice, changes.collect());
     }
 }
 

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::{
     book::{
-        Book, CampaignState,
+        Book, CampaignState, accounts,
         allowance::Allowance,
         archive,
         archive::Archive,
@@ -23,8 +23,8 @@ use crate::{
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         records::{
-            ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, JOURNAL,
-            LEDGER, META, REGISTER, SETTINGS, TAIL, allowance_record_key, deletion_record_key,
+            ACCOUNT, ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY,
+            JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key, deletion_record_key,
         },
         register::Register,
         safe::check_safe,
@@ -114,7 +114,7 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
-            HISTORY | TAIL | FEED | JOURNAL | REGISTER => {
+            HISTORY | TAIL | FEED | JOURNAL | REGISTER | ACCOUNT | STATEMENT => {
                 self.archived.push(archive::stored(record).ok_or("its key is invalid")?)
             }
             _ => return Err("its kind is unknown".into()),
@@ -136,6 +136,7 @@ impl Reader {
         book.keeps_labels = meta.keeps_labels;
         book.silences = meta.silences;
         book.register = Register::load(meta.rights_stamp, &book.archive)?;
+        book.account_stamps = accounts::load(&book.archive)?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }

@@ -275,7 +275,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 20, 21, 32, 33"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -344,6 +344,12 @@ pub mod command {
         /// Sets the tracks that campaigns must not promote. Feature level 5.
         #[prost(message, tag = "21")]
         SetBars(super::SetBars),
+        /// Changes an owner's account. Feature level 6.
+        #[prost(message, tag = "32")]
+        Account(super::AccountChange),
+        /// Tells the feed's readers of a change outside the books. Feature level 6.
+        #[prost(message, tag = "33")]
+        Notice(super::RightsNotice),
     }
 }
 /// A track of the register. No text has a control character. Feature level 5.
@@ -377,6 +383,12 @@ pub struct RegisterChange {
     /// A shard with this many tracks gets no new one.
     #[prost(uint64, tag = "2")]
     pub tracks_max: u64,
+    /// If this is set, changes of rights and of eligibility get rows in the feed with this author. Feature level 6.
+    #[prost(string, optional, tag = "3")]
+    pub author: ::core::option::Option<::prost::alloc::string::String>,
+    /// The proposer's time for those rows.
+    #[prost(uint64, tag = "4")]
+    pub now_ms: u64,
 }
 /// Adds, changes or removes a track. An unset field keeps its value. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1124,6 +1136,9 @@ pub struct Reply {
     /// One result for each change of a RegisterChange, in order. Feature level 5.
     #[prost(enumeration = "TrackResult", repeated, tag = "20")]
     pub track_results: ::prost::alloc::vec::Vec<i32>,
+    /// The account after an AccountChange. Feature level 6.
+    #[prost(message, optional, tag = "21")]
+    pub account: ::core::option::Option<Account>,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1300,16 +1315,16 @@ pub struct TokenTerms {
     pub assumed_window_ms: ::core::option::Option<u64>,
 }
 /// A record that statements need and that belongs to no campaign. Feature level 5.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JournalEntry {
     /// Exactly one.
-    #[prost(oneof = "journal_entry::Entry", tags = "1, 2")]
+    #[prost(oneof = "journal_entry::Entry", tags = "1, 2, 3")]
     pub entry: ::core::option::Option<journal_entry::Entry>,
 }
 /// Nested message and enum types in `JournalEntry`.
 pub mod journal_entry {
     /// Exactly one.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Entry {
         /// Its key is the hash of its id.
         #[prost(message, tag = "1")]
@@ -1317,6 +1332,9 @@ pub mod journal_entry {
         /// Its key is a hash that identifies the restore or the recovery.
         #[prost(message, tag = "2")]
         Lost(super::LostTime),
+        /// It occurs only in a backup, and its key is the hash of its owner. Feature level 6.
+        #[prost(message, tag = "3")]
+        Account(super::AccountRecord),
     }
 }
 /// An amount that an operator adds to what an owner owes. It belongs to the day of `at_ms` in UTC. Feature level 5.
@@ -1340,6 +1358,9 @@ pub struct Adjustment {
     /// The proposer's time.
     #[prost(uint64, tag = "6")]
     pub at_ms: u64,
+    /// Whether its rows in the feed have its id. Feature level 6.
+    #[prost(bool, tag = "7")]
+    pub feeds_id: bool,
 }
 /// A time whose commands a restore or a forced recovery may have lost. Feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1986,6 +2007,15 @@ pub struct FeedRow {
     /// The campaign's description after a change, or at the time of its totals. Feature level 5.
     #[prost(message, optional, tag = "20")]
     pub description: ::core::option::Option<Description>,
+    /// The id of an adjustment or of an account's entry. Feature level 6.
+    #[prost(string, tag = "21")]
+    pub entry_id: ::prost::alloc::string::String,
+    /// What has happened to an account or to a track's rights. Feature level 6.
+    #[prost(string, tag = "22")]
+    pub what: ::prost::alloc::string::String,
+    /// The track whose rights have changed. Feature level 6.
+    #[prost(string, tag = "23")]
+    pub track_id: ::prost::alloc::string::String,
 }
 /// The settings by which people and other systems recognise a campaign. They have the same meaning as in Spec.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2002,6 +2032,151 @@ pub struct Description {
     /// The time zone.
     #[prost(string, tag = "3")]
     pub time_zone: ::prost::alloc::string::String,
+}
+/// The present state of an owner's account. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Account {
+    /// The owner's name in its normal form. The account without a name has the history of the default terms.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The number of its changes.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// An encoded andante.node.v1.OwnerRecord. The book does not read it.
+    #[prost(bytes = "vec", tag = "3")]
+    pub state: ::prost::alloc::vec::Vec<u8>,
+    /// The number of its entries.
+    #[prost(uint32, tag = "4")]
+    pub entries: u32,
+    /// The statements of all days before this one are closed.
+    #[prost(uint32, tag = "5")]
+    pub closed_until_day: u32,
+    /// It is higher than all earlier stamps of the shard. Only a change with entries or with a new closed day renews it.
+    #[prost(uint64, tag = "6")]
+    pub stamp: u64,
+    /// The id of its latest change.
+    #[prost(fixed64, tag = "7")]
+    pub change_id: u64,
+}
+/// An entry in an owner's journal. It never changes. Feature level 6.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccountEntry {
+    /// Its id, such as the reference of a payment.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The entries about one payment or one month have the same key. It is 0 for other entries.
+    #[prost(fixed64, tag = "2")]
+    pub key: u64,
+    /// What has happened, such as `payment`.
+    #[prost(string, tag = "3")]
+    pub event: ::prost::alloc::string::String,
+    /// When it happened.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
+    /// The name of the caller's access token.
+    #[prost(string, tag = "5")]
+    pub author: ::prost::alloc::string::String,
+    /// The operator's reason.
+    #[prost(string, tag = "6")]
+    pub reason: ::prost::alloc::string::String,
+    /// What it adds to the owner's debt. It is negative for a payment.
+    #[prost(sint64, tag = "7")]
+    pub amount_micros: i64,
+    /// The values that it has changed.
+    #[prost(message, repeated, tag = "8")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// Whether it repeats an adjustment, which the feed has had already.
+    #[prost(bool, tag = "9")]
+    pub is_copy: bool,
+}
+/// Some lines of an owner's statement for one month. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatementPart {
+    /// The first day of the month.
+    #[prost(uint32, tag = "1")]
+    pub day: u32,
+    /// The number of this part, counted from 0.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// An encoded andante.v1.GetReportResponse. The book does not read it.
+    #[prost(bytes = "vec", tag = "3")]
+    pub lines: ::prost::alloc::vec::Vec<u8>,
+}
+/// Replaces the state of an account and appends entries to its journal. Feature level 6.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccountChange {
+    /// The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The version that the proposer has read, or 0 for a new account. The command is refused if the account has another.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// A random number by which a repeated command is recognised.
+    #[prost(fixed64, tag = "3")]
+    pub id: u64,
+    /// The new state.
+    #[prost(bytes = "vec", tag = "4")]
+    pub state: ::prost::alloc::vec::Vec<u8>,
+    /// The new entries.
+    #[prost(message, repeated, tag = "5")]
+    pub entries: ::prost::alloc::vec::Vec<AccountEntry>,
+    /// The new first day that is not closed. If it is lowered, the lines of the months from then on are removed.
+    #[prost(uint32, tag = "6")]
+    pub closed_until_day: u32,
+    /// Lines of a month that was not closed before this command.
+    #[prost(message, optional, tag = "7")]
+    pub statement: ::core::option::Option<StatementPart>,
+    /// The proposer's time.
+    #[prost(uint64, tag = "8")]
+    pub now_ms: u64,
+}
+/// One record of an account, as a backup has it. Feature level 6.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccountRecord {
+    /// The number of an entry, counted from 1.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// Exactly one.
+    #[prost(oneof = "account_record::Record", tags = "2, 3, 4")]
+    pub record: ::core::option::Option<account_record::Record>,
+}
+/// Nested message and enum types in `AccountRecord`.
+pub mod account_record {
+    /// Exactly one.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Record {
+        /// The state, without its stamp.
+        #[prost(message, tag = "2")]
+        Account(super::Account),
+        /// An entry.
+        #[prost(message, tag = "3")]
+        Entry(super::AccountEntry),
+        /// Lines of a statement.
+        #[prost(message, tag = "4")]
+        Statement(super::StatementPart),
+    }
+}
+/// A block of a track was set or lifted. The command only adds a row to the feed. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RightsNotice {
+    /// The track.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The owner whose campaigns are concerned. Empty means all owners.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// What has happened, such as `blocked`.
+    #[prost(string, tag = "3")]
+    pub what: ::prost::alloc::string::String,
+    /// The name of the caller's access token.
+    #[prost(string, tag = "4")]
+    pub author: ::prost::alloc::string::String,
+    /// The reason.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// The proposer's time.
+    #[prost(uint64, tag = "6")]
+    pub now_ms: u64,
 }
 /// The kinds of outcomes. Each token has one bit for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2467,6 +2642,10 @@ pub enum FeedEvent {
     Restored = 10,
     /// An adjustment was booked. Feature level 5.
     Adjusted = 11,
+    /// An account got an entry. Feature level 6.
+    Account = 12,
+    /// The rights, the eligibility or the block of a track changed. Feature level 6.
+    Rights = 13,
 }
 impl FeedEvent {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2487,6 +2666,8 @@ impl FeedEvent {
             Self::Deleted => "FEED_EVENT_DELETED",
             Self::Restored => "FEED_EVENT_RESTORED",
             Self::Adjusted => "FEED_EVENT_ADJUSTED",
+            Self::Account => "FEED_EVENT_ACCOUNT",
+            Self::Rights => "FEED_EVENT_RIGHTS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2504,6 +2685,8 @@ impl FeedEvent {
             "FEED_EVENT_DELETED" => Some(Self::Deleted),
             "FEED_EVENT_RESTORED" => Some(Self::Restored),
             "FEED_EVENT_ADJUSTED" => Some(Self::Adjusted),
+            "FEED_EVENT_ACCOUNT" => Some(Self::Account),
+            "FEED_EVENT_RIGHTS" => Some(Self::Rights),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! The book of a shard, from outside: properties against an independent model, stories, and the core's purity.
 
 mod accountant;
+mod accounts;
 mod archive;
 mod backup;
 mod carriers;

@@ -239,7 +239,9 @@ impl Model {
             Some(command::Kind::Delete(d)) => self.delete(d),
             // Separate properties and stories cover these commands.
             Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
-            Some(command::Kind::Adjust(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::Adjust(_) | command::Kind::Account(_) | command::Kind::Notice(_)) => {
+                refused(Refusal::UnknownCommand)
+            }
             Some(command::Kind::Recall(_) | command::Kind::Fence(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Register(_) | command::Kind::SetBars(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::FenceOptIn(_) | command::Kind::SetCarriers(_)) => refused(Refusal::UnknownCommand),

@@ -120,6 +120,8 @@ fn name_of(command: &Command) -> &'static str {
         Kind::SetCarriers(_) => "set carriers",
         Kind::Reverse(_) => "reverse",
         Kind::Adjust(_) => "adjust",
+        Kind::Account(_) => "account",
+        Kind::Notice(_) => "notice",
         Kind::Restore(restore) => match restore.step {
             Some(restore::Step::Begin(_)) => "begin restore",
             Some(restore::Step::Campaigns(_)) => "restore campaigns",

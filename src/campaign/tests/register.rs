@@ -68,7 +68,7 @@ proptest! {
         for changes in batches {
             let (stamp, before) = (stage.book.rights_stamp(), model.clone());
             let expected: Vec<TrackResult> = changes.iter().map(|change| apply_to(&mut model, change)).collect();
-            let command = Kind::Register(RegisterChange { changes: changes.clone(), tracks_max: u64::MAX });
+            let command = Kind::Register(RegisterChange { changes: changes.clone(), tracks_max: u64::MAX, ..Default::default() });
             let mut restarted = Book::restore(stage.book.snapshot()).expect("the records make a book");
             restarted.apply(&Command { kind: Some(command.clone()) });
             prop_assert_eq!(Vec::from_iter(stage.apply(command).track_results()), expected);
@@ -100,7 +100,7 @@ fn a_full_shard_refuses_only_new_tracks_and_a_bad_text_only_its_own_change() {
     let put =
         |(id, title): (&str, &str)| TrackChange { id: id.into(), title: Some(title.into()), ..Default::default() };
     let changes = [("a", "1"), ("a\tb", ""), ("b", "x\ny"), ("b", "2"), ("c", "3"), ("b", "4")].map(put).into();
-    let reply = Stage::new(0).apply(Kind::Register(RegisterChange { changes, tracks_max: 2 }));
+    let reply = Stage::new(0).apply(Kind::Register(RegisterChange { changes, tracks_max: 2, ..Default::default() }));
     use TrackResult::{Created, Full, Invalid, Updated};
     assert_eq!(Vec::from_iter(reply.track_results()), [Created, Invalid, Invalid, Created, Full, Updated]);
 }

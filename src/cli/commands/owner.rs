@@ -1,9 +1,11 @@
 //! `andante owner`.
 
+mod journal;
+
 use std::process::ExitCode;
 
 use andante_api::v1::{self, Owner};
-use andante_client::Client;
+use andante_client::{CallError, Client};
 use andante_files::value::money_text;
 use andante_frontend::{
     connect::Common,
@@ -14,6 +16,8 @@ use andante_frontend::{
     typed,
 };
 use clap::Subcommand;
+
+const PAGE_OWNERS: u32 = 1_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -27,7 +31,7 @@ enum Command {
     #[command(after_help = "Examples:
   andante owner get northlight")]
     Get(Named),
-    /// List the owners that have terms, a credit limit or a suspension, and show the default terms.
+    /// List the owners that have terms, credit or a suspension, and show the default terms.
     #[command(after_help = "Examples:
   andante owner list")]
     List {
@@ -42,10 +46,10 @@ enum Command {
   andante owner set-terms --default
   andante owner set-terms northlight --set min-price=0.02 --set max-campaigns=2000")]
     SetTerms(SetTerms),
-    /// Limit what an owner may book.
+    /// Replace an owner's credit limit together with its payments.
     ///
-    /// The limit covers what the owner spends from now on and what its campaigns can still spend. It binds every
-    /// caller, and stops no campaign that is already booked.
+    /// What the owner owed before it had a limit uses no credit. To change the limit and keep the payments, use
+    /// `set-terms` with the term credit-limit.
     #[command(after_help = "Examples:
   andante owner set-credit northlight 5000.00
   andante owner set-credit northlight none")]
@@ -56,9 +60,10 @@ enum Command {
         #[arg(value_name = "AMOUNT", value_parser = limit)]
         limit: Limit,
     },
-    /// Record a payment, which raises the owner's credit limit.
+    /// Record a payment, which adds to the owner's credit.
     #[command(after_help = "Examples:
-  andante owner pay northlight 1200.00 --reference invoice-2027-031")]
+  andante owner pay northlight 1200.00 --reference invoice-2027-031
+  andante owner pay northlight 120.00 --reference invoice-2027-031 --correct")]
     Pay {
         #[command(flatten)]
         named: Named,
@@ -68,6 +73,23 @@ enum Command {
         /// What identifies the payment, such as an invoice number. A repeated command counts once. Required.
         #[arg(long, value_parser = typed::text)]
         reference: String,
+        /// Replace the amount of the earlier payment with this reference. 0 cancels that payment.
+        #[arg(long)]
+        correct: bool,
+    },
+    /// List an owner's payments, adjustments, closed months, terms and suspensions, with a running balance.
+    #[command(after_help = "Examples:
+  andante owner journal northlight
+  andante owner journal --default")]
+    Journal {
+        /// The owner, such as a record label. Required unless you give --default.
+        #[arg(value_parser = typed::filter, required_unless_present = "default")]
+        owner: Option<String>,
+        /// List the changes of the default terms.
+        #[arg(long, conflicts_with = "owner")]
+        default: bool,
+        #[command(flatten)]
+        common: Common,
     },
     /// Stop all campaigns of an owner, and keep its access tokens from creating and updating campaigns.
     #[command(after_help = "Examples:
@@ -134,7 +156,9 @@ fn assignment(text: &str) -> Result<(&'static Term, String), String> {
 impl Args {
     pub(crate) fn common(&self) -> &Common {
         match &self.command {
-            Command::List { common } | Command::SetTerms(SetTerms { common, .. }) => common,
+            Command::List { common } | Command::Journal { common, .. } | Command::SetTerms(SetTerms { common, .. }) => {
+                common
+            }
             Command::Get(named)
             | Command::Reinstate(named)
             | Command::SetCredit { named, .. }
@@ -151,16 +175,26 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let got = client.get_owner(v1::GetOwnerRequest { owner, with_usage: true }).await?;
             let owner = got.owner.clone().unwrap_or_default();
             output.result(&got, |got| format!("{}\n{}", facts(&owner, got.usage), terms_table(&owner)))?;
+            journal::warn_of_missing(&got.missing_times, output);
         }
-        Command::List { .. } => output.result(&client.list_owners(v1::ListOwnersRequest {}).await?, list)?,
+        Command::List { .. } => output.result(&all_owners(&client).await?, list)?,
+        Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
         Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
             let set = client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros }).await?;
             output.result(&set, |set| summary(set.owner.as_ref()))?;
+            if set.cancelled_payments_micros > 0 {
+                output.note(format!(
+                    "warning: payments of {} no longer add to the credit. To count them again, run `set-credit` with none, \
+                     and then `set-terms` with --set credit-limit=AMOUNT",
+                    money_text(set.cancelled_payments_micros)
+                ));
+            }
         }
-        Command::Pay { named: Named { owner, .. }, amount, reference } => {
-            let paid =
-                client.record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference }).await?;
+        Command::Pay { named: Named { owner, .. }, amount, reference, correct } => {
+            let paid = client
+                .record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference, corrects: correct })
+                .await?;
             if paid.repeated {
                 output.note("this payment was already recorded, so nothing was changed");
             }
@@ -185,6 +219,19 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn all_owners(client: &Client) -> Result<v1::ListOwnersResponse, CallError> {
+    let mut all = v1::ListOwnersResponse::default();
+    loop {
+        let request = v1::ListOwnersRequest { page_size: PAGE_OWNERS, page_token: all.next_page_token };
+        let mut page = client.list_owners(request).await?;
+        all.owners.append(&mut page.owners);
+        all = v1::ListOwnersResponse { owners: all.owners, ..page };
+        if all.next_page_token.is_empty() {
+            return Ok(all);
+        }
+    }
 }
 
 async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
@@ -240,7 +287,7 @@ fn terms_table(owner: &Owner) -> String {
     for term in TERMS {
         let inherited = if owner.name.is_empty() { "standard" } else { "default" };
         let source = if (term.text)(&own).is_some() { "set" } else { inherited };
-        table.add_row([term.name, &(term.text)(&in_force).unwrap_or_default(), source]);
+        table.add_row([term.name, &(term.text)(&in_force).unwrap_or("none".into()), source]);
     }
     table.to_string()
 }

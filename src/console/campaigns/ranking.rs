@@ -57,7 +57,7 @@ pub(super) async fn show_owners(visit: Visit) -> Answer {
         }
         let page = Page {
             title: "Owners".to_owned(),
-            buttons: Vec::from_iter(visit.may(Role::Operator).then(|| ("/terms".to_owned(), "Default terms"))),
+            buttons: Vec::from_iter(visit.may(Role::Seller).then(|| ("/terms".to_owned(), "Default terms"))),
             form: PeriodForm::new("/owners", &visit, refusal.as_ref()),
             missing: missing.into_messages(),
             results,

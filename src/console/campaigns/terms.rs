@@ -42,7 +42,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let usage = missing.note("the booked amount", counted).and_then(|counted| counted.usage);
     let currency = &visit.info.currency;
     let page = Page {
-        edit_link: visit.may(Role::Operator).then(|| link("/terms", &[("name", &name)])),
+        edit_link: visit.may(Role::Seller).then(|| link("/terms", &[("name", &name)])),
         missing: missing.into_messages(),
         suspension: owner.suspended.then(|| text::sentence(&owner.suspension_reason)),
         figures: figures(&owner, usage, currency),
@@ -53,17 +53,19 @@ pub(super) async fn show(visit: Visit) -> Answer {
         command: text::command(["owner", "get", &name]),
         name,
     };
-    let data = GetOwnerResponse { owner: Some(owner), usage };
+    let data = GetOwnerResponse { owner: Some(owner), usage, missing_times: Vec::new() };
     Ok(visit.show(owner_section(&visit, Section::Terms), "Terms and credit", &page, &data))
 }
 
 fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figure> {
     let limit = owner.credit_limit_micros.map_or("No limit".to_owned(), |limit| money(limit, currency));
     let mut figures = vec![("Credit limit", limit, String::new())];
-    if let Some((limit, OwnerUsage { booked_micros, .. })) = owner.credit_limit_micros.zip(usage) {
+    if let Some(usage) = usage
+        && let Some(left_micros) = terms::credit_left_micros(owner, usage)
+    {
         figures.extend([
-            ("Booked", money(booked_micros, currency), "spent, or still in budgets".to_owned()),
-            ("Credit left", money(limit.saturating_sub(booked_micros), currency), "for new budgets".to_owned()),
+            ("Booked", money(usage.booked_micros, currency), "spent, or still in budgets".to_owned()),
+            ("Credit left", money(left_micros, currency), "for new budgets".to_owned()),
         ]);
     }
     let most = owner.terms.map(|terms| terms.max_campaigns()).filter(|most| *most > 0);
@@ -136,7 +138,10 @@ mod tests {
     fn an_owner_above_its_limit_has_no_credit_left_and_an_unknown_usage_is_not_shown() {
         let owner = Owner { credit_limit_micros: Some(5_000_000), ..Default::default() };
         let values = |usage| figures(&owner, usage, "").into_iter().map(|figure| figure.1).collect::<Vec<_>>();
-        assert_eq!(values(Some(OwnerUsage { campaigns: 2, booked_micros: 7_000_000 })), ["5.00", "7.00", "0.00", "2"]);
+        assert_eq!(
+            values(Some(OwnerUsage { campaigns: 2, booked_micros: 7_000_000, free_credit_micros: None })),
+            ["5.00", "7.00", "0.00", "2"]
+        );
         assert_eq!(values(None), ["5.00"]);
     }
 }

@@ -31,8 +31,8 @@ const OWNERS_SHOWN: usize = 200;
 /// An input beside those of the terms. It has its name, its field in the API, its label and its hint.
 type Extra = (&'static str, &'static str, &'static str, &'static str);
 const LIMIT: Extra =
-    ("limit", "credit_limit_micros", "Credit limit", "It includes the payments. Empty means no limit.");
-const AMOUNT: Extra = ("amount", "amount_micros", "Amount", "The payment raises the credit limit by this amount.");
+    ("limit", "credit_limit_micros", "Limit with payments", "It replaces the earlier payments. Empty means no limit.");
+const AMOUNT: Extra = ("amount", "amount_micros", "Amount", "The payment adds this amount to the credit.");
 const REFERENCE: Extra = ("reference", "reference", "Reference", "Such as an invoice number. Each one counts once.");
 const REASON: Extra = ("reason", "reason", "Reason", "The owner cannot read it.");
 
@@ -63,7 +63,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
 
 /// Takes the step that the pressed button names.
 pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
-    require(&visit, Role::Operator)?;
+    require(&visit, Role::Seller)?;
     let (name, mut errors) = (form.get("name"), Errors::default());
     let set = match take_step(&visit, &form).await {
         Ok(None) => return Ok(Redirect::to(&link("/terms", &[("name", name)])).into_response()),
@@ -93,7 +93,12 @@ async fn take_step(visit: &Visit, form: &Fields) -> Result<Option<v1::SetTermsRe
     match step {
         "check" | "save" | "remove" => {
             let terms = if step == "remove" { None } else { Some(typed_terms(form)?) };
-            let request = v1::SetTermsRequest { owner, terms, dry_run: step == "check", ..Default::default() };
+            // An empty input removes the credit limit only if the form can have shown one.
+            let shows_limit = terms::read(client, &owner).await?.own_terms.is_some();
+            let paths = TERMS.iter().map(|term| term.field.to_owned()).collect();
+            let update_mask = (shows_limit && terms.is_some()).then_some(prost_types::FieldMask { paths });
+            let request =
+                v1::SetTermsRequest { owner, terms, dry_run: step == "check", update_mask, etag: String::new() };
             return Ok(Some(client.set_terms(request).await?));
         }
         "credit" => {
@@ -101,7 +106,9 @@ async fn take_step(visit: &Visit, form: &Fields) -> Result<Option<v1::SetTermsRe
         }
         "pay" => {
             let (amount_micros, reference) = (money(AMOUNT)?.unwrap_or(0), form.get(REFERENCE.0).to_owned());
-            client.record_payment(v1::RecordPaymentRequest { owner, amount_micros, reference }).await?;
+            client
+                .record_payment(v1::RecordPaymentRequest { owner, amount_micros, reference, corrects: false })
+                .await?;
         }
         "suspend" | "reinstate" => {
             let (suspended, reason) = (step == "suspend", form.get(REASON.0).to_owned());
@@ -123,8 +130,11 @@ fn typed_terms(form: &Fields) -> Result<OwnerTerms, Failure> {
 /// Shows the page. The inputs that `form` has keep what was typed.
 async fn page(visit: &Visit, name: &str, form: &Fields, errors: Errors, set: Option<v1::SetTermsResponse>) -> Answer {
     let (owner, usage, others) = if name.is_empty() {
-        require(visit, Role::Operator)?;
-        let listed = visit.client.list_owners(v1::ListOwnersRequest {}).await?;
+        require(visit, Role::Seller)?;
+        let listed = visit
+            .client
+            .list_owners(v1::ListOwnersRequest { page_size: OWNERS_SHOWN as u32, ..Default::default() })
+            .await?;
         (listed.defaults.unwrap_or_default(), None, listed.owners)
     } else if visit.info.owners.is_empty() || visit.info.owners.iter().any(|own| own == name) {
         let got = visit.client.get_owner(v1::GetOwnerRequest { owner: name.to_owned(), with_usage: true }).await?;
@@ -145,7 +155,7 @@ async fn page(visit: &Visit, name: &str, form: &Fields, errors: Errors, set: Opt
     let misfits = set.iter().flat_map(|set| &set.misfits);
     let page = Page {
         title: if name.is_empty() { "Default terms".to_owned() } else { format!("Terms of {}", owner.name) },
-        is_operator: visit.may(Role::Operator),
+        is_operator: visit.may(Role::Seller),
         notice: set.as_ref().map(|set| notice(step, set.misfit_count)).unwrap_or_default(),
         misfits: misfits.map(|one| (one.name.clone(), campaign_link(&one.name), terms::misfit(one))).collect(),
         facts: terms::facts(&owner, usage).into_iter().map(|(title, value)| (capitalised(title), value)).collect(),

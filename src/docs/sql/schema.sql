@@ -37,7 +37,8 @@ CREATE TABLE feed (
     placement_id VARCHAR,
     labels VARCHAR,  -- a JSON object
     display_name VARCHAR,
-    time_zone VARCHAR
+    time_zone VARCHAR,
+    entry_id VARCHAR
 );
 
 -- See DecisionRecord and BidRecord.

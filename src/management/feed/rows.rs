@@ -69,6 +69,8 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
         FeedEvent::Unfunded => (FeedRowKind::Unfunded, 0),
         FeedEvent::Recorded => (FeedRowKind::Outcome, 0),
         FeedEvent::Created | FeedEvent::Updated | FeedEvent::Deleted => (FeedRowKind::Change, 0),
+        FeedEvent::Account => (FeedRowKind::Account, 0),
+        FeedEvent::Rights => (FeedRowKind::Rights, 0),
         FeedEvent::Unspecified => (FeedRowKind::Unspecified, 0),
     };
     if kind == FeedRowKind::Adjustment {
@@ -81,6 +83,9 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
     row.price_micros = money(stored.price_micros);
     row.late = matches!(event, FeedEvent::BilledLate | FeedEvent::Unfunded);
     row.event.push_str(event_name(event, stored.outcome.map(|outcome| outcome.kind())));
+    row.event.push_str(&stored.what);
+    row.entry_id.push_str(&stored.entry_id);
+    row.track_id.push_str(&stored.track_id);
     row.campaign.push_str(&stored.campaign);
     row.owner.push_str(&stored.owner);
     row.reason.push_str(&stored.reason);

@@ -1,4 +1,4 @@
-//! What only an operator may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
+//! What no owner may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1};
 use andante_base::{calendar, feature, owners, settings::Currency};
@@ -43,10 +43,18 @@ pub async fn adjust(
     bad.finish().map_err(ApiError::Invalid)?;
     management.require_level(feature::JOURNAL, "adjustments")?;
     let (author, at_ms) = (caller.author.unwrap_or_default().name, management.agreed_ms());
-    match management.campaigns.adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms }, deadline).await {
+    match management
+        .campaigns
+        .adjust(
+            Adjustment { id, owner, amount_micros, reason, author, at_ms, feeds_id: management.has_accounts() },
+            deadline,
+        )
+        .await
+    {
         Ok((booked, repeated)) => {
             // A charge uses credit without a reservation. The caller can safely repeat the call if the count fails.
-            if admission::record(management, &booked.owner).credit_limit_micros.is_some() {
+            let record = management.current_record(&booked.owner, deadline).await.map_err(|_| WriteError::Unknown)?;
+            if record.credit_micros(management.default_limit_micros()).is_some() {
                 Box::pin(admission::recount(management, &booked.owner, deadline))
                     .await
                     .map_err(|_| WriteError::Unknown)?;

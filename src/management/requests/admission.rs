@@ -10,6 +10,7 @@ use andante_api::v1::{CampaignSpec, OwnerTerms};
 use andante_base::{
     owners::{
         self, DEFAULTS, RecordError,
+        account::Edit as AccountEdit,
         credit::{Booking, Shortage, Usage},
         terms,
     },
@@ -17,13 +18,13 @@ use andante_base::{
     register::Allowed,
 };
 use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
-use andante_cluster::host::SettingError;
+use andante_cluster::{ShardId, host::SettingError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::edit::{Draft, Edit, Verdict, check_editable};
 use super::{error::ApiError, spec::to_wire};
-use crate::{Management, WriteError};
+use crate::{Management, ReadError, WriteError, accounts::Target};
 
 /// The attempts to reserve for one write. A count or a fence takes one each.
 const TRIES: u32 = 6;
@@ -33,6 +34,8 @@ const RETRY_AFTER_MS: u64 = 200;
 pub(super) struct Admission<'a> {
     management: &'a Management,
     caller: &'a Caller,
+    /// The shards whose accounts this call has brought up to date.
+    caught_up: Mutex<BTreeSet<ShardId>>,
     /// The owners that this call has counted. An import does not count again for each campaign that does not fit.
     counted: Mutex<BTreeSet<String>>,
     /// What each owner would have booked after the campaigns that a dry run has seen.
@@ -51,10 +54,17 @@ impl From<SettingError> for Unreserved {
     }
 }
 
+impl From<WriteError> for Unreserved {
+    fn from(error: WriteError) -> Self {
+        Self::Failed(if matches!(error, WriteError::Full { .. }) { error } else { unchecked(error) })
+    }
+}
+
 impl From<RecordError> for Unreserved {
     fn from(error: RecordError) -> Self {
         match error {
             RecordError::Setting(error) => error.into(),
+            RecordError::Moved => Self::Failed(unchecked(error)),
             other => Self::Failed(WriteError::Limited { reason: other.to_string() }),
         }
     }
@@ -78,7 +88,24 @@ fn unchecked(why: impl std::fmt::Display) -> WriteError {
 
 impl<'a> Admission<'a> {
     pub(super) fn new(management: &'a Management, caller: &'a Caller) -> Self {
-        Self { management, caller, counted: Mutex::default(), foreseen: Default::default() }
+        Self {
+            management,
+            caller,
+            caught_up: Mutex::default(),
+            counted: Mutex::default(),
+            foreseen: Default::default(),
+        }
+    }
+
+    /// Brings this node's copy of an owner's terms and credit up to date. The other methods use that copy.
+    pub(super) async fn catch_up(&self, owner: &str, deadline: Instant) -> Result<(), ReadError> {
+        let accounts = &self.management.accounts;
+        let shard = accounts.shard_of(owner);
+        if accounts.are_used() && !self.caught_up.lock().contains(&shard) {
+            Box::pin(accounts.catch_up(shard, deadline)).await?;
+            self.caught_up.lock().insert(shard);
+        }
+        Ok(())
     }
 
     /// The terms that bind the caller for this owner.
@@ -87,7 +114,12 @@ impl<'a> Admission<'a> {
     }
 
     /// Brings the owner's name into its normal form, and fills in the defaults of the token and of the terms.
-    pub(super) fn complete(&self, given: &CampaignSpec, old: Option<&Spec>) -> CampaignSpec {
+    pub(super) async fn complete(
+        &self,
+        given: &CampaignSpec,
+        old: Option<&Spec>,
+        deadline: Instant,
+    ) -> Result<CampaignSpec, ReadError> {
         let name = owners::normal(&given.owner);
         let mut bound = self.caller.owners.iter().map(|owner| owners::normal(owner));
         let owner = match old {
@@ -100,10 +132,12 @@ impl<'a> Admission<'a> {
         };
         let given = CampaignSpec { owner, ..given.clone() };
         let owner = old.map_or(&given.owner, |old| &old.owner);
-        match self.caller.covers(owner).then(|| self.terms(owner)).flatten() {
+        self.catch_up(owner, deadline).await?;
+        self.catch_up(&given.owner, deadline).await?;
+        Ok(match self.caller.covers(owner).then(|| self.terms(owner)).flatten() {
             Some(terms) => terms::complete(&terms, &given, old.map(to_wire).as_ref()),
             None => given,
-        }
+        })
     }
 
     /// Refuses to resume the campaign of a suspended owner for a bound token.
@@ -142,7 +176,8 @@ impl<'a> Admission<'a> {
 
     /// The booking of a write, if a credit limit or a quota applies to it.
     pub(super) fn booking<'b>(&self, old: Option<&'b Campaign>, new: &'b Spec) -> Option<Booking<'b>> {
-        let booking = Booking { old, new, quota: self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns()) };
+        let quota = self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns());
+        let booking = Booking { old, new, quota, default_limit_micros: self.management.default_limit_micros() };
         booking.is_limited(&record(self.management, &new.owner)).then_some(booking)
     }
 
@@ -160,8 +195,8 @@ impl<'a> Admission<'a> {
         let mut was_fenced = false;
         for _ in 0..TRIES {
             let now_ms = verified_ms(self.management, deadline).await?;
-            let reserve = |record: &mut OwnerRecord| booking.reserve(record, now_ms).map_err(Unreserved::Short);
-            match Box::pin(owners::change(management.host(), owner, deadline, reserve)).await {
+            let reserve = |edit: &mut AccountEdit| booking.reserve(&mut edit.record, now_ms).map_err(Unreserved::Short);
+            match Box::pin(management.change_account(Target::of(owner), deadline, &reserve)).await {
                 Ok(stamp) => match write(Some(stamp)).await {
                     Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) if was_fenced => {}
                     // A new stamp usually passes. Otherwise a count learns how high the fences are.
@@ -200,13 +235,12 @@ impl<'a> Admission<'a> {
 
 /// The time by which credit returns.
 async fn verified_ms(management: &Management, deadline: Instant) -> Result<u64, WriteError> {
-    let verified = timeout_at(deadline, management.topology.clock.until_verified()).await;
-    verified.map_err(|_| unchecked("this node is new, and no other node has told it the time yet"))
+    management.verified_ms(deadline).await.map_err(unchecked)
 }
 
 /// An owner's record as this node knows it.
 pub fn record(management: &Management, owner: &str) -> OwnerRecord {
-    owners::record(&management.host().directory().borrow(), owner)
+    management.accounts.record(owner)
 }
 
 /// The terms in force for an owner.
@@ -227,21 +261,25 @@ pub(super) fn allowed_tracks(management: &Management, owner: &str, is_opt_in: bo
 /// What an owner has booked in the shards, without the writes that are under way.
 pub(super) async fn usage(management: &Management, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
     let count = OwnerCount { at_ms: verified_ms(management, deadline).await?, ..OwnerCount::default() };
-    Ok(management.count(record, count, deadline).await?.0.usage())
+    // This node's copy may lack a form of the name that a count has found.
+    let record = &management.current_record(&record.name, deadline).await?;
+    Ok(record.usage(&management.count(record, count, deadline).await?.0))
 }
 
 /// Counts what an owner has booked, and returns the rest of its reservations.
 pub(super) async fn recount(management: &Management, owner: &str, deadline: Instant) -> Result<(), WriteError> {
-    let host = management.host();
     let now_ms = verified_ms(management, deadline).await?;
-    let begin = |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(now_ms), record.clone()));
-    let (count, record) = owners::change(host, owner, deadline, begin).await?;
+    let begin = |edit: &mut AccountEdit| Ok::<_, Unreserved>((edit.record.begin_count(now_ms), edit.record.clone()));
+    let (count, record) = management.change_account(Target::of(owner), deadline, &begin).await?;
     let shard_fence = management.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
     let (count, spellings) = management.count(&record, count, deadline).await.map_err(unchecked)?;
-    let finish = |record: &mut OwnerRecord| {
-        record.finish_count(count, shard_fence);
-        spellings.iter().for_each(|spelling| record.add_spelling(spelling));
+    let finish = |edit: &mut AccountEdit| {
+        // A count that began in the directory has only the debts since the owner got a limit.
+        if edit.record.credit_limit_micros.is_some() == record.credit_limit_micros.is_some() {
+            edit.record.finish_count(count, shard_fence);
+        }
+        spellings.iter().for_each(|spelling| edit.record.add_spelling(spelling));
         Ok::<_, Unreserved>(())
     };
-    Ok(owners::change(host, owner, deadline, finish).await?)
+    Ok(management.change_account(Target::of(owner), deadline, &finish).await?)
 }

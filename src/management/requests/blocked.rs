@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use crate::{OPTIONAL_WAIT, shard_client::part_of};
 use andante_api::v1::{self, BlockedTrack};
 use andante_base::{
     blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
     feature, owners,
 };
+use andante_campaign::proto::{RightsNotice, command::Kind};
 use andante_campaign::{
     proto::Caller,
     spec::{is_text, wrong_track},
@@ -48,6 +50,9 @@ pub async fn block(
     let blocks: Vec<_> = owners.iter().map(|owner| BlockedTrack { owner: owner.clone(), ..track.clone() }).collect();
     management.blocked.block(&blocks, deadline).await.map_err(|error| refusal(error, &track.track_id))?;
     tracing::info!(track = track.track_id, ?owners, reason = track.reason, by = track.author, "track blocked");
+    for block in &blocks {
+        tell_feed(management, "blocked", block, deadline).await;
+    }
     Ok(v1::BlockTrackResponse { track: blocks.into_iter().next() })
 }
 
@@ -61,16 +66,21 @@ pub async fn unblock(
 ) -> Result<v1::UnblockTrackResponse, ApiError> {
     let owners = check(management, &track_id, &owner, &caller)?;
     read_directory(management, deadline).await?;
+    let by = caller.author.unwrap_or_default().name;
     let mut first = None;
     for owner in &owners {
         match management.blocked.unblock(owner, &track_id, caller.owners.is_empty(), deadline).await {
-            Ok(track) => first = first.or(Some(track)),
+            Ok(track) => {
+                let lifted = BlockedTrack { author: by.clone(), reason: String::new(), ..track.clone() };
+                tell_feed(management, "unblocked", &lifted, deadline).await;
+                first = first.or(Some(track));
+            }
             Err(BlockError::NotBlocked) => {}
             Err(error) => return Err(refusal(error, &track_id)),
         }
     }
     let track = first.ok_or_else(|| refusal(BlockError::NotBlocked, &track_id))?;
-    tracing::info!(track = track_id, ?owners, by = caller.author.unwrap_or_default().name, "track unblocked");
+    tracing::info!(track = track_id, ?owners, by, "track unblocked");
     Ok(v1::UnblockTrackResponse { track: Some(track) })
 }
 
@@ -93,6 +103,21 @@ pub async fn list(
         }
     }
     Ok(v1::ListBlockedTracksResponse { tracks })
+}
+
+/// Gives a changed block its row in the feed. A block may be urgent, so it holds even if that shard does not answer.
+async fn tell_feed(management: &Management, what: &str, block: &BlockedTrack, deadline: Instant) {
+    if !management.has_accounts() {
+        return;
+    }
+    let BlockedTrack { track_id, owner, author, reason, .. } = block.clone();
+    let shard = management.register.shard_of_track(&track_id);
+    let notice =
+        RightsNotice { track_id, owner, what: what.to_owned(), author, reason, now_ms: management.agreed_ms() };
+    let until = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+    if let Err(error) = Box::pin(management.shards.write(shard, Kind::Notice(notice), "", until)).await {
+        tracing::warn!(track = block.track_id, what, %error, "the feed may lack the row of a block");
+    }
 }
 
 /// Brings this node's copy of the directory up to date.

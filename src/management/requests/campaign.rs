@@ -170,8 +170,26 @@ pub async fn explain(
         blocks
             .into_iter()
             .for_each(|check| (check.finding, check.stops_tracks) = (own.finding.clone(), own.stops_tracks));
+        let ids: Vec<&str> = spec.tracks.iter().map(String::as_str).collect();
+        // A checklist is needed most during an outage, so it does not wait long for the register.
+        let until = crate::shard_client::part_of(deadline).min(Instant::now() + crate::OPTIONAL_WAIT);
+        let lookup = Box::pin(management.register.look_up_ids(&ids, until)).await;
+        if !lookup.is_ok_and(|lookup| ids.iter().all(|id| lookup.shows_traffic(&caller.owners, id))) {
+            hide_traffic(&mut checklist);
+        }
     }
     Ok(checklist)
+}
+
+/// Removes the figures from which a label could tell how often its campaign's tracks are requested.
+fn hide_traffic(checklist: &mut v1::ExplainCampaignResponse) {
+    let is_about_traffic = |check: &&mut v1::DeliveryCheck| check.condition() >= v1::DeliveryCondition::TracksRequested;
+    for check in checklist.checks.iter_mut().filter(is_about_traffic).filter(|check| !check.finding.is_empty()) {
+        check.finding =
+            "The figures are hidden, because the track register does not confirm that all its tracks are yours.".into();
+    }
+    checklist.projected_micros = checklist.settled_micros;
+    checklist.projection = checklist.projection.take().map(|_| v1::Projection::default());
 }
 
 /// Pauses, resumes, ends or deletes a campaign. The result is `None` if it is gone.
@@ -189,6 +207,9 @@ pub async fn set_state(
         let admission = Admission::new(management, &caller);
         if state == proto::State::Active {
             Box::pin(admission.check_resume(name, deadline)).await?;
+        }
+        for owner in &caller.owners {
+            admission.catch_up(owner, deadline).await?;
         }
         let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
         caller.owners_under_terms = under_terms.cloned().collect();

@@ -8,7 +8,7 @@ mod reply;
 use std::collections::BTreeSet;
 
 use andante_base::{
-    register::{self, Allowed, Lookup},
+    register::{Allowed, Lookup},
     work::checkpoint,
 };
 use andante_campaign::{
@@ -78,10 +78,8 @@ impl Rights<'_> {
         Vec::from_iter(ids)
     }
 
-    /// Whether the caller may learn about a track's traffic. An unknown track looks like that of another owner.
     fn may_see(&self, id: &str) -> bool {
-        let is_own = |track: &proto::Track| register::is_visible(&self.asker.caller.owners, track.borrowed());
-        !self.asker.is_bound() || !self.lookup.has_register || self.lookup.track(id).is_some_and(is_own)
+        self.lookup.shows_traffic(&self.asker.caller.owners, id)
     }
 
     /// The campaign that the model forecasts for these settings. `like` is the value of the field with that name.

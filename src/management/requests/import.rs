@@ -209,7 +209,7 @@ async fn import_part(
             checkpoint().await;
             let result = match created {
                 Some(imported) => imported,
-                None => import(job, &record, there.ok()).await,
+                None => Box::pin(import(job, &record, there.ok())).await,
             };
             (record.index, record.request.spec.unwrap_or_default().name, result)
         }
@@ -415,7 +415,12 @@ async fn try_import(
     if let Some(why) = why_closed(there.phase(now_ms)) {
         return Ok(Some(refused(reason::WRONG_STATE, why)));
     }
-    let given = given_settings(request, &admission.complete(wire, Some(old)), &there, now_ms)?;
+    let given = given_settings(
+        request,
+        &admission.complete(wire, Some(old), deadline.min(Instant::now() + try_for)).await?,
+        &there,
+        now_ms,
+    )?;
     let draft = Draft { given: &given, current: Some(&there.campaign), base: request.base.as_ref(), lookup: None };
     let Edit { given, merged, verdict } =
         Box::pin(admission.prepare(draft, deadline.min(Instant::now() + try_for))).await?;

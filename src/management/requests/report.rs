@@ -5,14 +5,7 @@ use andante_api::{
     v1::{self, ReportDimension},
 };
 use andante_base::{calendar, feature, owners, rpc::Pool, work::checkpoint};
-use andante_campaign::{
-    day::DAY_MS,
-    history::Spans,
-    limits::{HISTORY_KEPT_MS, OWNER_BYTES_MAX},
-    proto::Caller,
-    spec::is_name,
-    statement,
-};
+use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
 use andante_router::peer::v1::{Days, ReadReport};
 use async_recursion::async_recursion as boxed;
 use futures::{Stream, StreamExt as _, stream};
@@ -58,7 +51,8 @@ pub async fn run(
         }
     }
     let days = query.days;
-    let report = management.reports.report(query, deadline).await?;
+    let statement = management.statement(query, deadline).await?;
+    let report = statement.report;
     let mut summary = report.summary.unwrap_or_default();
     summary.currency = management.cluster_settings().currency.into();
     let total = summary.total.unwrap_or_default();
@@ -67,8 +61,7 @@ pub async fn run(
     summary.due_minor_units =
         due_micros.zip(summary.currency_decimals).map(|(due, decimals)| minor_unit::rounded(due, decimals));
     if let Some(Days { first, last }) = days {
-        // The history of a removed campaign expires, at the earliest this long after its last day has begun anywhere.
-        summary.may_be_incomplete |= u64::from(first.saturating_sub(1)) * DAY_MS + HISTORY_KEPT_MS < now_ms;
+        summary.may_be_incomplete |= !statement.is_preserved && statement::may_have_expired(first, now_ms);
         let finality = statement::finality(last, summary.final_from_ms, now_ms);
         [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
         // A campaign's labels can change at any time, so a sum by label is never final.

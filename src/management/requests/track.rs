@@ -25,6 +25,7 @@ const PAGE_SIZE_DEFAULT: usize = 100;
 pub async fn remove(
     management: &Management,
     ids: &[String],
+    caller: Caller,
     deadline: Instant,
 ) -> Result<v1::RemoveTracksResponse, ApiError> {
     management.require_level(feature::REGISTER, "the tracks of a register")?;
@@ -33,7 +34,8 @@ pub async fn remove(
         return Err(ApiError::invalid(format!("track_ids[{at}]"), why));
     }
     let changes = ids.iter().map(|id| TrackChange { id: id.clone(), removes: true, ..Default::default() });
-    let results = management.register.change_tracks(changes.collect(), deadline).await?;
+    let results =
+        management.register.change_tracks(changes.collect(), &caller.author.unwrap_or_default().name, deadline).await?;
     let unknown = ids.iter().zip(results).filter(|(_, result)| *result != TrackResult::Removed);
     let unknown: Vec<String> = unknown.map(|(id, _)| id.clone()).collect();
     Ok(v1::RemoveTracksResponse { removed: (ids.len() - unknown.len()) as u64, unknown })
@@ -94,6 +96,7 @@ fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError> {
 pub async fn put(
     management: &Management,
     request: v1::PutTracksRequest,
+    caller: Caller,
     deadline: Instant,
 ) -> Result<v1::PutTracksResponse, ApiError> {
     management.require_level(feature::REGISTER, "the tracks of a register")?;
@@ -112,7 +115,7 @@ pub async fn put(
     let results = if request.dry_run {
         foresee(management, &changes, deadline).await?
     } else {
-        management.register.change_tracks(changes, deadline).await?
+        management.register.change_tracks(changes, &caller.author.unwrap_or_default().name, deadline).await?
     };
     for (index, result) in indexes.into_iter().zip(results) {
         match result {

@@ -40,6 +40,9 @@ impl v1::access_service_server::AccessService for AccessHandler {
             if roles.has(Role::Privacy) {
                 api.require_level(andante_base::feature::PRIVACY, "tokens with the role privacy")?;
             }
+            if roles.has(Role::Seller) {
+                api.require_level(andante_base::feature::ACCOUNTS, "tokens with the role seller")?;
+            }
             let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
             let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;

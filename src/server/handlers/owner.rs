@@ -7,10 +7,7 @@ use andante_base::rpc::{Method, Pool};
 use andante_management::requests::owner;
 use tonic::{Request, Response, Status};
 
-use super::{
-    access::{book_caller, caller},
-    call::Api,
-};
+use super::{access::book_caller, call::Api};
 
 pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
 
@@ -29,14 +26,25 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::ListOwnersRequest>,
     ) -> Result<Response<v1::ListOwnersResponse>, Status> {
-        let api = &*self.0;
-        api.answer(Method::ListOwners, request.metadata(), "", |deadline| owner::list(api.management(), deadline)).await
+        let (api, (metadata, _, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::ListOwners, &metadata, "", |deadline| owner::list(api.management(), request, deadline)).await
+    }
+
+    async fn list_journal(
+        &self,
+        request: Request<v1::ListJournalRequest>,
+    ) -> Result<Response<v1::ListJournalResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::ListJournal, &metadata, "", |deadline| {
+            owner::list_journal(api.management(), request, book_caller(&extensions), deadline)
+        })
+        .await
     }
 
     async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::SetTermsResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         api.answer(Method::SetTerms, &metadata, "", |deadline| {
-            owner::set_terms(api.management(), request, caller(&extensions), deadline)
+            owner::set_terms(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -47,7 +55,7 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     ) -> Result<Response<v1::SetCreditLimitResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         api.answer(Method::SetCreditLimit, &metadata, "", |deadline| {
-            owner::set_credit_limit(api.management(), request, caller(&extensions), deadline)
+            owner::set_credit_limit(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -58,7 +66,7 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     ) -> Result<Response<v1::RecordPaymentResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         api.answer(Method::RecordPayment, &metadata, "", |deadline| {
-            owner::record_payment(api.management(), request, caller(&extensions), deadline)
+            owner::record_payment(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }
@@ -69,7 +77,7 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     ) -> Result<Response<v1::SetSuspensionResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
         api.answer(Method::SetSuspension, &metadata, "", |deadline| {
-            owner::set_suspension(api.management(), request, book_caller(&extensions), caller(&extensions), deadline)
+            owner::set_suspension(api.management(), request, book_caller(&extensions), deadline)
         })
         .await
     }

@@ -20,8 +20,11 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::PutTracksRequest>,
     ) -> Result<Response<v1::PutTracksResponse>, Status> {
-        let (api, (metadata, _, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::PutTracks, &metadata, "", |deadline| track::put(api.management(), request, deadline)).await
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::PutTracks, &metadata, "", |deadline| {
+            track::put(api.management(), request, book_caller(&extensions), deadline)
+        })
+        .await
     }
 
     async fn remove_tracks(
@@ -30,7 +33,7 @@ impl v1::track_service_server::TrackService for TrackHandler {
     ) -> Result<Response<v1::RemoveTracksResponse>, Status> {
         let (api, ids) = (&*self.0, &request.get_ref().track_ids);
         api.answer(Method::RemoveTracks, request.metadata(), "", |deadline| {
-            track::remove(api.management(), ids, deadline)
+            track::remove(api.management(), ids, book_caller(request.extensions()), deadline)
         })
         .await
     }

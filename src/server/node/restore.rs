@@ -21,7 +21,10 @@ use andante_base::{
 };
 use andante_campaign::{
     backup::LedgersDigest,
-    proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track, restore::Step},
+    proto::{
+        Campaign, CampaignBackup, JournalEntry, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track,
+        journal_entry::Entry, restore::Step,
+    },
     token::{campaign_key, track_key},
 };
 use andante_cluster::{ShardId, host::SettingError};
@@ -252,6 +255,11 @@ impl Node {
         }
         if !records.tracks.is_empty() {
             self.management.register.announce_register(deadline).await?;
+        }
+        let is_account =
+            |ledger: &Campaign| matches!(ledger.journal, Some(JournalEntry { entry: Some(Entry::Account(_)) }));
+        if shards.values().flat_map(|batch| &batch.final_ledgers).any(is_account) {
+            owners::announce_accounts(&self.host, deadline).await?;
         }
         self.restore_records(backup_id, &records, deadline).await?;
         for batch in shards.values_mut() {

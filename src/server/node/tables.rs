@@ -2,10 +2,10 @@
 //!
 //! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
 
-use andante_base::{access::Access, blocked, owners, register, surface_list};
+use andante_base::{access::Access, blocked, feature, owners, register, surface_list};
 use andante_campaign::{
     book::Book,
-    limits::{ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
+    limits::{ACCOUNTS_PER_SHARD_MAX, ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
 };
 use andante_cluster::directory::MAX_NODES;
 use andante_router::{Router, topology::Topology};
@@ -25,6 +25,9 @@ pub(super) fn fills(
     };
     let [operator_tokens, access_tokens] = access.fill(now_ms);
     let [blocked_tracks, owner_blocks, suspensions] = blocked::fill(&directory);
+    let has_accounts = feature::level(&directory) >= feature::ACCOUNTS;
+    let owners =
+        if has_accounts { fullest(Book::account_count, ACCOUNTS_PER_SHARD_MAX) } else { owners::fill(&directory) };
     let surfaces = surface_list::names(&directory).taken(surface_list::day(now_ms));
     [
         ("access_tokens", access_tokens),
@@ -36,7 +39,7 @@ pub(super) fn fills(
         ("nodes", share(directory.members().count(), MAX_NODES)),
         ("operator_tokens", operator_tokens),
         ("owner_blocks", owner_blocks),
-        ("owners", owners::fill(&directory)),
+        ("owners", owners),
         ("shard_campaigns", fullest(Book::len, CAMPAIGNS_PER_SHARD_MAX)),
         ("surfaces", share(surfaces, surface_list::SLOTS)),
         ("suspensions", suspensions),

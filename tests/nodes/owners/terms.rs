@@ -146,8 +146,12 @@ async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     assert!(is_limited(operator.try_create(priced("b", 7)).await));
     operator.try_create(priced("b", 6)).await.expect("fits");
     for repeated in [false, true] {
-        let payment =
-            v1::RecordPaymentRequest { owner: "label".into(), amount_micros: 2 * UNIT, reference: "r".into() };
+        let payment = v1::RecordPaymentRequest {
+            owner: "label".into(),
+            amount_micros: 2 * UNIT,
+            reference: "r".into(),
+            corrects: false,
+        };
         let paid: v1::RecordPaymentResponse = operator.call(Method::RecordPayment, payment).await.expect("pays");
         assert_eq!(
             (paid.repeated, paid.owner.and_then(|owner| owner.credit_limit_micros)),

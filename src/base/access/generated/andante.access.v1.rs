@@ -51,6 +51,8 @@ pub enum Role {
     Reversal = 7,
     /// May look up the hashes of listeners. Feature level 5.
     Privacy = 8,
+    /// Managing campaigns and the accounts of owners. Feature level 6.
+    Seller = 9,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -68,6 +70,7 @@ impl Role {
             Self::Feed => "ROLE_FEED",
             Self::Reversal => "ROLE_REVERSAL",
             Self::Privacy => "ROLE_PRIVACY",
+            Self::Seller => "ROLE_SELLER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -82,6 +85,7 @@ impl Role {
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
             "ROLE_PRIVACY" => Some(Self::Privacy),
+            "ROLE_SELLER" => Some(Self::Seller),
             _ => None,
         }
     }

@@ -1098,10 +1098,10 @@ pub struct OwnerRecord {
     /// Its own terms, as an encoded `andante.v1.OwnerTerms`.
     #[prost(bytes = "vec", optional, tag = "2")]
     pub terms: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-    /// Its credit limit, including the payments.
+    /// Before feature level 6, its credit limit, including the payments.
     #[prost(uint64, optional, tag = "3")]
     pub credit_limit_micros: ::core::option::Option<u64>,
-    /// The latest payments, oldest first.
+    /// Before feature level 6, the latest payments, oldest first.
     #[prost(message, repeated, tag = "4")]
     pub payments: ::prost::alloc::vec::Vec<Payment>,
     /// The lowest stamp that the next reservation may have.
@@ -1119,6 +1119,44 @@ pub struct OwnerRecord {
     /// Other forms of the name, under which earlier releases have stored campaigns that a count has seen.
     #[prost(string, repeated, tag = "9")]
     pub spellings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its own term `credit_limit_micros`. It is apart from `terms`, because older callers replace and remove those. This
+    /// field and all later ones need feature level 6.
+    #[prost(sint64, optional, tag = "10")]
+    pub limit_micros: ::core::option::Option<i64>,
+    /// The sum of its payments.
+    #[prost(sint64, tag = "11")]
+    pub paid_micros: i64,
+    /// The part of that sum that SetCreditLimit has cancelled for its credit.
+    #[prost(sint64, tag = "12")]
+    pub ignored_paid_micros: i64,
+    /// What it owed when SetCreditLimit first gave it a limit. That does not use credit.
+    #[prost(sint64, tag = "13")]
+    pub ignored_owed_micros: i64,
+    /// The sum of its closed months.
+    #[prost(sint64, tag = "14")]
+    pub closed_micros: i64,
+    /// The first day that is not closed, counted from 1970.
+    #[prost(uint32, tag = "15")]
+    pub closed_until_day: u32,
+    /// Its latest suspension or reinstatement. The directory follows it.
+    #[prost(message, optional, tag = "16")]
+    pub suspension: ::core::option::Option<Suspension>,
+}
+/// Whether an owner is suspended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Suspension {
+    /// It is false after a reinstatement.
+    #[prost(bool, tag = "1")]
+    pub is_suspended: bool,
+    /// The operator's reason.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the caller's access token.
+    #[prost(string, tag = "3")]
+    pub author: ::prost::alloc::string::String,
+    /// When it was set.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
 }
 /// A payment that has raised a credit limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1155,7 +1193,7 @@ pub struct OwnerCount {
     #[prost(message, optional, tag = "7")]
     pub spend: ::core::option::Option<OwnerSpend>,
 }
-/// What an owner has spent. Histories expire, so each count adds only the growth of the recent days.
+/// What an owner has spent. From feature level 6 on, `micros` is all that it owes, and the other fields are unset.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OwnerSpend {
     /// The money that was billed and not credited since the owner got a credit limit.

@@ -11,7 +11,10 @@ use crate::{
         histories::{self, changed_fields},
         history::{Dimension, Tally},
     },
-    proto::{Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
+    proto::{
+        AccountEntry, Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome,
+        Reverse, RightsNotice, Spec,
+    },
 };
 
 /// What happened to a token.
@@ -164,7 +167,7 @@ impl Book {
     /// Appends the row of an adjustment.
     pub(in crate::book) fn feed_adjustment(&mut self, event: FeedEvent, adjustment: &Adjustment, at_ms: u64) {
         if self.feed.has_readers() {
-            let Adjustment { owner, amount_micros, reason, author, .. } = adjustment.clone();
+            let Adjustment { id, owner, amount_micros, reason, author, feeds_id, .. } = adjustment.clone();
             let (event, at_ms, day) = (event.into(), at_ms.max(adjustment.at_ms), adjustment.day());
             let amount_micros = Some(amount_micros);
             self.append_to_feed(&FeedRow {
@@ -175,6 +178,48 @@ impl Book {
                 reason,
                 author,
                 amount_micros,
+                entry_id: if feeds_id { id } else { String::new() },
+                ..FeedRow::default()
+            });
+        }
+    }
+
+    /// Appends the row of an account's entry. Readers add up the amounts of all rows, so the entry's is a change instead.
+    pub(in crate::book) fn feed_account_entry(&mut self, owner: &str, entry: &AccountEntry, at_ms: u64) {
+        if !self.feed.has_readers() || entry.is_copy {
+            return;
+        }
+        let AccountEntry { id, event, author, reason, amount_micros, mut changes, .. } = entry.clone();
+        if amount_micros != 0 {
+            let after = amount_micros.to_string();
+            changes.push(FieldChange { field: "amount_micros".into(), after, ..FieldChange::default() });
+        }
+        self.append_to_feed(&FeedRow {
+            event: FeedEvent::Account.into(),
+            at_ms,
+            owner: owner.to_owned(),
+            entry_id: id,
+            what: event,
+            author,
+            reason,
+            changes,
+            ..FeedRow::default()
+        });
+    }
+
+    /// Appends the row of a change of a track's rights.
+    pub(in crate::book) fn feed_rights(&mut self, notice: &RightsNotice, changes: Vec<FieldChange>) {
+        if self.feed.has_readers() {
+            let RightsNotice { track_id, owner, what, author, reason, now_ms } = notice.clone();
+            self.append_to_feed(&FeedRow {
+                event: FeedEvent::Rights.into(),
+                at_ms: self.time(now_ms),
+                owner,
+                track_id,
+                what,
+                author,
+                reason,
+                changes,
                 ..FeedRow::default()
             });
         }

@@ -407,7 +407,8 @@ impl History {
             Some(_) => (Refusal::RequestReused, false),
         };
         self.books.adjustments.entry(id.clone()).or_insert((owner.clone(), (at_ms / DAY_MS) as u32, amount_micros));
-        let adjustment = Adjustment { id, owner, amount_micros, reason: "fraud".into(), author: String::new(), at_ms };
+        let adjustment =
+            Adjustment { id, owner, amount_micros, reason: "fraud".into(), at_ms, ..Adjustment::default() };
         let reply = self.product.apply(command::Kind::Adjust(adjustment));
         self.see("repeated adjustment", reply.repeated);
         require((reply.refusal(), reply.repeated) == expected, "an adjustment is misjudged", || format!("{reply:?}"))

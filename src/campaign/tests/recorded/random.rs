@@ -135,7 +135,7 @@ impl Draw {
             removes: self.one_in(5),
         };
         let changes = (0..20).map(change).collect();
-        self.recorder.apply(Kind::Register(RegisterChange { changes, tracks_max: 40 }));
+        self.recorder.apply(Kind::Register(RegisterChange { changes, tracks_max: 40, ..RegisterChange::default() }));
     }
 
     fn bars(&mut self) {
@@ -403,6 +403,7 @@ impl Draw {
             reason: "fraud".into(),
             author: "auditor".into(),
             at_ms: self.recorder.now_ms,
+            ..Adjustment::default()
         };
         self.recorder.apply(Kind::Adjust(adjustment));
     }

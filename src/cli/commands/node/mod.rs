@@ -183,12 +183,14 @@ async fn serve(
     let _traces = telemetry::export_traces(config.otlp_endpoint.as_deref(), instance);
     let (tls, auth) = (server_tls(&config, &node, &env).await?, config.auth_on());
     let scheme = if tls.is_some() { "https" } else { "http" };
+    let sign_on = config.sign_on().map(SignOn::open).transpose()?.map(Arc::new);
+    sign_on.iter().for_each(|sign_on| node.access().add_sign_on(sign_on.clone()));
     let protection = Protection {
         needs_token: auth,
         has_tls: tls.is_some(),
         host_names: config.certificate_names(),
         root: config.console_url.as_deref().map(Root::new).unwrap_or_default(),
-        sign_on: config.sign_on().map(SignOn::open).transpose()?,
+        sign_on,
     };
     // A browser cannot open an address such as 0.0.0.0.
     let host = if grpc.ip().is_unspecified() { format!("localhost:{}", grpc.port()) } else { grpc.to_string() };

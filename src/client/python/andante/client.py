@@ -115,6 +115,7 @@ class Client:
     list_owners = _blocking(OwnerCalls.list_owners)
     set_terms = _blocking(OwnerCalls.set_terms)
     set_credit_limit = _blocking(OwnerCalls.set_credit_limit)
+    list_journal = _blocking(OwnerCalls.list_journal)
     record_payment = _blocking(OwnerCalls.record_payment)
     suspend_owner = _blocking(OwnerCalls.suspend_owner)
     reinstate_owner = _blocking(OwnerCalls.reinstate_owner)

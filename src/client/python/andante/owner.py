@@ -12,10 +12,14 @@ from andante.v1 import owner_pb2
 from andante.v1.campaign_pb2 import BillableKind
 
 _KIND = "BILLABLE_KIND_"
+_NO_LIMIT = -1
 
 
 class Terms(TypedDict, total=False):
-    """What a token that is bound to an owner may choose. A term that is left out is inherited."""
+    """What a token that is bound to an owner may choose. A term that is left out is inherited.
+
+    Only `credit_limit` keeps its value if it is left out. None means no limit.
+    """
 
     min_price: Money
     max_price: Money
@@ -32,6 +36,7 @@ class Terms(TypedDict, total=False):
     max_campaigns: int
     own_tracks_only: bool
     max_opt_in_tracks: int
+    credit_limit: Money | None
 
 
 @dataclass(frozen=True)
@@ -43,6 +48,7 @@ class Owner:
         own_terms: The terms that were set for this owner alone, if any.
         credit_limit: The most that it may have booked, including its payments. None means no limit.
         booked: What it has booked. This and `campaigns` are None unless you ask for the usage.
+        free_credit: What it can still book. It is also None without a limit.
     """
 
     name: str
@@ -53,6 +59,7 @@ class Owner:
     suspension_reason: str
     booked: Decimal | None = None
     campaigns: int | None = None
+    free_credit: Decimal | None = None
 
 
 def _term(field: str) -> str:
@@ -69,7 +76,9 @@ def terms_to_message(terms: Terms) -> owner_pb2.OwnerTerms:
     for term, value in cast("dict[str, Any]", terms).items():
         if (field := _FIELDS.get(term)) is None:
             raise TypeError(f"{term!r} is not a term. The terms are {', '.join(_FIELDS)}")
-        if field.endswith("_micros"):
+        if term == "credit_limit" and value is None:
+            values[field] = _NO_LIMIT
+        elif field.endswith("_micros"):
             values[field] = money_to_micros(term, value)
         elif field.endswith("_ms"):
             values[field] = duration_to_ms(term, value)
@@ -83,7 +92,7 @@ def _terms_from_message(message: owner_pb2.OwnerTerms) -> Terms:
     for field, value in message.ListFields():
         term = _term(field.name)
         if field.name.endswith("_micros"):
-            terms[term] = from_micros(value)
+            terms[term] = None if value == _NO_LIMIT else from_micros(value)
         elif field.name.endswith("_ms"):
             terms[term] = value * MILLISECOND
         else:
@@ -93,6 +102,7 @@ def _terms_from_message(message: owner_pb2.OwnerTerms) -> Terms:
 
 def owner_from_message(owner: owner_pb2.Owner, usage: owner_pb2.OwnerUsage | None = None) -> Owner:
     """Converts an owner, with its usage if that was counted."""
+    free_micros = usage.free_credit_micros if usage is not None and usage.HasField("free_credit_micros") else None
     return Owner(
         name=owner.name,
         terms=_terms_from_message(owner.terms) if owner.HasField("terms") else None,
@@ -102,4 +112,5 @@ def owner_from_message(owner: owner_pb2.Owner, usage: owner_pb2.OwnerUsage | Non
         suspension_reason=owner.suspension_reason,
         booked=None if usage is None else from_micros(usage.booked_micros),
         campaigns=None if usage is None else usage.campaigns,
+        free_credit=None if free_micros is None else from_micros(free_micros),
     )

@@ -14,9 +14,11 @@ from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.owner_pb2_grpc import OwnerServiceStub
 from andante.v1.report_pb2 import BookAdjustmentRequest, BookAdjustmentResponse
 
+_PAGE_OWNERS = 1_000
+
 
 class OwnerCalls:
-    """Decides what owners may book and corrects what they owe. Every change needs the role `operator`."""
+    """Decides what owners may book and corrects what they owe. Every change needs the role `seller` or `operator`."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -29,8 +31,14 @@ class OwnerCalls:
 
     async def list_owners(self, *, deadline_s: float = DEADLINE_S) -> list[Owner]:
         """Returns the default terms as an owner without a name, and then the owners for which something is set."""
-        reply = await self._call_owners("ListOwners", messages.ListOwnersRequest(), Effect.NONE, deadline_s)
-        return [owner_from_message(owner) for owner in (reply.defaults, *reply.owners)]
+        pages = await self._read_pages("ListOwners", messages.ListOwnersRequest(page_size=_PAGE_OWNERS), deadline_s)
+        owners = [pages[0].defaults, *(owner for page in pages for owner in page.owners)]
+        return [owner_from_message(owner) for owner in owners]
+
+    async def list_journal(self, owner: str, *, deadline_s: float = REPORT_DEADLINE_S) -> list[messages.JournalEntry]:
+        """Returns an owner's journal with a running balance, oldest entry first. The deadline is that of each page."""
+        pages = await self._read_pages("ListJournal", messages.ListJournalRequest(owner=owner), deadline_s)
+        return [entry for page in pages for entry in page.entries]
 
     async def set_terms(
         self, owner: str, terms: Terms | None, *, dry_run: bool = False, deadline_s: float = REPORT_DEADLINE_S
@@ -53,11 +61,16 @@ class OwnerCalls:
         return await self._change_owner("SetCreditLimit", request, deadline_s)
 
     async def record_payment(
-        self, owner: str, amount: Money, reference: str, *, deadline_s: float = DEADLINE_S
+        self, owner: str, amount: Money, reference: str, *, corrects: bool = False, deadline_s: float = DEADLINE_S
     ) -> Owner:
-        """Raises an owner's credit limit. A payment that is repeated with the same `reference` counts once."""
+        """Adds to an owner's credit. A payment that is repeated with the same `reference` counts once.
+
+        With `corrects`, the amount replaces that of the earlier payment with this reference.
+        """
         micros = money_to_micros("amount", amount)
-        request = messages.RecordPaymentRequest(owner=owner, amount_micros=micros, reference=reference)
+        request = messages.RecordPaymentRequest(
+            owner=owner, amount_micros=micros, reference=reference, corrects=corrects
+        )
         return await self._change_owner("RecordPayment", request, deadline_s)
 
     async def suspend_owner(self, owner: str, reason: str, *, deadline_s: float = DEADLINE_S) -> Owner:
@@ -91,6 +104,13 @@ class OwnerCalls:
             self._nodes, lambda n: CampaignServiceStub(n).BookAdjustment, request, Effect.IDEMPOTENT, deadline_s
         )
         return cast("BookAdjustmentResponse", reply)
+
+    async def _read_pages(self, method: str, request: Any, deadline_s: float) -> list[Any]:
+        pages = [await self._call_owners(method, request, Effect.NONE, deadline_s)]
+        while pages[-1].next_page_token:
+            request.page_token = pages[-1].next_page_token
+            pages.append(await self._call_owners(method, request, Effect.NONE, deadline_s))
+        return pages
 
     async def _change_owner(self, method: str, request: Any, deadline_s: float) -> Owner:
         return owner_from_message((await self._call_owners(method, request, Effect.IDEMPOTENT, deadline_s)).owner)

@@ -69,7 +69,7 @@ impl Admission<'_> {
     pub(in crate::requests) async fn prepare(&self, draft: Draft<'_>, deadline: Instant) -> Result<Edit, ApiError> {
         let (management, now_ms) = (self.management, self.management.agreed_ms());
         let old = draft.current.and_then(|campaign| campaign.spec.as_ref());
-        let given = self.complete(draft.given, old);
+        let given = self.complete(draft.given, old, deadline).await?;
         match old {
             // A wrong owner is named first, because it supplies no defaults.
             None => check_owner("spec.owner", &given.owner, self.caller)?,

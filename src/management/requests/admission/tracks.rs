@@ -60,6 +60,7 @@ impl Admission<'_> {
         kept: &[String],
         deadline: Instant,
     ) -> Result<Tracks, ReadError> {
+        self.catch_up(owner, deadline).await?;
         let mut tracks = Tracks { kept: kept.iter().cloned().collect(), ..self.without_lookup(owner) };
         // A longer list is refused anyway.
         let new: Vec<&str> = tracks.new_ones(names).take(READ_MAX).map(String::as_str).collect();
@@ -76,7 +77,7 @@ impl Admission<'_> {
         let (mut names, mut is_restricted) = (Vec::new(), false);
         for given in given {
             checkpoint().await;
-            is_restricted |= self.without_lookup(&self.complete(given, None).owner).is_restricted();
+            is_restricted |= self.without_lookup(&self.complete(given, None, deadline).await?.owner).is_restricted();
             // A longer list and an invalid name are refused anyway.
             names.extend(
                 given.track_ids.iter().take(READ_MAX).map(String::as_str).filter(|name| wrong_track(name).is_none()),

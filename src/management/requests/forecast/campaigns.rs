@@ -148,7 +148,9 @@ async fn plan(
 ) -> Result<Plan, ApiError> {
     let admission = Admission::new(asker.management, asker.caller);
     let old = there.as_ref().and_then(|there| there.campaign.spec.as_ref());
-    let given = admission.complete(request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?, old);
+    let given = admission
+        .complete(request.spec.as_ref().ok_or_else(|| ApiError::invalid("spec", "is required"))?, old, asker.deadline)
+        .await?;
     old.map(check_editable).transpose()?;
     let has_goal = there.is_some() || given.budget_micros > 0 || given.goal_plays > 0;
     let given = match &there {

@@ -8,7 +8,7 @@ use andante_actor::shard::Role;
 use andante_api::v1::{CampaignSpec, SelectionAction};
 use andante_base::{
     feature,
-    owners::{self, terms},
+    owners::terms,
     wire_spec,
     work::{Job, Tenant},
 };
@@ -16,12 +16,12 @@ use andante_campaign::{
     limits::MICROS_MAX,
     proto::{Author, Spec},
 };
-use andante_cluster::{ShardId, directory::Directory};
+use andante_cluster::ShardId;
 use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCarriers};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, sleep};
-use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     Management, WriteError,
@@ -71,16 +71,15 @@ pub(in crate::requests) async fn update_now(
 /// Keeps the carriers in the shards that this node leads up to date.
 pub(crate) async fn keep_updated(management: Arc<Management>) {
     let job = Job::new(management.register.workload.clone(), Tenant::OPERATOR, true);
-    let mut directory = management.host().directory();
-    directory.mark_changed();
-    let mut terms_hash = 0;
+    let (mut terms_version, mut terms_hash) = (0, 0);
     // The hash of the terms and the late window for which each shard has been checked.
     let mut checked: BTreeMap<ShardId, (u64, u64)> = BTreeMap::new();
     loop {
         sleep(PAUSE).await;
-        if directory.has_changed().unwrap_or(false) {
-            let current = directory.borrow_and_update().clone();
-            terms_hash = hash_of_terms(&current);
+        // Before feature level 6, each booking under a limit changes the version too.
+        if terms_version != management.accounts.terms_version() {
+            terms_version = management.accounts.terms_version();
+            terms_hash = hash_of_terms(&management);
         }
         let wanted = (terms_hash, management.cluster_settings().late_window_ms);
         let is_used = management.shards.feature_level() >= feature::OPT_INS;
@@ -97,12 +96,20 @@ pub(crate) async fn keep_updated(management: Arc<Management>) {
     }
 }
 
-fn hash_of_terms(directory: &Directory) -> u64 {
-    let mut hash = Xxh3Default::new();
-    for (name, terms) in owners::records(directory).filter_map(|record| Some((record.name, record.terms?))) {
-        [name.as_bytes(), b"\n", &terms, b"\n"].into_iter().for_each(|part| hash.update(part));
-    }
-    hash.digest()
+/// The hash does not depend on the order of the owners.
+fn hash_of_terms(management: &Management) -> u64 {
+    let mut hash = 0u64;
+    management.accounts.for_each_record(|record| {
+        let of_terms = record.terms.as_ref().map(|terms| xxh3_64_with_seed(terms, xxh3_64(record.name.as_bytes())));
+        hash = hash.wrapping_add(of_terms.unwrap_or(0));
+    });
+    hash
+}
+
+/// Brings this node's copy of all terms up to date.
+async fn catch_up(management: &Management, deadline: Instant) -> Result<(), ApiError> {
+    read_directory(management, deadline).await?;
+    Ok(Box::pin(management.accounts.catch_up_all(deadline)).await?)
 }
 
 /// Updates the carriers of a shard's local replica. Returns whether all of them are up to date.
@@ -112,7 +119,7 @@ async fn update_shard(management: &Management, shard: ShardId) -> bool {
         let Some(part) = management.carriers.carriers_here(&query).await else { return false };
         let deadline = Instant::now() + WAIT_MAX;
         // A node that is behind would bring back old terms.
-        if !part.carriers.is_empty() && read_directory(management, deadline).await.is_err() {
+        if !part.carriers.is_empty() && catch_up(management, deadline).await.is_err() {
             return false;
         }
         let mut by_owner: BTreeMap<String, Vec<CarrierView>> = BTreeMap::new();

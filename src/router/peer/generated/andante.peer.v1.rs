@@ -187,7 +187,7 @@ pub struct ReadCampaignsRequest {
     /// Exactly one.
     #[prost(
         oneof = "read_campaigns_request::Read",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40, 41"
     )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
@@ -232,6 +232,9 @@ pub mod read_campaigns_request {
         /// The called node's counts for forecasts. It need not lead any shard. Nodes before feature level 5 refuse it.
         #[prost(message, tag = "40")]
         Counts(super::ReadCounts),
+        /// Accounts of one shard. Feature level 6.
+        #[prost(message, tag = "41")]
+        Accounts(super::ReadAccounts),
     }
 }
 /// Selects counts for a forecast.
@@ -444,6 +447,10 @@ pub struct ReportPart {
     /// If this is set, the part is empty because the register could not be read. It says why. Feature level 5.
     #[prost(string, tag = "6")]
     pub failure: ::prost::alloc::string::String,
+    /// What the placements of the requested owners may still bill in campaigns that now belong to others. Programs before
+    /// feature level 6 send 0.
+    #[prost(uint64, tag = "7")]
+    pub former_open_micros: u64,
 }
 /// The listeners of one row of a report.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -631,6 +638,9 @@ pub struct ReadCampaignsResponse {
     /// The delivery that the projection of the campaign in `checklist` rests on. Feature level 5.
     #[prost(message, optional, tag = "31")]
     pub recent_delivery: ::core::option::Option<RecentDelivery>,
+    /// A part of the accounts, if the request asked for it. Feature level 6.
+    #[prost(message, optional, tag = "41")]
+    pub accounts: ::core::option::Option<AccountsPart>,
 }
 /// What a scheduled or running campaign has delivered and still has to deliver. Amounts are plays, and lengths of time are
 /// weighted by the usual traffic of each hour.
@@ -1251,6 +1261,93 @@ pub struct Settled {
     /// The amount of each outcome whose status is BILLED, in order. Nodes before feature level 4 leave it empty.
     #[prost(uint64, repeated, tag = "3")]
     pub billed_micros: ::prost::alloc::vec::Vec<u64>,
+}
+/// Reads accounts of one shard. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadAccounts {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// Exactly one.
+    #[prost(oneof = "read_accounts::Query", tags = "2, 3, 4, 5")]
+    pub query: ::core::option::Option<read_accounts::Query>,
+}
+/// Nested message and enum types in `ReadAccounts`.
+pub mod read_accounts {
+    /// Exactly one.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Query {
+        /// The accounts with a stamp above this one.
+        #[prost(uint64, tag = "2")]
+        ChangedSince(u64),
+        /// One account with some of its entries.
+        #[prost(message, tag = "3")]
+        Entries(super::ReadEntries),
+        /// The lines of a closed month.
+        #[prost(message, tag = "4")]
+        Statements(super::ReadStatements),
+        /// The shard's adjustments of some owners, and its lost times.
+        #[prost(message, tag = "5")]
+        Journal(super::ReadJournal),
+    }
+}
+/// Selects entries of one account.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadEntries {
+    /// The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Only the entries with this key are read. 0 reads all of them. If it is unset, only the account is read.
+    #[prost(fixed64, optional, tag = "2")]
+    pub key: ::core::option::Option<u64>,
+    /// The entries up to this number are skipped.
+    #[prost(uint32, tag = "3")]
+    pub after: u32,
+}
+/// Selects lines of a closed month.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadStatements {
+    /// The first day of the month.
+    #[prost(uint32, tag = "1")]
+    pub day: u32,
+    /// The key of the first owner.
+    #[prost(fixed64, tag = "2")]
+    pub from_owner: u64,
+    /// The number of that owner's first part.
+    #[prost(uint32, tag = "3")]
+    pub from_number: u32,
+    /// The key of the last owner.
+    #[prost(fixed64, tag = "4")]
+    pub last_owner: u64,
+}
+/// Selects adjustments.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadJournal {
+    /// Their owners. No adjustments are read if this is empty.
+    #[prost(string, repeated, tag = "1")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The answer to ReadAccounts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccountsPart {
+    /// The accounts.
+    #[prost(message, repeated, tag = "1")]
+    pub accounts: ::prost::alloc::vec::Vec<::andante_campaign::proto::Account>,
+    /// The entries, oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub entries: ::prost::alloc::vec::Vec<::andante_campaign::proto::AccountEntry>,
+    /// The `lines` of each StatementPart.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub statements: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The adjustments.
+    #[prost(message, repeated, tag = "4")]
+    pub adjustments: ::prost::alloc::vec::Vec<::andante_campaign::proto::Adjustment>,
+    /// The lost times.
+    #[prost(message, repeated, tag = "5")]
+    pub lost: ::prost::alloc::vec::Vec<::andante_campaign::proto::LostTime>,
+    /// The request for the next part, if more may follow.
+    #[prost(message, optional, tag = "6")]
+    pub next: ::core::option::Option<ReadAccounts>,
 }
 /// The state of a campaign's actor. Despite its name, this has nothing to do with who pays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

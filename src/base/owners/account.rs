@@ -1,0 +1,258 @@
+//! Changes an owner's record, and makes the entry that says so. These are pure functions.
+//!
+//! An owner's free credit is its limit, plus its payments, less what it owes and what its campaigns can still spend.
+//! `SetCreditLimit` replaces the limit *together with* the payments, and begins with no debts. The record therefore has the
+//! parts of both sums that its credit ignores. The journal's balance ignores nothing.
+
+use andante_api::v1::OwnerTerms;
+use andante_campaign::{
+    limits::MICROS_MAX,
+    proto::{AccountEntry, Adjustment, FieldChange, StatementPart},
+};
+use prost::Message as _;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::terms::{self, NO_LIMIT};
+use crate::{
+    calendar,
+    records::{OwnerRecord, Payment, Suspension},
+    words,
+};
+
+/// The key of all entries that close or reopen a month.
+pub const MONTHS_KEY: u64 = 1;
+
+/// A field of a request that does not fit the account.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Invalid {
+    /// The name of the field.
+    pub field: &'static str,
+    /// The rest of a sentence about it.
+    pub why: String,
+}
+
+impl Invalid {
+    pub(super) fn reference_taken(micros: u64) -> Self {
+        Self { field: "reference", why: format!("belongs to an earlier payment of {}", words::amount(micros)) }
+    }
+}
+
+/// A change of one account. An entry without a time gets its time and its author when it is written.
+#[derive(Debug, Clone, Default)]
+pub struct Edit {
+    /// The state, which the change updates.
+    pub record: OwnerRecord,
+    /// Whether the record is in the directory, where no entries are kept.
+    pub is_in_directory: bool,
+    /// The earlier entries with the key that the caller has asked for.
+    pub earlier: Vec<AccountEntry>,
+    /// The new entries.
+    pub entries: Vec<AccountEntry>,
+    /// New lines of a month that is being closed.
+    pub statement: Option<StatementPart>,
+}
+
+/// The key of the entries about the payment with this reference.
+pub fn payment_key(reference: &str) -> u64 {
+    xxh3_64(reference.as_bytes())
+}
+
+/// The entry that stands for an adjustment.
+pub fn entry_of(adjustment: Adjustment) -> AccountEntry {
+    let Adjustment { id, amount_micros, reason, author, at_ms, .. } = adjustment;
+    AccountEntry { id, amount_micros, reason, author, at_ms, is_copy: true, ..entry("adjustment") }
+}
+
+fn entry(event: &str) -> AccountEntry {
+    AccountEntry { event: event.to_owned(), ..AccountEntry::default() }
+}
+
+/// The differences between two records in the values that an operator sets.
+fn changes(before: &OwnerRecord, after: &OwnerRecord) -> Vec<FieldChange> {
+    let values = |record: &OwnerRecord| {
+        let own = OwnerTerms { credit_limit_micros: record.limit_micros, ..record.own_terms().unwrap_or_default() };
+        let sums =
+            [("ignored_paid_micros", record.ignored_paid_micros), ("ignored_owed_micros", record.ignored_owed_micros)];
+        let mut values = terms::texts(&own);
+        values.push(("has_own_terms", record.terms.is_some().to_string()));
+        values.extend(sums.map(|(field, micros)| (field, micros.to_string())));
+        values
+    };
+    let pairs = values(before).into_iter().zip(values(after)).filter(|(before, after)| before != after);
+    pairs
+        .map(|((field, before), (_, after))| FieldChange { field: field.into(), before, after, before_hash: 0 })
+        .collect()
+}
+
+impl Edit {
+    /// Adds an entry if the record differs from what it was `before`.
+    fn note(&mut self, event: &str, before: &OwnerRecord) {
+        let changes = changes(before, &self.record);
+        if before.limit_micros != self.record.limit_micros {
+            // Campaigns may have been booked without a reservation while there was no limit.
+            self.record.count = None;
+        }
+        if !changes.is_empty() {
+            self.entries.push(AccountEntry { changes, ..entry(event) });
+        }
+    }
+
+    /// Replaces the own terms, including the credit limit. Removing an owner's terms keeps its limit.
+    pub fn set_terms(&mut self, new: Option<OwnerTerms>) {
+        let before = self.record.clone();
+        self.record.terms = new.map(|terms| OwnerTerms { credit_limit_micros: None, ..terms }.encode_to_vec());
+        if new.is_some() || before.name == super::DEFAULTS {
+            self.record.limit_micros = new.and_then(|terms| terms.credit_limit_micros);
+        }
+        self.note("terms", &before);
+    }
+
+    /// Replaces the credit limit together with the payments, and returns the payments that this cancels. `owed_micros` is
+    /// all that the owner owes.
+    pub fn set_credit(
+        &mut self,
+        limit_micros: Option<u64>,
+        default_limit_micros: Option<i64>,
+        owed_micros: i64,
+    ) -> u64 {
+        let before = self.record.clone();
+        let had_limit = before.credit_micros(default_limit_micros).is_some();
+        let record = &mut self.record;
+        if self.is_in_directory {
+            record.count = record.count.filter(|_| had_limit == limit_micros.is_some());
+            record.credit_limit_micros = limit_micros;
+            return 0;
+        }
+        match limit_micros {
+            Some(limit_micros) => {
+                record.limit_micros = Some(limit_micros.cast_signed());
+                record.ignored_paid_micros = record.paid_micros;
+                record.ignored_owed_micros = if had_limit { record.ignored_owed_micros } else { owed_micros };
+            }
+            None => {
+                record.limit_micros = default_limit_micros.map(|_| NO_LIMIT);
+                record.ignored_paid_micros = 0;
+                record.ignored_owed_micros = 0;
+            }
+        }
+        let cancelled_micros = record.ignored_paid_micros - before.ignored_paid_micros;
+        self.note("credit_limit", &before);
+        cancelled_micros.max(0).cast_unsigned()
+    }
+
+    /// Records a payment, or with `corrects` replaces the amount of an earlier one. Returns whether that had been done
+    /// before. [`Edit::earlier`] must have the entries with the reference's key.
+    ///
+    /// # Errors
+    /// The amount is out of range, or the reference does not fit an earlier payment.
+    pub fn pay(&mut self, reference: &str, micros: u64, corrects: bool) -> Result<bool, Invalid> {
+        let key = payment_key(reference);
+        if self.is_in_directory {
+            return self.record.pay_at_level_5(Payment { reference: key, micros });
+        }
+        let first_micros = self.earlier.first().map(|first| first.amount_micros.unsigned_abs());
+        let present_micros = self.earlier.iter().map(|earlier| earlier.amount_micros).sum::<i64>().unsigned_abs();
+        match first_micros {
+            None if corrects => {
+                return Err(Invalid { field: "reference", why: "belongs to no payment of this owner".into() });
+            }
+            // A list of payments may be recorded again after one of them has been corrected.
+            Some(first_micros) if micros == present_micros || !corrects && micros == first_micros => return Ok(true),
+            Some(_) if !corrects => return Err(Invalid::reference_taken(present_micros)),
+            _ => {}
+        }
+        let most_micros = (MICROS_MAX + present_micros).saturating_add_signed(-self.record.paid_micros);
+        if micros > most_micros || micros == 0 && !corrects {
+            let why = format!("must be above 0 and at most {}", words::amount(most_micros));
+            return Err(Invalid { field: "amount_micros", why });
+        }
+        let more_micros = micros.cast_signed() - present_micros.cast_signed();
+        self.record.paid_micros += more_micros;
+        let event = if corrects { "correction" } else { "payment" };
+        self.entries.push(AccountEntry { id: reference.to_owned(), key, amount_micros: -more_micros, ..entry(event) });
+        Ok(false)
+    }
+
+    /// Suspends or reinstates the owner. `was_suspended` is what the directory says.
+    pub fn set_suspension(&mut self, new: Suspension, was_suspended: bool) {
+        let is_same = match &self.record.suspension {
+            Some(old) => old.is_suspended == new.is_suspended && old.reason == new.reason,
+            None => !new.is_suspended && !was_suspended,
+        };
+        if !is_same {
+            let Suspension { is_suspended, reason, author, at_ms } = new.clone();
+            let event = if is_suspended { "suspended" } else { "reinstated" };
+            self.entries.push(AccountEntry { reason, author, at_ms, ..entry(event) });
+            self.record.suspension = Some(new);
+        }
+    }
+
+    /// Closes the month that begins on this day, unless it is closed. `due_micros` includes the month's `adjustments`.
+    pub fn close_month(&mut self, day: u32, due_micros: i64, adjustments: &[Adjustment]) {
+        if day < self.record.closed_until_day {
+            return;
+        }
+        let adjusted_micros: i64 = adjustments.iter().map(|adjustment| adjustment.amount_micros).sum();
+        let id = calendar::date(day).strftime("%Y-%m").to_string();
+        let figures = [("first_day", i64::from(day)), ("due_micros", due_micros)];
+        let change = |(field, value): (&str, i64)| FieldChange {
+            field: field.into(),
+            after: value.to_string(),
+            ..FieldChange::default()
+        };
+        self.entries.extend(adjustments.iter().cloned().map(entry_of));
+        self.entries.push(AccountEntry {
+            id,
+            key: MONTHS_KEY,
+            amount_micros: due_micros.saturating_sub(adjusted_micros),
+            changes: figures.map(change).into(),
+            ..entry("month_closed")
+        });
+        self.record.closed_micros = self.record.closed_micros.saturating_add(due_micros);
+        self.record.closed_until_day = calendar::month(day).end() + 1;
+    }
+
+    /// Takes back the closing of the months from this day on. Only a clock that was ahead can have closed them.
+    /// [`Edit::earlier`] must have the entries with the [`MONTHS_KEY`].
+    pub fn reopen_months(&mut self, from_day: u32) {
+        let figure = |entry: &AccountEntry, field: &str| -> i64 {
+            let change = entry.changes.iter().find(|change| change.field == field);
+            change.and_then(|change| change.after.parse().ok()).unwrap_or(0)
+        };
+        for (position, closed) in self.earlier.iter().enumerate() {
+            let is_latest = self.earlier[position + 1..].iter().all(|later| later.id != closed.id);
+            if is_latest && closed.event == "month_closed" && figure(closed, "first_day") >= i64::from(from_day) {
+                self.record.closed_micros -= figure(closed, "due_micros");
+                let (id, amount_micros) = (closed.id.clone(), -closed.amount_micros);
+                self.entries.push(AccountEntry { id, key: MONTHS_KEY, amount_micros, ..entry("month_reopened") });
+            }
+        }
+        self.record.closed_until_day = self.record.closed_until_day.min(from_day);
+    }
+
+    /// Begins an account with an owner's record from the directory, so that its free credit stays the same. `owed` has the
+    /// money of each day that the histories know.
+    pub fn migrate(&mut self, old: &OwnerRecord, owed: &[(u32, i64)], today: u32) {
+        let before = self.record.clone();
+        let paid_micros: u64 = old.payments.iter().map(|payment| payment.micros).sum();
+        let record = &mut self.record;
+        record.terms.clone_from(&old.terms);
+        record.limit_micros = old.limit_micros;
+        record.paid_micros = paid_micros.cast_signed();
+        if let Some(limit_micros) = old.credit_limit_micros {
+            // A limit below the payments has replaced them.
+            let included_micros = if paid_micros <= limit_micros { paid_micros } else { 0 };
+            let owed_micros: i64 = owed.iter().map(|(_, micros)| micros).sum();
+            record.limit_micros = Some((limit_micros - included_micros).cast_signed());
+            record.ignored_paid_micros = (paid_micros - included_micros).cast_signed();
+            record.ignored_owed_micros = owed_micros.saturating_sub(old.spend(owed, today).micros);
+        }
+        self.note("migrated", &before);
+        for &Payment { reference: key, micros } in &old.payments {
+            self.entries.push(AccountEntry { key, amount_micros: -micros.cast_signed(), ..entry("payment") });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

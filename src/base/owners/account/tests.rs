@@ -1,0 +1,130 @@
+use andante_campaign::day::DAY_MS;
+use proptest::prelude::*;
+
+use super::*;
+use crate::records::{OwnerCount, OwnerSpend};
+
+/// An account as a shard would keep it.
+#[derive(Default)]
+struct Kept {
+    record: OwnerRecord,
+    journal: Vec<AccountEntry>,
+}
+
+impl Kept {
+    fn change<T>(&mut self, key: u64, change: impl FnOnce(&mut Edit) -> T) -> T {
+        let earlier = self.journal.iter().filter(|entry| entry.key == key).cloned().collect();
+        let mut edit =
+            Edit { record: OwnerRecord { name: "north".into(), ..self.record.clone() }, earlier, ..Edit::default() };
+        let result = change(&mut edit);
+        self.record = edit.record;
+        self.journal.extend(edit.entries);
+        result
+    }
+
+    fn pay(&mut self, reference: &str, micros: u64, corrects: bool) -> Result<bool, &'static str> {
+        self.change(payment_key(reference), |edit| edit.pay(reference, micros, corrects))
+            .map_err(|invalid| invalid.field)
+    }
+
+    fn set_limit(&mut self, micros: i64) {
+        self.change(0, |edit| {
+            edit.set_terms(Some(OwnerTerms { credit_limit_micros: Some(micros), ..Default::default() }))
+        });
+    }
+
+    fn free(&self, owed_micros: i64) -> Option<i64> {
+        let count =
+            OwnerCount { spend: Some(OwnerSpend { micros: owed_micros, ..Default::default() }), ..Default::default() };
+        Some(self.record.credit_micros(None)? - self.record.usage(&count).micros)
+    }
+
+    fn balance(&self) -> i64 {
+        self.journal.iter().map(|entry| entry.amount_micros).sum()
+    }
+}
+
+#[test]
+fn a_limit_among_the_terms_keeps_payments_and_counts_earlier_debts() {
+    let mut account = Kept::default();
+    assert_eq!((account.pay("a", 12_000, false), account.free(12_000)), (Ok(false), None));
+    account.set_limit(5_000);
+    assert_eq!([12_000, 22_000, -100].map(|owed| account.free(owed)), [5_000, -5_000, 17_100].map(Some));
+    account.set_limit(8_000);
+    account.change(0, |edit| edit.set_terms(None));
+    assert_eq!(account.free(12_000), Some(8_000));
+}
+
+#[test]
+fn set_credit_cancels_payments_and_ignores_the_debts_from_before_the_first_limit() {
+    let mut account = Kept::default();
+    assert_eq!(account.change(0, |edit| edit.set_credit(Some(5_000), None, 10_000)), 0);
+    assert_eq!((account.pay("a", 700, false), account.free(10_400)), (Ok(false), Some(5_300)));
+    assert_eq!(account.change(0, |edit| edit.set_credit(Some(8_000), None, 10_400)), 700);
+    assert_eq!((account.free(10_400), account.balance()), (Some(7_600), -700));
+    account.change(0, |edit| edit.set_credit(None, Some(1), 0));
+    assert_eq!(account.record.credit_micros(Some(1)), None, "no limit overrides the default one");
+    account.set_limit(0);
+    assert_eq!(account.free(10_400), Some(-9_700));
+}
+
+#[test]
+fn a_payment_counts_once_and_can_be_corrected() {
+    let mut account = Kept::default();
+    for (reference, micros, corrects, expected, paid_micros) in [
+        ("a", 0, false, Err("amount_micros"), 0),
+        ("a", u64::MAX, false, Err("amount_micros"), 0),
+        ("a", 100, true, Err("reference"), 0),
+        ("a", 100, false, Ok(false), 100),
+        ("a", 100, false, Ok(true), 100),
+        ("a", 10, false, Err("reference"), 100),
+        ("a", 10, true, Ok(false), 10),
+        ("a", 10, true, Ok(true), 10),
+        ("a", 100, false, Ok(true), 10),
+        ("a", 0, true, Ok(false), 0),
+        ("a", 100, true, Ok(false), 100),
+    ] {
+        assert_eq!(account.pay(reference, micros, corrects), expected, "{micros}, {corrects}");
+        assert_eq!((account.record.paid_micros, account.balance()), (paid_micros, -paid_micros));
+    }
+}
+
+#[test]
+fn a_month_closes_once_and_reopening_takes_back_only_the_later_months() {
+    let (mut account, [march, april]) = (Kept::default(), [20_878, 20_909]);
+    let note = Adjustment { amount_micros: -5, ..Adjustment::default() };
+    for _ in 0..2 {
+        account.change(0, |edit| edit.close_month(march, 35, std::slice::from_ref(&note)));
+        account.change(0, |edit| edit.close_month(april, 7, &[]));
+    }
+    let ids: Vec<&str> = account.journal.iter().map(|entry| &*entry.id).collect();
+    assert_eq!((&ids[..], account.balance(), account.record.closed_micros), (&["", "2027-03", "2027-04"][..], 42, 42));
+    for _ in 0..2 {
+        account.change(MONTHS_KEY, |edit| edit.reopen_months(april));
+        assert_eq!((account.balance(), account.record.closed_micros, account.record.closed_until_day), (35, 35, april));
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_migration_keeps_the_free_credit_and_the_references(
+        limit in 0..10_000u64,
+        payments in prop::collection::vec(1..2_000u64, 0..20),
+        owed in prop::collection::vec(-50..900i64, 3),
+    ) {
+        let mut old = OwnerRecord { credit_limit_micros: Some(0), ..OwnerRecord::default() };
+        for (number, micros) in payments.iter().enumerate() {
+            old.pay_at_level_5(Payment { reference: payment_key(&number.to_string()), micros: *micros }).unwrap();
+        }
+        old.credit_limit_micros = Some(limit);
+        let days: Vec<(u32, i64)> = [700, 995, 1_003].into_iter().zip(owed.iter().copied()).collect();
+        let spend = Some(old.spend(&days[..2], 1_000));
+        old.count = Some(OwnerCount { at_ms: 1_000 * DAY_MS, spend, ..OwnerCount::default() });
+        let mut account = Kept::default();
+        account.change(0, |edit| edit.migrate(&old, &days, 1_003));
+        prop_assert_eq!(account.free(owed.iter().sum()), Some(limit.cast_signed() - owed[2]));
+        for (number, micros) in payments.iter().enumerate().rev().take(16) {
+            prop_assert_eq!(account.pay(&number.to_string(), *micros, false), Ok(true));
+        }
+    }
+}

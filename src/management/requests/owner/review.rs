@@ -1,0 +1,108 @@
+//! Checks new terms before they are set.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1::{self, CampaignPhase};
+use andante_base::{
+    owners::{self, DEFAULTS, terms},
+    records::OwnerRecord,
+    register::{Allowed, Lookup},
+    work::checkpoint,
+};
+use andante_campaign::proto::Spec;
+use tokio::time::Instant;
+use tonic_types::FieldViolation;
+
+use super::described;
+use crate::{
+    ListFilter, ListQuery, Management,
+    requests::{admission::record, error::ApiError, spec::to_wire},
+};
+
+/// The campaigns that a response lists as not fitting. The others are only counted.
+const MISFITS_LISTED: usize = 1_000;
+/// The campaigns that are compared with new terms at once.
+const PAGE_CAMPAIGNS: usize = 500;
+
+/// Checks the new record of an owner or of the default terms, and finds the campaigns that would not fit its terms.
+pub(super) async fn review(
+    management: &Management,
+    changed: OwnerRecord,
+    deadline: Instant,
+) -> Result<v1::SetTermsResponse, ApiError> {
+    let (name, new) = (&*changed.name, changed.own_terms());
+    let window_ms = management.cluster_settings().late_window_ms;
+    let defaults = if name == DEFAULTS { changed.clone() } else { record(management, DEFAULTS) };
+    let mut own: BTreeMap<String, Option<v1::OwnerTerms>> = BTreeMap::new();
+    if name == DEFAULTS {
+        management.accounts.catch_up_all(deadline).await?;
+        management
+            .accounts
+            .for_each_record(|record| own.extend(record.own_terms().map(|terms| (record.name.clone(), Some(terms)))));
+    }
+    own.insert(name.to_owned(), new);
+    let default_terms = defaults.own_terms();
+    let in_force =
+        |owner: &str| terms::in_force(own.get(&*owners::normal(owner)).copied().flatten(), default_terms, window_ms);
+    // New default terms must also suit every owner that inherits a part of them.
+    for owner in own.keys() {
+        checkpoint().await;
+        let mut faults = in_force(owner).as_ref().map(terms::faults).unwrap_or_default();
+        if owner != name {
+            faults.iter_mut().for_each(|fault| fault.description += &format!(", in the terms of {owner:?}"));
+        }
+        if !faults.is_empty() {
+            return Err(ApiError::Invalid(faults));
+        }
+    }
+    let concerned: BTreeSet<String> = match name {
+        DEFAULTS => management.access.bound_owners().iter().map(|owner| owners::normal(owner).into_owned()).collect(),
+        name => [name.to_owned()].into(),
+    };
+    let owner = Some(described(management, changed.clone(), &defaults));
+    let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, management.agreed_ms());
+    // This one term also binds the owners that have no token.
+    let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
+    let owners = concerned.iter().filter(|_| !concerns_all).cloned().collect();
+    let filter = ListFilter { owners, any_spelling: !concerns_all, ..ListFilter::default() };
+    let first = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
+    let mut next = (concerns_all || !concerned.is_empty()).then_some(first);
+    while let Some(query) = next {
+        use CampaignPhase::{Deleting, Ended, Finished};
+        let page = management.campaigns.list(&query, deadline).await?;
+        let open = page.views.iter().filter(|view| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
+        let specs = open.filter_map(|view| view.campaign.spec.as_ref());
+        let specs: Vec<_> = specs.filter_map(|spec| Some((spec, in_force(&spec.owner)?))).collect();
+        let restricted = specs.iter().filter(|(_, terms)| terms.own_tracks_only());
+        let ids: Vec<&str> = restricted.flat_map(|(spec, _)| &spec.tracks).map(String::as_str).collect();
+        let lookup =
+            if ids.is_empty() { Lookup::default() } else { management.register.look_up_ids(&ids, deadline).await? };
+        for (spec, terms) in specs {
+            checkpoint().await;
+            let mut violations = terms::violations(&terms, &to_wire(spec), None);
+            violations.retain(|_| concerned.contains(&*owners::normal(&spec.owner)));
+            violations.extend(barred_tracks(&terms, spec, &lookup));
+            response.misfit_count += u64::from(!violations.is_empty());
+            if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
+                let field = |one: FieldViolation| v1::InvalidField { field: one.field, description: one.description };
+                let (name, owner, violations) =
+                    (spec.name.clone(), spec.owner.clone(), violations.into_iter().map(field));
+                response.misfits.push(v1::MisfitCampaign { name, owner, violations: violations.collect() });
+            }
+        }
+        next = page.next.map(|after| ListQuery { after, ..query });
+    }
+    Ok(response)
+}
+
+/// Says how many tracks of a campaign these terms would bar.
+fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
+    let allowed = if terms.own_tracks_only() { Allowed::Own } else { Allowed::Any };
+    let mut bars = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
+    let (first, count) = (bars.next()?, 1 + bars.count());
+    let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
+    Some(FieldViolation::new(
+        "spec.track_ids",
+        format!("must be the owner's own eligible tracks, so the terms bar {barred}"),
+    ))
+}

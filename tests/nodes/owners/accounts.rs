@@ -1,0 +1,163 @@
+//! The journals of owners, through the API.
+
+use andante_api::v1::{self, CampaignSpec, FeedRowKind, OwnerTerms, Role};
+use andante_client::{Client, ClientConfig};
+use andante_server::{owners::has_accounts, rpc::Method};
+use andante_testkit::{
+    served::{Served, spec},
+    trio::Trio,
+};
+use futures::future::join_all;
+
+use super::{Caller, terms::guarded};
+
+fn connect(address: impl ToString) -> Client {
+    Client::production(ClientConfig::new([address.to_string()])).expect("a client")
+}
+
+fn limit(owner: &str, micros: i64) -> v1::SetTermsRequest {
+    let terms = Some(OwnerTerms { credit_limit_micros: Some(micros), ..OwnerTerms::default() });
+    v1::SetTermsRequest { owner: owner.into(), terms, ..Default::default() }
+}
+
+fn payment(owner: &str, reference: usize) -> v1::RecordPaymentRequest {
+    v1::RecordPaymentRequest {
+        owner: owner.into(),
+        amount_micros: 10,
+        reference: reference.to_string(),
+        corrects: false,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_label_reads_its_journal_in_pages_without_the_reasons_of_the_seller() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let seller = operator.with_token(Role::Seller, &[]).await.expect("creates");
+    let label = operator.with_token(Role::Reader, &["label"]).await.expect("creates");
+    seller.call::<_, ()>(Method::SetTerms, limit("label", 5)).await.expect("sets");
+    seller.call::<_, ()>(Method::RecordPayment, payment("label", 1)).await.expect("pays");
+    for _ in 0..2 {
+        let suspension = v1::SetSuspensionRequest { owner: "label".into(), suspended: true, reason: "overdue".into() };
+        seller.call::<_, ()>(Method::SetSuspension, suspension).await.expect("suspends");
+    }
+    for (caller, reason) in [(&seller, "overdue"), (&label, "")] {
+        let mut request = v1::ListJournalRequest { owner: "label".into(), page_size: 2, page_token: String::new() };
+        let first: v1::ListJournalResponse = caller.call(Method::ListJournal, request.clone()).await.expect("lists");
+        request.page_token = first.next_page_token;
+        let second: v1::ListJournalResponse = caller.call(Method::ListJournal, request).await.expect("lists");
+        let entries = first.entries.iter().chain(&second.entries);
+        let shown: Vec<_> =
+            entries.map(|entry| (&*entry.event, &*entry.author, &*entry.reason, entry.balance_micros)).collect();
+        assert_eq!(
+            shown,
+            [("terms", "label", "", 0), ("payment", "label", "", -10), ("suspended", "label", reason, -10)]
+        );
+        assert_eq!(second.next_page_token, "");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_does_not_know_the_credit_term_cannot_remove_it() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    client.set_terms(limit("", 7)).await.expect("sets");
+    client.set_terms(limit("label", 5)).await.expect("sets");
+    for (owner, terms, micros) in
+        [("label", Some(OwnerTerms::default()), 5), ("label", None, 5), ("", Some(OwnerTerms::default()), 7)]
+    {
+        let set = client.set_terms(v1::SetTermsRequest { owner: owner.into(), terms, ..Default::default() }).await;
+        assert_eq!(set.expect("sets").owner.and_then(|owner| owner.credit_limit_micros), Some(micros));
+    }
+    let defaults = client.list_journal(v1::ListJournalRequest::default()).await.expect("lists").entries;
+    assert_eq!(defaults.iter().map(|entry| &*entry.event).collect::<Vec<_>>(), ["terms"]);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_feed_has_entries_rights_and_blocks_and_none_of_them_bills() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    client
+        .create_feed_reader(&v1::CreateFeedReaderRequest { name: "audit".into(), ..Default::default() })
+        .await
+        .expect("creates");
+    client.record_payment(payment("label", 31)).await.expect("pays");
+    let charge =
+        v1::BookAdjustmentRequest { id: "note".into(), owner: "label".into(), amount_micros: 4, reason: "r".into() };
+    client.book_adjustment(charge).await.expect("books");
+    for owner in ["label", "label", "buyer"] {
+        let tracks = vec![v1::TrackUpdate { track_id: "song".into(), owner: Some(owner.into()), ..Default::default() }];
+        client.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
+    }
+    let block = v1::BlockTrackRequest { track_id: "hit".into(), reason: "r".into(), owner: String::new() };
+    served.campaign().block_track(block).await.expect("blocks");
+    let mut rows = Vec::new();
+    let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
+    let read = feed.read_feed(v1::ReadFeedRequest { reader: "audit".into(), ..Default::default() }).await;
+    let mut pages = read.expect("reads").into_inner();
+    while let Some(page) = pages.message().await.expect("reads") {
+        rows.extend(
+            page.rows.into_iter().map(|row| (row.kind(), row.event, row.entry_id + &row.track_id, row.amount_micros)),
+        );
+    }
+    rows.sort();
+    let expected = [
+        (FeedRowKind::Adjustment, "", "note", 4),
+        (FeedRowKind::Account, "payment", "31", 0),
+        (FeedRowKind::Rights, "blocked", "hit", 0),
+        (FeedRowKind::Rights, "updated", "song", 0),
+    ];
+    assert_eq!(rows, expected.map(|(kind, event, id, micros)| (kind, event.to_owned(), id.to_owned(), micros)));
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at_once() {
+    let trio = Trio::start(3).await;
+    let apis = join_all((0..3).map(|node| trio.serve(node))).await;
+    let clients: Vec<Client> = apis.iter().map(|api| connect(api.addr)).collect();
+    let owners = ["a", "b", "c", "d", "e"];
+    clients[0].set_terms(limit("a", 1)).await.expect("sets");
+    trio.until("all nodes know that there are accounts", |trio| {
+        (0..3).all(|node| has_accounts(&trio.node(node).host().directory().borrow()))
+    })
+    .await;
+    for (number, owner) in owners.into_iter().enumerate() {
+        clients[number % 3].set_terms(limit(owner, 0)).await.expect("sets");
+        let spec = Some(CampaignSpec { owner: owner.into(), ..spec(owner) });
+        let created =
+            clients[(number + 1) % 3].create_campaign(v1::CreateCampaignRequest { request_id: String::new(), spec });
+        assert!(created.await.is_err_and(|error| error.to_string().contains("credit limit")));
+    }
+    let paid = join_all((0..12).map(|number| clients[number % 3].record_payment(payment("a", number / 3)))).await;
+    assert!(paid.iter().all(Result::is_ok), "{paid:?}");
+    let (mut listed, mut page_token) = (Vec::new(), String::new());
+    for client in &clients {
+        let page = client.list_owners(v1::ListOwnersRequest { page_size: 2, page_token }).await.expect("lists");
+        listed.extend(page.owners.into_iter().map(|owner| (owner.name, owner.paid_micros)));
+        page_token = page.next_page_token;
+    }
+    assert_eq!(listed, owners.map(|owner| (owner.to_owned(), if owner == "a" { 40 } else { 0 })));
+    assert_eq!(page_token, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checklist_shows_a_label_the_traffic_of_its_own_tracks_only() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    label.create(spec("a")).await;
+    for (owner, is_hidden) in [("label", false), ("rival", true)] {
+        let tracks =
+            vec![v1::TrackUpdate { track_id: "track-a".into(), owner: Some(owner.into()), ..Default::default() }];
+        operator.call::<_, ()>(Method::PutTracks, v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
+        for (caller, expected) in [(&operator, false), (&label, is_hidden)] {
+            let request = v1::ExplainCampaignRequest { name: "a".into() };
+            let seen = caller.sees::<v1::ExplainCampaignResponse>(Method::ExplainCampaign, request).await;
+            assert_eq!(seen.contains("figures are hidden"), expected, "{seen}");
+        }
+    }
+    served.stop().await;
+}
