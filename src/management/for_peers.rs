@@ -44,6 +44,7 @@ impl Management {
                 Err(unanswered) => response.silent.push(unanswered),
             }
         }
+        let read_shard = confirmed.first().copied().filter(|_| !matches!(read, Read::List(_)));
         let views = match read {
             _ if confirmed.is_empty() => Vec::new(),
             Read::Campaign(name) => {
@@ -107,6 +108,9 @@ impl Management {
                 part.entries.into_iter().map(|entry| entry.view).collect()
             }
         };
+        // A replica that was removed after its confirmation is empty.
+        let removed = read_shard.filter(|shard| !self.topology.host.has_replica(*shard));
+        response.silent.extend(removed.map(|shard| self.topology.unanswered(shard, String::new())));
         response.campaigns = views.into_iter().map(view_to_wire).collect();
         response
     }

@@ -147,7 +147,11 @@ impl Campaigns {
             let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shards.shard_of(name)) == Some(&true));
             async move {
                 checkpoint().await;
-                if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await }
+                let found = is_here.then(|| self.named_here(&name));
+                match found.filter(|_| self.topology.host.has_replica(self.shards.shard_of(&name))) {
+                    Some(found) => Ok(found),
+                    None => self.find(&name, deadline).await,
+                }
             }
         };
         stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await

@@ -80,12 +80,17 @@ impl ShardClient {
         let mut backoff = RETRY;
         let mut why = String::from("no leader is known");
         let mut named_leader = None;
+        // A replica that is removed after its confirmation is empty, which must not pass for an answer.
+        let local = || Some(local()).filter(|_| self.topology.host.has_replica(shard));
         loop {
             let leader = named_leader.take().or_else(|| self.topology.shards.leader(shard));
             let until = part_of(deadline);
             match leader {
                 Some(leader) if leader == self.topology.me => match self.confirmed(shard, until).await {
-                    Ok(()) => return Ok(local()),
+                    Ok(()) => match local() {
+                        Some(found) => return Ok(found),
+                        None => why = "the replica was removed during the read".to_owned(),
+                    },
                     Err(error) => why = error.to_string(),
                 },
                 Some(leader) => match self.topology.links.read(leader, read.to_wire(), until).await {
@@ -109,8 +114,11 @@ impl ShardClient {
             }
             let confirmable =
                 named_leader.is_none() && leader != Some(self.topology.me) && self.topology.host.has_replica(shard);
-            if confirmable && self.confirmed(shard, part_of(deadline)).await.is_ok() {
-                return Ok(local());
+            if confirmable
+                && self.confirmed(shard, part_of(deadline)).await.is_ok()
+                && let Some(found) = local()
+            {
+                return Ok(found);
             }
             if !pause(&mut backoff, deadline).await {
                 return Err(unavailable(format!("shard {}: {why}", shard.0)));
