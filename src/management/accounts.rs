@@ -98,7 +98,7 @@ impl Accounts {
         owners::has_accounts(&self.directory())
     }
 
-    /// An owner's record as this node knows it, without a count. It is empty if there is none.
+    /// This node's copy of an owner's terms and credit, without what it has booked. An unknown owner has an empty record.
     pub(crate) fn record(&self, owner: &str) -> OwnerRecord {
         let known = self.known.read().records.get(&*owners::normal(owner)).map(|(_, record)| record.clone());
         known.unwrap_or_else(|| owners::record(&self.directory(), owner))

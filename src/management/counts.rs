@@ -86,7 +86,7 @@ impl Management {
         Ok((count, record.spellings))
     }
 
-    /// What the histories have of an owner from this day on. `verified_ms` decides which late windows are over.
+    /// Reads what an owner owes for each day from `first` on. `verified_ms` decides which late windows are over.
     pub(crate) async fn owed(
         &self,
         record: &OwnerRecord,

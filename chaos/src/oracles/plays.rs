@@ -27,7 +27,7 @@ struct Play {
     is_billed: bool,
     /// Whether a last report was answered with RELEASED.
     is_finished: bool,
-    /// Whether a ledger no longer knew its allowance when a report came.
+    /// Whether a report of this token arrived after the book had forgotten the token's allowance.
     is_forgotten: bool,
 }
 

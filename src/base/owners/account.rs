@@ -22,7 +22,7 @@ use crate::{
 /// The key of all entries that close or reopen a month.
 pub const MONTHS_KEY: u64 = 1;
 
-/// A field of a request that does not fit the account.
+/// Why a request is refused, such as a payment whose reference is already used.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Invalid {
     /// The name of the field.

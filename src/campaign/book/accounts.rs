@@ -170,7 +170,7 @@ impl AccountRecord {
     }
 }
 
-/// Checks the accounts of an archive, and indexes them.
+/// Checks that every stored account can be decoded, and returns the accounts' keys by their stamps.
 pub(super) fn load(archive: &Archive) -> Result<Stamps, String> {
     let mut stamps = Stamps::new();
     for (key, bytes) in archive.range(Key::Account(0, 0)..=Key::Account(u64::MAX, u32::MAX)) {

@@ -49,7 +49,8 @@ fn days(days: RangeInclusive<u32>) -> Option<Days> {
 }
 
 impl Management {
-    /// The time by which months are closed. Closing cannot wait for a clock that nobody has verified.
+    /// The time that decides which months are final. It is `None` if this node's clock is not trusted and verified, or
+    /// if the cluster has no accounts yet.
     pub(super) fn closing_ms(&self) -> Option<u64> {
         let clock = &self.topology.clock;
         clock.verified_ms().filter(|_| clock.trusted() && self.has_accounts())
