@@ -48,6 +48,7 @@ mod surge;
 
 pub use late::{LatePlays, LateWatch};
 pub use life::allowance_life_ms;
+pub use plan::uses_of_credit;
 
 use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;

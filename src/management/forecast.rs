@@ -11,8 +11,10 @@ use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Interval, Market, Question, market_code, predict},
     goal::GoalKind,
     limits::TRACKS_MAX,
+    pacing::uses_of_credit,
     proto::{self, CountedRows, Spec, State},
     request::admits,
+    score::Throttle,
     token::{surface_hash, track_key},
     traffic::Shape,
 };
@@ -326,7 +328,7 @@ impl Forecasts {
     }
 
     /// The campaigns with tracks in the sampled slates, by their key, and the names of the campaigns that the model must
-    /// pace itself. Those share a track with an asked one, or they have no boost yet.
+    /// pace itself. Those share a track with an asked one, or they have no boost or no throttle.
     async fn competitors(
         &self,
         evidence: &Evidence,
@@ -368,14 +370,15 @@ impl Forecasts {
             }
         }
         let mut bystanders: BTreeMap<u64, Bystander> = BTreeMap::new();
-        let sampled = evidence.sampled_tracks();
+        let (sampled, nodes) = (evidence.sampled_tracks(), self.topology.host.directory().borrow().nodes.len());
         for tracks in sampled.chunks(AT_ONCE) {
             checkpoint().await;
             self.for_cells(tracks, takes_part, |track, cell| {
-                if cell.view().weights.offer_mu == 0.0 {
+                let weights = cell.view().weights;
+                if weights.offer_mu == 0.0 || weights.throttle == Throttle::OPEN {
                     add_rival(cell);
                 }
-                bystanders.entry(cell.key).or_insert_with(|| bystander(cell)).bidder.tracks.push(track);
+                bystanders.entry(cell.key).or_insert_with(|| bystander(cell, nodes)).bidder.tracks.push(track);
             });
         }
         (bystanders, rivals.into_values().collect())
@@ -398,7 +401,7 @@ impl Forecasts {
 }
 
 /// A campaign as it bids now, without its tracks.
-fn bystander(cell: &Cell) -> Bystander {
+fn bystander(cell: &Cell, nodes: usize) -> Bystander {
     let view = cell.view();
     let (settings, weights) = (&*view.settings, &view.weights);
     let boost = match settings.goal {
@@ -418,5 +421,9 @@ fn bystander(cell: &Cell) -> Bystander {
         relative_floor: settings.relative_floor,
         is_opt_in: settings.goal == GoalKind::OptIn,
     };
-    Bystander { bidder, boost, protects: settings.goal == GoalKind::OptIn || weights.spares > 0.0 }
+    let Throttle { at_ms, credit, credit_per_ms } = weights.throttle;
+    let of_credit = credit.max(0.0) / settings.end_ms.saturating_sub(at_ms).max(1) as f32;
+    // Rounding keeps a label from computing the budget of a rival.
+    let wins_per_ms = f64::from((credit_per_ms + of_credit) * uses_of_credit(nodes)).log2().ceil().exp2();
+    Bystander { bidder, boost, wins_per_ms, protects: settings.goal == GoalKind::OptIn || weights.spares > 0.0 }
 }

@@ -45,8 +45,7 @@ class Label(unittest.TestCase):
         with (cls.folder / "register.csv").open("w", newline="", encoding="utf-8") as file:
             csv.writer(file).writerows(REGISTER)
         andante("track", "import", file.name)
-        # The limits must not bind, and one promoted track already displaces a third of these slates.
-        andante("cluster", "settings", "--set=listener_cost_limit=0.2", "--set=displaced_share_limit=1")
+        andante("cluster", "settings", "--set=listener_cost_limit=0.2")
         andante("owner", "set-terms", "fjord", "--set=min-price=0.02", "--set=max-opt-in-tracks=10")
         andante("campaign", "create", "rival", "--owner=other", "--track=ot-1", "--budget=5", "--price=1", "--end=+2d")
         cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["token"]

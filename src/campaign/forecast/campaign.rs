@@ -148,6 +148,8 @@ pub struct Bystander {
     pub bidder: Bidder,
     /// The boost that its pacer wants now. At 0 it only protects its tracks.
     pub boost: f64,
+    /// The rate of wins that its pacer's throttle allows now.
+    pub wins_per_ms: f64,
     /// Whether it has earned the protection of its tracks.
     pub protects: bool,
 }

@@ -11,7 +11,7 @@ use super::{
     replay::{Bid, Needs, Played, Replay},
     supply::{Lot, Source, Supply},
 };
-use crate::{listener_cost::Limits, protection::SPARES_PER_PLAY};
+use crate::{day::HOUR_MS, listener_cost::Limits, protection::SPARES_PER_PLAY};
 
 /// The most passes, and the fewer ones of a market with very many lots.
 const PASSES_MAX: usize = 16;
@@ -134,9 +134,11 @@ impl Taken {
 struct Pass {
     reaches: Vec<Reach>,
     surfaces: Vec<Taken>,
-    /// For each campaign, the bids that its highest boost would have won, and those that its present boost would have.
+    /// For each campaign, the bids that its highest boost would have won.
     wins: Vec<f32>,
+    /// For each bidder, the bids that its present boost would have won, and their number for each request.
     paced_wins: Vec<f32>,
+    wins_per_request: Vec<f64>,
     bystanders: [f64; 2],
 }
 
@@ -220,6 +222,7 @@ impl<'a> Solver<'a> {
         loop {
             let pass = self.pass(&state);
             let (standings, mut moved) = self.pace(scenario, &pass, &mut state);
+            moved = moved.max(self.throttle_bystanders(&pass, &mut state));
             if passes > 0 {
                 moved = moved.max(self.steer(&pass, &mut state));
                 if let Some(earlier) = earlier.filter(|earlier| earlier.bystanders[0] > 0.0) {
@@ -256,16 +259,17 @@ impl<'a> Solver<'a> {
             true => 2,
             false => u8::MAX,
         };
+        let boost = |bidder: usize| state.boosts[bidder] * if bidder < campaigns { 1.0 } else { state.response.value };
         let wanted = |bid: &Bid| match bid.bidder {
             bidder if !acts(bidder) || bid.draw >= state.allowed[bidder] => 0.0,
-            bidder if bidder < campaigns => state.boosts[bidder],
-            bidder => state.boosts[bidder] * state.response.value,
+            bidder => boost(bidder),
         };
         let mut pass = Pass {
             reaches: Vec::new(),
             surfaces: vec![Taken { highest: LOWEST, ..Taken::default() }; self.sources.len()],
             wins: vec![0.0; campaigns],
-            paced_wins: vec![0.0; campaigns],
+            paced_wins: vec![0.0; self.bidders.len()],
+            wins_per_request: vec![0.0; self.bidders.len()],
             bystanders: [0.0; 2],
         };
         let (mut needs, mut played) = (vec![Needs::NONE; self.sources.len()], Played::default());
@@ -275,10 +279,15 @@ impl<'a> Solver<'a> {
             slate.play(rounds, protects, |bid| (round(bid.bidder), limited(bid, wanted(bid))), &mut played);
             slate.probe(&played, &mut needs[slate.source]);
             let weight = source.share / source.counted.slates.len() as f64;
-            for bid in slate.bids.iter().filter(|bid| bid.bidder < campaigns) {
+            for bid in &slate.bids {
                 let needed = slate.needed_by(bid, &played);
-                pass.wins[bid.bidder] += f32::from(needed < limited(bid, TOP));
-                pass.paced_wins[bid.bidder] += f32::from(needed < limited(bid, state.boosts[bid.bidder]));
+                if bid.bidder < campaigns {
+                    pass.wins[bid.bidder] += f32::from(needed < limited(bid, TOP));
+                }
+                if needed < limited(bid, boost(bid.bidder)) {
+                    pass.paced_wins[bid.bidder] += 1.0;
+                    pass.wins_per_request[bid.bidder] += weight;
+                }
             }
             for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
                 if bid.bidder >= campaigns && !bid.is_assumed && round(bid.bidder) == 1 {
@@ -350,6 +359,21 @@ impl<'a> Solver<'a> {
             standings.push(standing);
         }
         (standings, moved)
+    }
+
+    /// Lets each bystander win no more often than its throttle allows. Returns the largest change.
+    fn throttle_bystanders(&self, pass: &Pass, state: &mut State) -> f32 {
+        let Market { campaigns, bystanders, week, now_ms, .. } = self.market;
+        let requests = self.history.requests(&self.history.period(week, *now_ms, now_ms + HOUR_MS));
+        let mut moved = 0.0f32;
+        for (number, bystander) in (campaigns.len()..).zip(bystanders) {
+            let share = bystander.wins_per_ms * HOUR_MS as f64 / (pass.wins_per_request[number] * requests);
+            let wins = pass.paced_wins[number];
+            let allowed = if share < 1.0 { throttle(wins, wins * share as f32).max(LOWEST) } else { 1.0 };
+            moved = moved.max((allowed / state.allowed[number]).ln().abs());
+            state.allowed[number] = allowed;
+        }
+        moved
     }
 
     /// What a campaign gets while the others keep their boosts, with its plays by its own boost.

@@ -266,6 +266,7 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
     market.bystanders.push(Bystander {
         bidder: Bidder { start_ms: 0, end_ms: u64::MAX, ..paid },
         boost: 1.0,
+        wins_per_ms: f64::INFINITY,
         protects: true,
     });
     let answer = predict(&evidence, &market);
@@ -282,7 +283,8 @@ fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_dis
         let unlimited = expected(&predict(&evidence, &market).predictions[0]);
         market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
         let limited = expected(&predict(&evidence, &market).predictions[0]);
-        assert!(limited > 0.1 * unlimited && limited < 0.95 * unlimited, "{relevance}: {limited} of {unlimited}");
+        // Each placement displaces a third of its slate, so three of four requests can have one.
+        assert_near(limited, 0.75 * unlimited, 0.12);
     }
 }
 
@@ -295,9 +297,15 @@ fn a_dear_rival_that_wants_few_plays_takes_few_of_the_equal_requests() {
         let alone = expected(&predict(&evidence, &market).predictions[0]);
         let mut rival = Campaign { goal_plays: 5.0, ..world.campaign([4], 100_000) };
         rival.bidder.price_micros *= 50;
+        let wins_per_ms = 10.0 / (100_000 * world.every_ms) as f64;
+        let bystander = Bystander { bidder: rival.bidder.clone(), boost: 1.0, wins_per_ms, protects: false };
+        let with_bystander = Market { bystanders: vec![bystander], ..market.clone() };
         market.campaigns.push(rival);
-        let beside = expected(&predict(&evidence, &market).predictions[0]);
-        assert!(alone > 1_000.0 && beside > 0.5 * alone, "{relevance}: {beside} of {alone}");
+        let beside = [market, with_bystander].map(|market| expected(&predict(&evidence, &market).predictions[0]));
+        assert!(
+            alone > 1_000.0 && beside.iter().all(|plays| *plays > 0.5 * alone),
+            "{relevance}: {beside:?} of {alone}"
+        );
     }
 }
 

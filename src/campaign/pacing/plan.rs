@@ -44,6 +44,11 @@ const SURGE_DIP: f64 = 0.5;
 
 /// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
 const USES_PER_NODE: usize = 2;
+
+/// The factor from the throttle in a campaign's weights to that of all these nodes together.
+pub fn uses_of_credit(nodes: usize) -> f32 {
+    if nodes > 1 { (USES_PER_NODE * nodes) as f32 } else { 1.0 }
+}
 /// The leader gives other nodes this many tokens beyond the credit, because they often bid with a credit that one take has
 /// used up since. Without them it refused 4 % of the claims for small budgets on three nodes.
 const SPARE_TOKENS: f32 = 2.0;
@@ -123,7 +128,7 @@ impl Pacer {
 
     /// How often the nodes can use a credit in the weights before they get new ones.
     pub(super) fn uses_of_credit(&self) -> f32 {
-        if self.nodes > 1 { (USES_PER_NODE * self.nodes) as f32 } else { 1.0 }
+        uses_of_credit(self.nodes)
     }
 
     /// Limits how many tokens the leader may have issued since this step when another node asks it for one.
