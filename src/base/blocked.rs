@@ -51,9 +51,17 @@ pub struct OwnerBlocks {
 impl OwnerBlocks {
     /// Whether the campaigns of this owner may not promote the track with this hash.
     pub fn stops(&self, owner: &str, track: u64) -> bool {
-        let owner = &*owners::normal(owner);
-        self.suspended.contains(owner)
-            || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| one == owner))
+        self.is_suspended(owner) || self.has_blocked(owner, track)
+    }
+
+    /// Whether this owner is suspended.
+    pub fn is_suspended(&self, owner: &str) -> bool {
+        self.suspended.contains(&*owners::normal(owner))
+    }
+
+    /// Whether the track with this hash is blocked for this one owner.
+    pub fn has_blocked(&self, owner: &str, track: u64) -> bool {
+        self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| *one == *owners::normal(owner)))
     }
 
     /// Whether some owner is suspended or has blocked this track. If not, scoring need not look up a campaign's owner.
@@ -139,7 +147,7 @@ impl Blocked {
 
     /// Whether this owner is suspended.
     pub fn is_suspended(&self, owner: &str) -> bool {
-        self.of_owners().as_ref().is_some_and(|blocks| blocks.suspended.contains(&*owners::normal(owner)))
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.is_suspended(owner))
     }
 
     /// The suspension of an owner, if it has one.

@@ -78,7 +78,9 @@
 //!   programs ignore it. The directory holds the limit on the displaced share ([`DISPLACED_SHARE`]). In the book:
 //!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
 //!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
-//!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]).
+//!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]). With the same
+//!     level, a carrier's log has its stops, a paused carrier remembers its withdrawn tracks, a carrier's billable outcome
+//!     can change, and the register keeps former tracks.
 //!   - The accounts of owners, and the feed's rows about them and about rights ([`ACCOUNTS`]). The directory's records of
 //!     single owners no longer change, and it has more room for suspensions and tokens with the role `seller`.
 //!

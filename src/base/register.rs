@@ -162,6 +162,8 @@ impl TrackFilter {
 pub struct Lookup {
     /// Whether the register has any track.
     pub has_register: bool,
+    /// Whether the register has had no room for all the former tracks that were asked for.
+    pub lacks_former: bool,
     by_id: BTreeMap<String, Track>,
     /// The ids for each ISRC that was asked for.
     by_isrc: BTreeMap<String, BTreeSet<String>>,

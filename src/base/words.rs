@@ -44,6 +44,11 @@ pub fn without_micros(message: &str) -> String {
     plain
 }
 
+/// A number with its noun: `1 stream`, `2 streams`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// A finding for everybody, followed by a remedy that names a command or a term.
 pub fn with_remedy(finding: &str, remedy: &str) -> String {
     format!("{finding}.\n{remedy}")

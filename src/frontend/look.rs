@@ -7,6 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+pub use andante_base::words::counted;
 use andante_campaign::explain::Pace;
 use andante_files::value::money_decimals;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
@@ -49,11 +50,6 @@ fn arrangement(width: Option<u16>) -> ContentArrangement {
 /// The decimals with which all of these amounts can be shown exactly.
 pub fn decimals(amounts_micros: impl IntoIterator<Item = u64>) -> usize {
     amounts_micros.into_iter().map(money_decimals).max().unwrap_or(2)
-}
-
-/// A number with its noun: `1 stream`, `2 streams`.
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A count with thousands separators, such as `12,345`.

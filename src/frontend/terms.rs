@@ -159,8 +159,9 @@ pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static 
         (true, "") => "suspended".to_owned(),
         (true, reason) => format!("suspended: {reason}"),
     };
-    let mut facts =
-        vec![("state", state), ("credit limit", owner.credit_limit_micros.map_or("none".into(), money_text))];
+    let with_payments = if owner.paid_micros > 0 { ", including payments" } else { "" };
+    let limit = owner.credit_limit_micros.map_or("none".into(), |micros| money_text(micros) + with_payments);
+    let mut facts = vec![("state", state), ("credit limit", limit)];
     if owner.paid_micros > 0 {
         facts.push(("payments", money_text(owner.paid_micros.unsigned_abs())));
     }

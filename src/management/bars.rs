@@ -32,7 +32,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{ListFilter, Register, accounts::Accounts, register, scan::Scan};
+use super::{ListFilter, Management, Register, accounts::Accounts, register, scan::Scan, stops::StopKeeper};
 
 /// The pause between two rounds, and the longer one after a shard has not answered.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -100,14 +100,17 @@ struct Enforcer {
     pending: BTreeSet<u64>,
     /// The shards that have not answered in this round.
     silent: BTreeSet<ShardId>,
+    /// It needs the same news of changed campaigns and of gained shards.
+    stops: StopKeeper,
 }
 
-impl Register {
-    /// Starts the task that keeps the bars up to date.
-    pub(crate) fn enforce_register(self: &Arc<Self>, accounts: Arc<Accounts>) -> JoinHandle<()> {
+impl Management {
+    /// Starts the task that keeps the bars and the stops up to date.
+    pub(crate) fn enforce_rights(self: &Arc<Self>) -> JoinHandle<()> {
         let mut enforcer = Enforcer {
-            register: self.clone(),
-            accounts,
+            register: self.register.clone(),
+            accounts: self.accounts.clone(),
+            stops: StopKeeper::new(self.clone()),
             basis: None,
             roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
             restricted: Restricted::default(),
@@ -116,12 +119,15 @@ impl Register {
             pending: BTreeSet::new(),
             silent: BTreeSet::new(),
         };
-        let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
+        let job = Job::new(self.register.workload.clone(), Tenant::OPERATOR, true);
         self.topology.host.tasks().vital("bars", async move {
             loop {
                 sleep(if mem::take(&mut enforcer.silent).is_empty() { PAUSE } else { PAUSE_AFTER_FAILURE }).await;
                 if let Some(news) = enforcer.news() {
                     job.run(pin!(enforcer.round(news))).await;
+                }
+                if enforcer.stops.has_work() {
+                    job.run(pin!(enforcer.stops.round(&enforcer.led))).await;
                 }
             }
         })
@@ -158,7 +164,9 @@ impl Enforcer {
                 self.led.remove(&shard.id);
                 continue;
             }
-            gained.extend((self.led.insert(shard.id) || is_new).then_some(shard.id));
+            let is_gained = self.led.insert(shard.id) || is_new;
+            gained.extend(is_gained.then_some(shard.id));
+            self.stops.note(shard.id, is_gained, changed.iter().copied());
             has_bars |= book.campaigns_with_bars().next().is_some();
             has_tracks |= book.registered_tracks() > 0;
             self.pending.extend(changed);
@@ -335,7 +343,8 @@ impl Enforcer {
         let (writer, deadline) = (&self.register, Instant::now() + WAIT_MAX);
         let write = |(shard, campaigns): (ShardId, Vec<CampaignBars>)| async move {
             let keys: Vec<u64> = campaigns.iter().map(|asked| asked.campaign).collect();
-            let command = Kind::SetBars(SetBars { campaigns, now_ms: writer.topology.clock.now_ms() });
+            let command =
+                Kind::SetBars(SetBars { campaigns, now_ms: writer.topology.clock.now_ms(), carriers: Vec::new() });
             writer.shards.write(shard, command, "", deadline).await.map_err(|_| (shard, keys))
         };
         let written = join_all(commands.into_iter().map(write).collect::<Vec<_>>()).await;

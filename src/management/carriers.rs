@@ -11,7 +11,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_router::{
-    peer::v1::{CarrierView, CarriersPart, ReadCampaignsResponse, ReadCarriers},
+    peer::v1::{CarrierView, CarriersPart, ReadCarriers},
     topology::Topology,
 };
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
@@ -19,10 +19,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{
-    Read, ReadError, SHARDS_AT_ONCE, WriteError,
-    shard_client::{ShardClient, unavailable},
-};
+use super::{Read, ReadError, SHARDS_AT_ONCE, WriteError, shard_client::ShardClient};
 use crate::selection::Selection;
 
 /// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
@@ -87,14 +84,8 @@ impl Carriers {
 
     /// One part of a shard's carriers.
     pub async fn carriers(&self, query: &ReadCarriers, deadline: Instant) -> Result<CarriersPart, ReadError> {
-        let (shard, read) = (ShardId(query.shard), Read::Carriers(query.clone()));
-        let remote = |response: ReadCampaignsResponse| Some(response.carriers);
-        // Without a reply from another node, the local replica has been confirmed.
-        let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
-            Some(remote) => remote,
-            None => self.carriers_here(query).await,
-        };
-        part.ok_or_else(|| unavailable(format!("shard {shard} was moved while it was read")))
+        let (read, here) = (Read::Carriers(query.clone()), Box::pin(self.carriers_here(query)));
+        self.shards.read_part(query.shard, read, here, |response| response.carriers, deadline).await
     }
 
     /// A part from the local replica. It is `None` if that replica has just been removed.

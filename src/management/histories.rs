@@ -134,15 +134,9 @@ impl Reports {
         take: &(impl Fn(ReportPart) -> Taken + Sync),
         deadline: Instant,
     ) -> Result<(), E> {
-        let shard = ShardId(query.shard);
         loop {
-            let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| Some(response.report));
-            // Without a reply from another node, the local replica has been confirmed.
-            let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
-                Some(remote) => remote,
-                None => self.report_here(&query).await,
-            };
-            let mut part = part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
+            let (read, here) = (Read::Report(query.clone()), Box::pin(self.report_here(&query)));
+            let mut part = self.shards.read_part(query.shard, read, here, |response| response.report, deadline).await?;
             if !part.failure.is_empty() {
                 return Err(unavailable(part.failure).into());
             }
@@ -188,7 +182,7 @@ impl Reports {
             }
         }
         let needs_artists = query.detail == i32::from(ReportDimension::Artist);
-        match self.registered(&report.track_ids(), needs_artists).await {
+        match self.registered(query, &report.track_ids(), needs_artists).await {
             Err(error) if needs_artists => {
                 let failure = format!("the track register, which names the artists, does not answer: {error}");
                 return Some(ReportPart { failure, ..ReportPart::default() });
@@ -200,12 +194,12 @@ impl Reports {
     }
 
     /// What the register has for the tracks of one part. A report waits only briefly unless it needs the answer.
-    async fn registered(&self, ids: &[&str], is_needed: bool) -> Result<Lookup, ReadError> {
+    async fn registered(&self, query: &ReadReport, ids: &[&str], is_needed: bool) -> Result<Lookup, ReadError> {
         if ids.is_empty() || !self.register.may_have_register() {
             return Ok(Lookup::default());
         }
         let wait = if is_needed { ARTISTS_WAIT } else { TITLES_WAIT };
-        Box::pin(self.register.look_up_ids(ids, Instant::now() + wait)).await
+        Box::pin(self.register.look_up_as_of(ids, query.days.map(|days| days.last), Instant::now() + wait)).await
     }
 }
 

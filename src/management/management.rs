@@ -127,7 +127,7 @@ impl Management {
     /// Starts the tasks that keep the bars, the terms of opt-ins, the flags of the campaigns and the accounts up to date.
     pub fn start_tasks(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
         let mut tasks = vec![
-            self.register.enforce_register(self.accounts.clone()),
+            self.enforce_rights(),
             self.host().tasks().vital("opt_in_terms", follow::keep_updated(self.clone())),
             self.host().tasks().advisory("attention", self.diagnoses.clone(), Diagnoses::watch_attention),
         ];

@@ -7,18 +7,19 @@ use std::{
 };
 
 use andante_base::{
-    directory_setting, feature, owners,
+    calendar, directory_setting, feature, owners,
     register::{self, ISRC_TRACKS_MAX, Lookup, READ_MAX, TrackFilter},
     work::{self, Workload, checkpoint},
 };
 use andante_campaign::{
+    day::DAY_MS,
     proto::{RegisterChange, Track, TrackChange, TrackResult, command::Kind},
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory, host::SettingError};
 use andante_files::value;
 use andante_router::{
-    peer::v1::{ListTracks, ReadCampaignsResponse, ReadRegister, RegisterPart},
+    peer::v1::{ListTracks, ReadRegister, RegisterPart},
     topology::Topology,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -95,12 +96,25 @@ impl Register {
     /// # Errors
     /// See [`ReadError`].
     pub async fn look_up_ids(&self, ids: &[&str], deadline: Instant) -> Result<Lookup, ReadError> {
+        self.look_up_as_of(ids, None, deadline).await
+    }
+
+    /// Does the same. With a day, it finds the tracks as they were at the end of that day's month, if it is over.
+    pub(crate) async fn look_up_as_of(
+        &self,
+        ids: &[&str],
+        day: Option<u32>,
+        deadline: Instant,
+    ) -> Result<Lookup, ReadError> {
         let mut lookup = Lookup::default();
         if !self.may_have_register_now(deadline).await {
             return Ok(lookup);
         }
-        let mut parts = self.read_all(self.reads_of(ids).await, deadline);
+        let before_month = day.map_or(0, |day| calendar::month(day).end() + 1);
+        let reads = self.reads_of(ids).await.into_iter().map(|read| ReadRegister { before_month, ..read });
+        let mut parts = self.read_all(reads.collect(), deadline);
         while let Some(part) = parts.try_next().await? {
+            lookup.lacks_former |= part.lacks_former;
             lookup.has_register |= part.registered > 0;
             part.tracks.into_iter().for_each(|track| lookup.add(track));
         }
@@ -265,7 +279,8 @@ impl Register {
             let (positions, changes): (Vec<usize>, _) = rest.by_ref().take(count).unzip();
             let author = (self.shards.feature_level() >= feature::ACCOUNTS).then(|| author.to_owned());
             let now_ms = author.as_ref().map_or(0, |_| self.topology.clock.agreed_ms());
-            let command = Kind::Register(RegisterChange { changes, tracks_max, author, now_ms });
+            let month = *calendar::month((now_ms / DAY_MS) as u32).start();
+            let command = Kind::Register(RegisterChange { changes, tracks_max, author, now_ms, month });
             // The command is idempotent, and a write with an id is retried while its result is unknown.
             match self.shards.write(shard, command, "tracks", deadline).await {
                 Ok(reply) => done.extend(positions.into_iter().zip(reply.track_results())),
@@ -310,14 +325,8 @@ impl Register {
         query: ReadRegister,
         deadline: Instant,
     ) -> Result<RegisterPart, ReadError> {
-        let (shard, read) = (ShardId(query.shard), Read::Register(query.clone()));
-        let remote = |response: ReadCampaignsResponse| Some(response.register);
-        // Without a reply from another node, the local replica has been confirmed.
-        let part = match Box::pin(self.shards.read_one(shard, &read, deadline, || None, remote)).await? {
-            Some(remote) => remote,
-            None => self.register_here(&query).await,
-        };
-        part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
+        let (read, here) = (Read::Register(query.clone()), Box::pin(self.register_here(&query)));
+        self.shards.read_part(query.shard, read, here, |response| response.register, deadline).await
     }
 
     /// Answers a read from the local replica. It is `None` if the node has no replica.
@@ -326,8 +335,10 @@ impl Register {
         let mut part = {
             let book = shard.book();
             let changed = query.changed_since.and_then(|stamp| book.rights_changed_since(stamp));
+            let tracks_max = register::shard_tracks_max(self.topology.shards.count());
             RegisterPart {
                 registered: book.registered_tracks() as u64,
+                lacks_former: query.before_month > 0 && book.lacks_tracks_before(query.before_month, tracks_max),
                 stamp: book.rights_stamp(),
                 knows_changes: changed.is_some(),
                 changed: changed.unwrap_or_default(),
@@ -337,7 +348,10 @@ impl Register {
         for ids in query.ids.chunks(NAMES_AT_ONCE) {
             checkpoint().await;
             let book = shard.book();
-            part.tracks.extend(ids.iter().filter_map(|id| book.track(id)).map(|track| track.to_track()));
+            part.tracks.extend(ids.iter().filter_map(|id| match query.before_month {
+                0 => book.track(id).map(|track| track.to_track()),
+                month => book.track_before(id, month),
+            }));
         }
         for isrcs in Vec::from_iter(query.isrcs.split_terminator(' ')).chunks(NAMES_AT_ONCE) {
             checkpoint().await;

@@ -61,6 +61,8 @@ pub struct Carrier {
     pub months: [Month; 2],
     /// Whether its campaign is paused.
     pub is_paused: bool,
+    /// The tracks that it has had since it was paused. They can get into no other carrier.
+    paused_tracks: BTreeSet<String>,
     /// The tracks that the register has barred, sorted by track.
     pub bars: Vec<Bar>,
     /// Its version in the book, or [`Version::ANY`] if it does not exist yet.
@@ -110,17 +112,20 @@ impl Selection {
                 spec.renew();
             }
             let this = Month { tracks: spec.tracks.drain(..).collect(), targets: spec.opt_in_targets() };
-            let OptIn { artist, next, request_hash, before_hash } = spec.opt_in.take().unwrap_or_default();
+            let OptIn { artist, next, request_hash, before_hash, withdrawn } = spec.opt_in.take().unwrap_or_default();
             let month = |next: NextMonth| Month {
                 tracks: next.tracks.into_iter().collect(),
                 targets: next.targets.unwrap_or_default(),
             };
             let next = next.map_or_else(|| this.clone(), month);
+            let is_paused = campaign.state() == State::Paused;
+            let paused_tracks = this.tracks.iter().chain(&next.tracks).chain(&withdrawn).take_while(|_| is_paused);
             selection.carriers.push(Carrier {
+                paused_tracks: paused_tracks.cloned().collect(),
                 name: spec.name.clone(),
                 artist,
                 months: [this, next],
-                is_paused: campaign.state() == State::Paused,
+                is_paused,
                 version: Version::of(&campaign),
                 terms: terms_of(&spec),
                 changed_by: (request_hash, before_hash),
@@ -239,6 +244,7 @@ impl Carrier {
     /// Its settings for the book, which sets the flight.
     fn spec(&self, owner: &str, next_month_ms: u64) -> Spec {
         let [this, next] = &self.months;
+        let withdrawn = self.paused_tracks.difference(&next.tracks).cloned().collect();
         let next = (!next.is_like(this)).then(|| NextMonth {
             from_ms: next_month_ms,
             tracks: next.tracks.iter().cloned().collect(),
@@ -253,7 +259,7 @@ impl Carrier {
             tracks: this.tracks.iter().cloned().collect(),
             markets: this.targets.markets.clone(),
             surfaces: this.targets.surfaces.clone(),
-            opt_in: Some(OptIn { artist: self.artist.clone(), next, request_hash, before_hash }),
+            opt_in: Some(OptIn { artist: self.artist.clone(), next, request_hash, before_hash, withdrawn }),
             ..self.terms.clone()
         }
     }

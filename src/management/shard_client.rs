@@ -65,6 +65,24 @@ impl ShardClient {
         self.topology.host.shard_of(campaign_key(name))
     }
 
+    /// Reads a part of a shard at its leader. `here` reads the local replica, and `of` takes the part from a reply.
+    pub(super) async fn read_part<T>(
+        &self,
+        shard: u32,
+        read: Read,
+        here: BoxFuture<'_, Option<T>>,
+        of: fn(v1::ReadCampaignsResponse) -> Option<T>,
+        deadline: Instant,
+    ) -> Result<T, ReadError> {
+        let remote = |response| Some(of(response));
+        // Without a reply from another node, the local replica has been confirmed.
+        let part = match Box::pin(self.read_one(ShardId(shard), &read, deadline, || None, remote)).await? {
+            Some(remote) => remote,
+            None => here.await,
+        };
+        part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
+    }
+
     /// Reads at the leader, or else from the local replica; retries until the deadline.
     pub(super) async fn read_one<T>(
         &self,

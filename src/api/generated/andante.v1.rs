@@ -1561,8 +1561,8 @@ pub struct ReportSummary {
     /// known, so no row contains it. A report without a period has it in OPENING rows instead.
     #[prost(uint64, tag = "7")]
     pub undated_micros: u64,
-    /// Whether a restore or a forced recovery may have lost billings, credits or adjustments of the period, or the
-    /// period began over 400 days ago, so that histories may have expired.
+    /// Whether billings, credits or adjustments of the period may be missing. That is so after a restore or a forced
+    /// recovery. It is also so if the period began over 400 days ago, unless the report is a closed month's statement.
     #[prost(bool, tag = "8")]
     pub may_be_incomplete: bool,
     /// The decimals of the currency's minor unit, such as 2 for EUR and 0 for JPY. Not set if the currency has no name.
@@ -9692,7 +9692,8 @@ pub struct FeedRow {
     /// reader that omits listeners, and in a row that a reversal by placement id has caused.
     #[prost(string, tag = "16")]
     pub listener: ::prost::alloc::string::String,
-    /// The promoted track, or the one whose rights have changed. It is empty if it is not known, as for tokens from before feature level 4.
+    /// The promoted track, or the one whose rights have changed. It is empty if it is not known, as for tokens from before
+    /// feature level 4.
     #[prost(string, tag = "17")]
     pub track_id: ::prost::alloc::string::String,
     /// The surface of the request.
@@ -10029,8 +10030,8 @@ pub enum FeedRowKind {
     /// An operator booked an adjustment. The row has an owner, an amount, a day, a reason and an author, but no campaign.
     /// A new reader also gets the earlier adjustments.
     Adjustment = 8,
-    /// An owner's journal got an entry. The row has its owner, id, event, author, reason and changes. A payment bills
-    /// nothing, so an entry's amount is among the changes, as `amount_micros`. It needs feature level 6.
+    /// An owner's journal got an entry. The row has the entry's owner, id, event, author, reason and changes. Its amount is
+    /// the change named `amount_micros`, so that it stays out of sums of billed money. It needs feature level 6.
     Account = 9,
     /// A registered track was removed or got another owner, a track's eligibility changed, or a block was set or lifted.
     /// It needs feature level 6.
@@ -12330,20 +12331,21 @@ pub struct ExportOptInsResponse {
     #[prost(bool, tag = "6")]
     pub may_be_incomplete: bool,
 }
-/// A time during which one track was opted in. Suspensions and blocks do not interrupt it.
+/// A time during which one track was opted in and could be promoted. Before feature level 6, suspensions and blocks did
+/// not interrupt it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OptInRecord {
     /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// Its ISRC, as the register has it now.
+    /// Its ISRC, as the register had it when the period's last month ended. During that month, it is the present one.
     #[prost(string, tag = "2")]
     pub isrc: ::prost::alloc::string::String,
-    /// Its title, as the register has it now.
+    /// Its title at the same time.
     #[prost(string, tag = "3")]
     pub title: ::prost::alloc::string::String,
-    /// Its artist, as the register has it now, or else as it was opted in.
+    /// Its artist at the same time, or else as it was opted in.
     #[prost(string, tag = "4")]
     pub artist: ::prost::alloc::string::String,
     /// The owner who opted it in.
@@ -13946,9 +13948,11 @@ pub struct OwnerTerms {
     /// The most tracks that the owner may opt in, up to 100,000. Opt-ins cost nothing, so the standard is 0.
     #[prost(uint64, optional, tag = "15")]
     pub max_opt_in_tracks: ::core::option::Option<u64>,
-    /// How far what the owner owes and has booked may exceed its payments, in micros. -1 means no limit, which is the
-    /// standard. It binds every caller, and stops no campaign that is already booked. It needs feature level 6. A request
-    /// that leaves it unset keeps it, unless its `update_mask` names it. Removing one owner's terms keeps it too.
+    /// The credit limit, in micros. The owner's debts and bookings may exceed its payments by this amount. The standard
+    /// value is -1, which means no limit. The limit binds every caller, but stops no campaign that is already booked.
+    ///
+    /// The limit stays as it is if a request leaves this field unset and its `update_mask` does not name it. It also stays
+    /// if the owner's terms are removed. It needs feature level 6.
     #[prost(int64, optional, tag = "16")]
     pub credit_limit_micros: ::core::option::Option<i64>,
 }
@@ -13959,7 +13963,8 @@ pub struct Owner {
     /// The owner's name in its normal form.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The terms in force, with every field set but a credit limit of -1. They are unset if there are neither default terms nor own terms.
+    /// The terms in force. Every field is set, except for the credit limit of an owner that has none. The terms are unset
+    /// if there are neither default terms nor own terms.
     #[prost(message, optional, tag = "2")]
     pub terms: ::core::option::Option<OwnerTerms>,
     /// The terms that were set for this owner alone, if any.
@@ -13974,7 +13979,7 @@ pub struct Owner {
     /// Why it is suspended. This is empty for an access token that is bound to owners.
     #[prost(string, tag = "6")]
     pub suspension_reason: ::prost::alloc::string::String,
-    /// Identifies the value of `own_terms`.
+    /// The version of `own_terms`. Pass it as the `etag` of SetTerms.
     #[prost(string, tag = "7")]
     pub terms_etag: ::prost::alloc::string::String,
     /// The sum of its payments, in micros. It needs feature level 6.
@@ -13988,7 +13993,8 @@ pub struct OwnerUsage {
     /// The number of its campaigns, including ended ones.
     #[prost(uint64, tag = "1")]
     pub campaigns: u64,
-    /// What its campaigns can still spend, in micros. With a credit limit, it includes the debts that use credit.
+    /// What its campaigns can still spend, in micros. If the owner has a credit limit, this includes its billed plays and
+    /// its adjustments.
     #[prost(uint64, tag = "2")]
     pub booked_micros: u64,
     /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
@@ -14219,8 +14225,8 @@ pub struct JournalEntry {
     /// The operator's reason. It is empty for an access token that is bound to owners.
     #[prost(string, tag = "5")]
     pub reason: ::prost::alloc::string::String,
-    /// What it adds to the owner's debt, in micros. A payment is negative. A closed month has only its plays, because its
-    /// adjustments have entries of their own.
+    /// The amount that the entry adds to the owner's debt, in micros. A payment is negative. The amount of a closed month
+    /// covers only its plays, because adjustments have entries of their own.
     #[prost(int64, tag = "6")]
     pub amount_micros: i64,
     /// The sum of the amounts up to this entry.
@@ -14394,8 +14400,9 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Replaces an owner's credit limit together with its payments, or removes it. What the owner owed before it had a
-        /// limit uses no credit. To keep the payments, set the term `credit_limit_micros` instead.
+        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
+        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
+        /// `credit_limit_micros` instead.
         ///
         /// Safe to repeat, unless a payment was recorded in between.
         pub async fn set_credit_limit(
@@ -14551,8 +14558,9 @@ pub mod owner_service_server {
             tonic::Response<super::SetTermsResponse>,
             tonic::Status,
         >;
-        /// Replaces an owner's credit limit together with its payments, or removes it. What the owner owed before it had a
-        /// limit uses no credit. To keep the payments, set the term `credit_limit_micros` instead.
+        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
+        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
+        /// `credit_limit_micros` instead.
         ///
         /// Safe to repeat, unless a payment was recorded in between.
         async fn set_credit_limit(

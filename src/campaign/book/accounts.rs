@@ -146,7 +146,7 @@ impl Book {
 
     /// Removes an owner's lines of the months from this day on.
     fn remove_lines(&mut self, owner: u64, from_day: u32) {
-        let later = self.archive.range(Key::Statement(from_day, 0, 0)..).map(|(key, _)| key);
+        let later = self.archive.range(Key::Statement(from_day, 0, 0)..Key::FormerTrack(0, 0)).map(|(key, _)| key);
         let keys: Vec<Key> = later.filter(|key| matches!(key, Key::Statement(_, of, _) if *of == owner)).collect();
         for key in keys {
             self.archive.take(key);
@@ -189,7 +189,7 @@ pub(super) fn load(archive: &Archive) -> Result<Stamps, String> {
 
 /// The records as a backup has them. Each is built when the iterator reaches it.
 pub(super) fn to_backup(archive: &Archive) -> impl Iterator<Item = Campaign> + Send + use<> {
-    let records = archive.range(Key::Account(0, 0)..).map(|(key, bytes)| (key, bytes.clone()));
+    let records = archive.range(Key::Account(0, 0)..Key::FormerTrack(0, 0)).map(|(key, bytes)| (key, bytes.clone()));
     let records: Vec<(Key, Arc<[u8]>)> = records.collect();
     records.into_iter().filter_map(|(key, bytes)| {
         let (key, number, record) = match key {

@@ -222,7 +222,7 @@ impl Book {
         if spec.opt_in.is_some() != state.spec.opt_in.is_some() {
             return Err(Refused::new(Refusal::Invalid, NOT_ONE_BY_ONE));
         }
-        if spec.billable != state.spec.billable {
+        if spec.billable != state.spec.billable && !(update.changes_billable && spec.opt_in.is_some()) {
             return Err(Refused::new(
                 Refusal::Invalid,
                 "the billable outcome can't be changed after the campaign is created",

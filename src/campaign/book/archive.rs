@@ -19,7 +19,7 @@ use crate::{
     book::{
         history::{recent::Recent, span::Span},
         key_hash::KeyState,
-        records::{ACCOUNT, FEED, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
+        records::{ACCOUNT, FEED, FORMER_TRACK, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
     },
     proto::{ArchiveRecord, Campaign, RecentHistory},
 };
@@ -79,6 +79,8 @@ pub(super) enum Key {
     Account(u64, u32),
     /// The first day of a month, the hash of an owner, and the number of a part of its statement.
     Statement(u32, u64, u32),
+    /// The hash of a track, and the first day of a month in which it changed.
+    FormerTrack(u64, u32),
 }
 
 impl Key {
@@ -380,6 +382,7 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
         (JOURNAL, _) if rest.is_empty() => Key::Journal(first),
         (REGISTER, _) if rest.is_empty() => Key::Register(first.try_into().ok()?),
         (ACCOUNT, Some((number, []))) => Key::Account(first, number),
+        (FORMER_TRACK, Some((month, []))) => Key::FormerTrack(first, month),
         (STATEMENT, _) => {
             let (owner, number) = rest.split_first_chunk()?;
             let number = u32::from_be_bytes(number.try_into().ok()?);
@@ -407,6 +410,7 @@ fn record_key(key: Key) -> Vec<u8> {
         Key::Journal(hash) => [&[JOURNAL], &hash.to_be_bytes()[..]].concat(),
         Key::Register(page) => [&[REGISTER], &u64::from(page).to_be_bytes()[..]].concat(),
         Key::Account(owner, number) => [&[ACCOUNT], &owner.to_be_bytes()[..], &number.to_be_bytes()].concat(),
+        Key::FormerTrack(track, month) => [&[FORMER_TRACK], &track.to_be_bytes()[..], &month.to_be_bytes()].concat(),
         Key::Statement(day, owner, number) => {
             [&[STATEMENT], &u64::from(day).to_be_bytes()[..], &owner.to_be_bytes(), &number.to_be_bytes()].concat()
         }

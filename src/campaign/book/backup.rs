@@ -18,7 +18,7 @@ use crate::{
         archive::{Archive, Records},
         check::removed_history,
         expiring::Expiring,
-        journal,
+        former_tracks, journal,
         keys::campaign_key,
         limits::*,
         records::Part,
@@ -63,7 +63,8 @@ impl ShardBackup {
         self.campaigns.clone().into_iter().map(move |stored| stored.state().to_backup(&archive))
     }
 
-    /// The entries of the removed campaigns, the journal and the accounts, as `RestoreCampaigns.final_ledgers` has them.
+    /// The entries of the removed campaigns, the journal, the accounts and the former tracks, as
+    /// `RestoreCampaigns.final_ledgers` has them.
     pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
         let archive = self.archive.clone();
         let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| {
@@ -71,7 +72,8 @@ impl ShardBackup {
                 proto::Campaign { key, incarnation, ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default() };
             archive.records((key, incarnation)).to_backup(entry)
         });
-        removed.chain(journal::to_backup(&self.archive)).chain(accounts::to_backup(&self.archive))
+        let journal = journal::to_backup(&self.archive).into_iter().chain(accounts::to_backup(&self.archive));
+        removed.chain(journal).chain(former_tracks::to_backup(&self.archive))
     }
 }
 

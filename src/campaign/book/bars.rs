@@ -64,6 +64,7 @@ impl Book {
     pub(super) fn set_bars(&mut self, command: &SetBars) -> Reply {
         let now_ms = self.time(command.now_ms);
         command.campaigns.iter().for_each(|asked| self.set_bars_of(asked, now_ms));
+        command.carriers.iter().for_each(|asked| self.record_stops(asked, now_ms));
         Reply::default()
     }
 

@@ -62,7 +62,7 @@ impl Spec {
     /// Whether these settings of a carrier, apart from the flight, are safe for `apply`.
     fn is_carrier(&self) -> bool {
         let is_list = |tracks: &[String]| tracks.len() <= CARRIER_TRACKS_MAX && tracks.is_sorted_by(|a, b| a < b);
-        self.opt_in.is_some()
+        self.opt_in.as_ref().is_some_and(|opt_in| opt_in.withdrawn.len() <= 2 * CARRIER_TRACKS_MAX)
             && self.counts_plays
             && is_list(&self.tracks)
             && self.next_month().is_none_or(|next| is_list(&next.tracks))
@@ -87,6 +87,10 @@ impl CampaignState {
         }
         if let Some(next) = self.spec.next_month() {
             return Some((next.from_ms, self.key));
+        }
+        // Without this carrier, its owner could opt the withdrawn tracks in again and so evade the pause.
+        if self.state == State::Paused && self.spec.opt_in.as_ref().is_some_and(|opt_in| !opt_in.withdrawn.is_empty()) {
+            return None;
         }
         // The extra hour covers the skew margin and retries of the last outcomes.
         let over_ms = (self.spec.end_ms + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS).max(self.late_until_ms()) + HOUR_MS;
@@ -165,10 +169,17 @@ impl Book {
         if let Err(field) = check_safe(&spec) {
             return refused(Refusal::Invalid, format!("{field} is invalid"));
         }
-        self.replace_carrier(at, spec, author.cloned(), now_ms)
+        self.replace_carrier(at, spec, author.cloned(), carrier.changes_billable, now_ms)
     }
 
-    fn replace_carrier(&mut self, at: u32, spec: Spec, author: Option<Author>, now_ms: u64) -> Reply {
+    fn replace_carrier(
+        &mut self,
+        at: u32,
+        spec: Spec,
+        author: Option<Author>,
+        changes_billable: bool,
+        now_ms: u64,
+    ) -> Reply {
         // A next month that has begun must be in the log before the settings forget it.
         self.record_opt_in(at, None, now_ms);
         let caller = Caller {
@@ -183,6 +194,7 @@ impl Book {
             recalls: true,
             keeps_plan: true,
             keeps_terms: true,
+            changes_billable,
             ..Update::default()
         };
         self.update(&update, Asked { id: "", content: None, caller: Some(&caller) })
@@ -203,7 +215,7 @@ impl Book {
             spec.renew();
             spec.set_flight(old.start_ms, next.from_ms.min(TIME_MAX_MS));
             let author = Author { name: next.author.clone(), ..Author::default() };
-            self.replace_carrier(at, spec, Some(author), now_ms);
+            self.replace_carrier(at, spec, Some(author), false, now_ms);
         }
     }
 

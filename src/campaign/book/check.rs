@@ -77,6 +77,7 @@ impl Book {
         self.check_journal()?;
         self.check_accounts()?;
         self.check_register()?;
+        self.check_former_tracks()?;
         self.check_bars()?;
         self.check_owners()?;
         self.check_deleted()

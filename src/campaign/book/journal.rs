@@ -52,6 +52,7 @@ impl JournalEntry {
             Some(Entry::Adjustment(adjustment)) => adjustment.is_valid() && adjustment.key() == key,
             Some(Entry::Lost(_)) => true,
             Some(Entry::Account(record)) => record.is_valid(key),
+            Some(Entry::FormerTrack(former)) => former.is_valid(key),
             None => false,
         }
     }
@@ -65,8 +66,8 @@ impl Book {
             match entry.entry.expect(CHECKED) {
                 Entry::Adjustment(adjustment) => journal.adjustments.push(adjustment),
                 Entry::Lost(lost) => journal.lost.push(lost),
-                // Only a backup has the accounts among these entries.
-                Entry::Account(_) => {}
+                // Only a backup has these entries.
+                Entry::Account(_) | Entry::FormerTrack(_) => {}
             }
         }
         journal
@@ -126,7 +127,7 @@ impl Book {
                 lost.until_ms = lost.until_ms.max(known.until_ms);
                 lost.late_window_ms = lost.late_window_ms.max(known.late_window_ms);
             }
-            Some(Entry::Adjustment(_) | Entry::Account(_)) => return,
+            Some(_) => return,
             None => {}
         }
         self.write_journal(key, Entry::Lost(lost));
@@ -142,6 +143,7 @@ impl Book {
             }
             Entry::Adjustment(_) => {}
             Entry::Account(record) => self.restore_account_record(key, record, at_ms),
+            Entry::FormerTrack(former) => self.write_former_track(former.month, &former.track.expect(CHECKED)),
         }
     }
 

@@ -80,6 +80,7 @@ mod effects;
 mod expiring;
 mod feed;
 mod final_ledgers;
+mod former_tracks;
 pub(crate) mod heard;
 mod histories;
 pub mod history;
@@ -188,6 +189,7 @@ pub struct Book {
     longest_late_window_ms: u64,
     totals: Totals,
     account_stamps: accounts::Stamps,
+    former_tracks: former_tracks::Months,
 
     // ---- bookkeeping for the caller
     effects: Effects,
@@ -244,6 +246,7 @@ impl Book {
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             account_stamps: accounts::Stamps::new(),
+            former_tracks: former_tracks::Months::new(),
             effects: Effects::default(),
             pack_candidates: Mutex::default(),
             changes: records::Changes::new(),

@@ -19,6 +19,7 @@
 //! | 14, number | A page of the track register, from feature level 5 on |
 //! | 15, owner, number | `Account` with the number 0, and otherwise `AccountEntry`, from feature level 6 on |
 //! | 16, day, owner, number | The lines of a `StatementPart`, from feature level 6 on |
+//! | 17, track, day | The `Track` of a `FormerTrack`, from feature level 6 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -68,6 +69,7 @@ pub(super) const JOURNAL: u8 = 13;
 pub(super) const REGISTER: u8 = 14;
 pub(super) const ACCOUNT: u8 = 15;
 pub(super) const STATEMENT: u8 = 16;
+pub(super) const FORMER_TRACK: u8 = 17;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

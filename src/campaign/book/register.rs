@@ -296,10 +296,17 @@ impl Book {
             let old = page.into_iter().flat_map(|number| lines(self.register_page(number)));
             let (mut lines, mut has_changed): (Vec<String>, _) = (old.map(Into::into).collect(), false);
             for (position, change) in &rest[..count] {
-                let rights = |lines: &[String]| Rights::of(lines, &change.id).filter(|_| command.author.is_some());
-                let before = rights(&lines);
+                let found = |lines: &[String]| {
+                    let at = lines.binary_search_by(|line| id_of(line).cmp(&change.id)).ok();
+                    at.filter(|_| command.author.is_some()).map(|at| TrackRef::read(&lines[at]).to_track())
+                };
+                let before = found(&lines);
                 let result = self.register.change(&mut lines, change, command.tracks_max);
-                self.feed_changed_rights(command, &change.id, before, rights(&lines));
+                let after = found(&lines);
+                if let Some(before) = &before {
+                    self.keep_former_track(command, before, after.as_ref().map(Track::borrowed));
+                }
+                self.feed_changed_rights(command, &change.id, before.map(Rights::of), after.map(Rights::of));
                 has_changed |= matches!(result, TrackResult::Created | TrackResult::Updated | TrackResult::Removed);
                 track_results[*position] = result.into();
             }
@@ -346,9 +353,8 @@ struct Rights {
 }
 
 impl Rights {
-    fn of(lines: &[String], id: &str) -> Option<Self> {
-        let track = TrackRef::read(&lines[lines.binary_search_by(|line| id_of(line).cmp(id)).ok()?]);
-        Some(Self { owner: track.owner.to_owned(), ineligible: track.ineligible.map(str::to_owned) })
+    fn of(Track { owner, ineligible, .. }: Track) -> Self {
+        Self { owner, ineligible }
     }
 }
 

@@ -16,15 +16,16 @@ use crate::{
         archive::Archive,
         delete::{DeletedCampaign, DeletionKey},
         feed::Feed,
-        heard,
+        former_tracks, heard,
         heard::groups::Heard,
         keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         records::{
-            ACCOUNT, ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY,
-            JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key, deletion_record_key,
+            ACCOUNT, ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, FORMER_TRACK, HEARD,
+            HISTORY, JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key,
+            deletion_record_key,
         },
         register::Register,
         safe::check_safe,
@@ -114,7 +115,7 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
-            HISTORY | TAIL | FEED | JOURNAL | REGISTER | ACCOUNT | STATEMENT => {
+            HISTORY | TAIL | FEED | JOURNAL | REGISTER | ACCOUNT | STATEMENT | FORMER_TRACK => {
                 self.archived.push(archive::stored(record).ok_or("its key is invalid")?)
             }
             _ => return Err("its kind is unknown".into()),
@@ -137,6 +138,7 @@ impl Reader {
         book.silences = meta.silences;
         book.register = Register::load(meta.rights_stamp, &book.archive)?;
         book.account_stamps = accounts::load(&book.archive)?;
+        book.former_tracks = former_tracks::load(&book.archive)?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }

@@ -114,6 +114,10 @@ pub struct OptIn {
     /// The hash of what it carried before that request.
     #[prost(fixed64, tag = "4")]
     pub before_hash: u64,
+    /// The tracks that were withdrawn while it was paused, sorted and unique. If they are opted in again during the pause,
+    /// they return to this carrier. Feature level 6.
+    #[prost(string, repeated, tag = "5")]
+    pub withdrawn: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The tracks of a carrier from a month's start on. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -181,6 +185,19 @@ pub struct OptInEntry {
     /// The carrier's new state, if it has changed.
     #[prost(enumeration = "State", tag = "8")]
     pub state: i32,
+    /// What is stopped from now on, if that has changed. Feature level 6.
+    #[prost(message, optional, tag = "9")]
+    pub stops: ::core::option::Option<Stops>,
+}
+/// What a suspension, a block or the lack of a limit on listener cost keeps a carrier from promoting. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stops {
+    /// Whether all its tracks are stopped.
+    #[prost(bool, tag = "1")]
+    pub all: bool,
+    /// The blocked tracks, sorted and unique.
+    #[prost(string, repeated, tag = "2")]
+    pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A calendar day in a campaign's time zone. Feature level 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -389,6 +406,20 @@ pub struct RegisterChange {
     /// The proposer's time for those rows.
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
+    /// The first day of the proposer's month. If it and `author` are set, a track's first change in that month leaves a
+    /// FormerTrack. Feature level 6.
+    #[prost(uint32, tag = "5")]
+    pub month: u32,
+}
+/// A track as it was before its names or its owner first changed in a month. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerTrack {
+    /// The first day of that month, counted from 1970.
+    #[prost(uint32, tag = "1")]
+    pub month: u32,
+    /// The track.
+    #[prost(message, optional, tag = "2")]
+    pub track: ::core::option::Option<Track>,
 }
 /// Adds, changes or removes a track. An unset field keeps its value. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -428,6 +459,22 @@ pub struct SetBars {
     /// The proposer's time.
     #[prost(uint64, tag = "2")]
     pub now_ms: u64,
+    /// The stops of some carriers. They change only the carriers' logs. Feature level 6.
+    #[prost(message, repeated, tag = "3")]
+    pub carriers: ::prost::alloc::vec::Vec<CarrierStops>,
+}
+/// All stops of a carrier. Feature level 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CarrierStops {
+    /// The key of the carrier, which is the hash of its name.
+    #[prost(uint64, tag = "1")]
+    pub campaign: u64,
+    /// The incarnation of the carrier.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The stops.
+    #[prost(message, optional, tag = "3")]
+    pub stops: ::core::option::Option<Stops>,
 }
 /// All bars of a campaign. They are ignored if it has another version, or has been ended or deleted. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -619,6 +666,10 @@ pub struct Update {
     /// day back, and a cut must leave the money for late plays and begins a CutReserve. Feature level 5.
     #[prost(bool, tag = "9")]
     pub keeps_terms: bool,
+    /// Whether a carrier may get another billable outcome. It bills no money, so the new kind also judges earlier tokens.
+    /// Feature level 6.
+    #[prost(bool, tag = "10")]
+    pub changes_billable: bool,
 }
 /// Changes a campaign's state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1318,7 +1369,7 @@ pub struct TokenTerms {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JournalEntry {
     /// Exactly one.
-    #[prost(oneof = "journal_entry::Entry", tags = "1, 2, 3")]
+    #[prost(oneof = "journal_entry::Entry", tags = "1, 2, 3, 4")]
     pub entry: ::core::option::Option<journal_entry::Entry>,
 }
 /// Nested message and enum types in `JournalEntry`.
@@ -1335,6 +1386,9 @@ pub mod journal_entry {
         /// It occurs only in a backup, and its key is the hash of its owner. Feature level 6.
         #[prost(message, tag = "3")]
         Account(super::AccountRecord),
+        /// It occurs only in a backup, and its key is the hash of the track's id. Feature level 6.
+        #[prost(message, tag = "4")]
+        FormerTrack(super::FormerTrack),
     }
 }
 /// An amount that an operator adds to what an owner owes. It belongs to the day of `at_ms` in UTC. Feature level 5.

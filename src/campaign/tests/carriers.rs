@@ -6,9 +6,9 @@ use andante_campaign::{
     history::{Dimension, FOLDED_DAY, Member},
     limits::{CARRIER_KEPT_MS, MICROS_MAX, OPT_IN_FENCES_MAX, OPT_IN_LOG_BYTES_MAX, TIME_MAX_MS},
     proto::{
-        Author, Bar, CampaignBars, Checkpoint, NextMonth, OptIn, OptInFence, OptInTargets, Refusal, Reply, SetBars,
-        SetCarriers, SetShardTime, SetState, Spec, State, Tick, Update, command::Kind, feed_command::Action,
-        owner_command::Command,
+        Author, Bar, CampaignBars, CarrierStops, Checkpoint, NextMonth, OptIn, OptInFence, OptInTargets, Refusal,
+        Reply, SetBars, SetCarriers, SetShardTime, SetState, Spec, State, Stops, Tick, Update, command::Kind,
+        feed_command::Action, owner_command::Command,
     },
     traffic::HOUR_MS,
 };
@@ -154,7 +154,7 @@ fn pauses_bars_and_targets_end_a_span_and_a_label_changes_no_single_carrier() {
         let state = stage.campaign();
         let asked =
             CampaignBars { campaign: state.key, incarnation: state.incarnation, revision: state.revision, bars };
-        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: stage.now_ms }));
+        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: stage.now_ms, ..SetBars::default() }));
     };
     for state in [State::Paused, State::Active] {
         stage.wait(DAY_MS);
@@ -290,4 +290,22 @@ fn a_recovery_holds_nothing_back_from_a_carrier_but_skips_its_allowance_numbers(
     let state = recovered.book.campaign_by_name("a").expect("exists");
     assert_eq!((recovered.held_back.len(), state.ledger.free_micros()), (0, MICROS_MAX));
     assert!(state.next_allowance > 1_000_000);
+}
+
+#[test]
+fn stops_interrupt_only_the_spans_of_their_tracks_and_survive_a_restore() {
+    let mut stage = Stage::without_campaign();
+    stage.carry("ann", carrier(&["t-0", "t-1"], Some((3, &["t-0", "t-1", "t-2"]))));
+    for (all, tracks) in
+        [(false, &["t-2", "t-1"][..]), (false, &["t-1", "t-2"]), (false, &["t-2"]), (true, &[]), (false, &[])]
+    {
+        stage.wait(DAY_MS);
+        let stops = Some(Stops { all, tracks: tracks.iter().map(ToString::to_string).collect() });
+        let asked = CarrierStops { campaign: stage.campaign().key, incarnation: stage.campaign().incarnation, stops };
+        stage.apply(Kind::SetBars(SetBars { carriers: vec![asked], now_ms: stage.now_ms, ..SetBars::default() }));
+    }
+    let expected = ["t-0 ann 0..4", "t-0 ann 5..", "t-1 ann 0..1", "t-1 ann 3..4", "t-1 ann 5..", "t-2 ann 5.."];
+    assert_eq!(stage.spans(), expected);
+    stage.restore_backup();
+    assert_eq!(stage.spans(), expected);
 }

@@ -227,7 +227,7 @@ impl Maker {
                     replans: request % 2 == 1,
                     recalls: request % 2 == 1,
                     keeps_plan: request % 4 == 2,
-                    keeps_terms: false,
+                    ..Update::default()
                 })
             }
             Op::SetState { name, request, state, revision } => {

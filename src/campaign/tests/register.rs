@@ -12,7 +12,7 @@ use andante_campaign::{
 };
 use proptest::{collection::vec, option, prelude::*};
 
-use crate::stage::{Stage, TRACKS};
+use crate::stage::{self, Stage, TRACKS};
 
 const ISRCS: [&str; 2] = ["SEABC2700001", "SEABC2700002"];
 
@@ -117,7 +117,7 @@ fn bars_need_the_current_revision_survive_a_restore_and_end_with_their_track_or_
             revision: state.revision - behind,
             bars,
         };
-        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: 1 }));
+        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: 1, ..SetBars::default() }));
         assert_eq!(stage.book.check(), Ok(()));
     };
     let barred = |stage: &Stage| Vec::from_iter(stage.campaign().bars.iter().map(|bar| bar.track.clone()));
@@ -135,4 +135,48 @@ fn bars_need_the_current_revision_survive_a_restore_and_end_with_their_track_or_
     let spec = Some(Spec { owner: "other".into(), ..(*stage.campaign().spec).clone() });
     stage.apply(Kind::Update(Update { spec, keeps_terms: true, ..Default::default() }));
     assert_eq!((barred(&stage).len(), stage.book.check()), (0, Ok(())));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+    #[test]
+    fn a_past_month_keeps_its_names_and_owners_across_a_restart_and_a_restore(months in vec(vec(change(), 0..30), 2..6)) {
+        let (mut stage, mut model, mut ends) = (Stage::new(0), BTreeMap::new(), Vec::new());
+        for (month, changes) in (stage::FIRST_DAY..).step_by(30).zip(months) {
+            ends.push((month, model.clone()));
+            for change in &changes {
+                apply_to(&mut model, change);
+            }
+            let author = Some(String::new());
+            stage.apply(Kind::Register(RegisterChange { changes, tracks_max: u64::MAX, author, month, now_ms: stage.now_ms }));
+        }
+        let restarted = Book::restore(stage.book.snapshot()).expect("the records make a book");
+        stage.restore_backup();
+        for book in [&restarted, &stage.book] {
+            prop_assert_eq!(book.check(), Ok(()));
+            for (month, track) in ends.iter().flat_map(|(month, tracks)| tracks.values().map(move |track| (*month, track))) {
+                let found = book.track_before(&track.id, month).map(|found| Track { ineligible: track.ineligible.clone(), ..found });
+                prop_assert_eq!(found.as_ref(), Some(track));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_register_without_room_for_former_tracks_drops_the_oldest_and_says_so() {
+    let (mut stage, tracks_max) = (Stage::new(0), 8);
+    let months = [0, 30, 60, 90].map(|days| stage::FIRST_DAY + days);
+    for month in months {
+        let changes = vec![TrackChange { id: "a".into(), title: Some(month.to_string()), ..Default::default() }];
+        stage.apply(Kind::Register(RegisterChange {
+            changes,
+            tracks_max,
+            author: Some(String::new()),
+            month,
+            now_ms: 0,
+        }));
+    }
+    let title = |month: u32| stage.book.track_before("a", month).expect("is there").title;
+    assert_eq!([title(months[1]), title(months[3])], [months[1].to_string(), months[2].to_string()]);
+    assert_eq!([1, 3].map(|at| stage.book.lacks_tracks_before(months[at], tracks_max)), [true, false]);
 }

@@ -267,6 +267,7 @@ impl Stage {
             keeps_plan: self.level >= 5,
             recalls: self.level >= 4,
             keeps_terms: self.level >= 5,
+            ..Update::default()
         })
     }
 

@@ -2,7 +2,7 @@
 
 use andante_actor::cell::OffTarget;
 use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
-use andante_base::words;
+use andante_base::words::{self, counted};
 use andante_campaign::{
     book::CampaignState,
     day::Today,
@@ -368,10 +368,6 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
         ),
         stage(Condition::EnoughTraffic, LittleTraffic, traffic),
     ]
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A length of time, rounded to the largest unit of which it has at least two.

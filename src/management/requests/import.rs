@@ -342,7 +342,7 @@ async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut the
         );
     }
     for _ in 0..TRIES {
-        match try_import(job, request, there.take()).await {
+        match Box::pin(try_import(job, request, there.take())).await {
             // The earlier record would have done it.
             Ok(Some(Imported::Created | Imported::Updated(..) | Imported::Warned(..)))
                 if *earlier == Earlier::Same && !job.writes =>

@@ -1,7 +1,8 @@
 //! Decides which carrier gets which track, and which writes lead there.
 //!
 //! A track stays in its carrier, which has its quality and its history, unless a change names it with another artist.
-//! It must then leave one carrier before it enters the other, so such a change takes two rounds of writes.
+//! It must then leave one carrier before it enters the other, so such a change takes two rounds of writes. The tracks of a
+//! paused carrier never move, because that would end their pause.
 
 use std::{
     cmp::Reverse,
@@ -10,7 +11,7 @@ use std::{
 };
 
 use andante_api::v1::SelectionAction;
-use andante_base::work::checkpoint;
+use andante_base::{feature, work::checkpoint};
 use andante_campaign::{
     carrier_names::carrier_name,
     limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
@@ -55,6 +56,8 @@ pub struct Room {
     pub taken: BTreeSet<String>,
     /// The number for a carrier whose usual name is taken. Nobody can have foreseen it.
     pub spare_part: u64,
+    /// The cluster's feature level.
+    pub level: u32,
 }
 
 impl Room {
@@ -76,21 +79,24 @@ pub struct Plan {
     pub is_first_half: bool,
     /// The named artists that get no carrier of their own.
     pub sharing_artists: usize,
+    /// The named tracks that belong to a paused carrier.
+    pub paused_tracks: usize,
 }
 
 /// Plans a change.
 pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     let mut after =
         Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
-    let mut by_artist: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    let (mut by_artist, mut paused) = (BTreeMap::<String, Vec<usize>>::new(), BTreeMap::new());
     for (at, carrier) in before.carriers.iter().enumerate() {
         checkpoint().await;
         by_artist.entry(carrier.artist.clone()).or_default().push(at);
-        // The kind of outcome that counts is fixed when a campaign is created.
-        let terms = Spec { billable: carrier.terms.billable, ..room.terms.clone() };
-        after.carriers.push(Carrier { terms, ..carrier.clone() });
+        let billable = if room.level >= feature::RIGHTS { room.terms.billable } else { carrier.terms.billable };
+        after.carriers.push(Carrier { terms: Spec { billable, ..room.terms.clone() }, ..carrier.clone() });
+        let named = carrier.paused_tracks.iter().filter_map(|track| change.tracks.get_key_value(track));
+        paused.extend(named.map(|(track, _)| (track.as_str(), at)));
     }
-    let mut draft = Draft { after, by_artist, change, room, moved: Vec::new(), sharing_artists: 0 };
+    let mut draft = Draft { after, by_artist, change, room, paused, moved: Vec::new(), sharing_artists: 0 };
     for month in usize::from(change.from_next_month)..=NEXT_MONTH {
         let homes = draft.remove(month).await;
         if change.action != SelectionAction::Remove {
@@ -107,7 +113,7 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
             change.surfaces.iter().for_each(|surfaces| own.surfaces.clone_from(surfaces));
         }
     }
-    let Draft { after, moved, sharing_artists, .. } = draft;
+    let Draft { after, moved, sharing_artists, paused, .. } = draft;
     let mut released: BTreeMap<usize, Carrier> = BTreeMap::new();
     for (at, month, track) in &moved {
         checkpoint().await;
@@ -117,25 +123,27 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     for (at, carrier) in after.carriers.iter().enumerate() {
         checkpoint().await;
         let new = if is_first_half { released.get(&at) } else { Some(carrier) };
-        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash)));
+        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash, room.level)));
     }
-    Plan { after, writes, is_first_half, sharing_artists }
+    Plan { after, writes, is_first_half, sharing_artists, paused_tracks: paused.len() }
 }
 
 /// The write that turns one carrier into the other, unless they are alike.
-fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64) -> Option<Update> {
+fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64, level: u32) -> Option<Update> {
     let is_alike = |old: &&Carrier| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
     let changed_by = match old.filter(is_alike) {
         Some(old) if old.terms == new.terms || old.hash() == 0 => return None,
         Some(old) => old.changed_by,
         None => (request_hash, old.map_or(0, |old| old.hash_without(request_hash))),
     };
-    let spec = Carrier { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
+    let paused_tracks = if level >= feature::RIGHTS { new.paused_tracks.clone() } else { BTreeSet::new() };
+    let spec = Carrier { changed_by, paused_tracks, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
     let Version { incarnation, revision } = new.version;
     Some(Update {
         spec: Some(spec),
         expected_incarnation: incarnation,
         expected_revision: revision,
+        changes_billable: old.is_some_and(|old| old.terms.billable != new.terms.billable),
         ..Update::default()
     })
 }
@@ -150,6 +158,8 @@ struct Draft<'a> {
     by_artist: BTreeMap<String, Vec<usize>>,
     change: &'a Change,
     room: &'a Room,
+    /// The position of the paused carrier to which a named track belongs.
+    paused: BTreeMap<&'a str, usize>,
     /// The carrier, the month and the id of each track that leaves a carrier for another one.
     moved: Vec<(usize, usize, &'a str)>,
     sharing_artists: usize,
@@ -186,6 +196,13 @@ impl<'a> Draft<'a> {
         let mut by_artist: BTreeMap<String, Vec<&'a str>> = BTreeMap::new();
         for (track, artist) in &self.change.tracks {
             checkpoint().await;
+            if let Some(&at) = self.paused.get(track.as_str()) {
+                let tracks = &mut self.after.carriers[at].months[month].tracks;
+                if !homes.contains_key(track) && tracks.len() < CARRIER_TRACKS_MAX {
+                    tracks.insert(track.clone());
+                }
+                continue;
+            }
             let known = homes.get(track).or(other_month.get(track.as_str())).filter(|_| artist.is_empty());
             let artist = known.map_or(artist, |at| &self.after.carriers[*at].artist);
             by_artist.entry(artist.clone()).or_default().push(track);
@@ -213,7 +230,9 @@ impl<'a> Draft<'a> {
                     self.after.carriers[from].months[month].tracks.remove(track);
                     self.moved.push((from, month, track));
                 }
-                self.after.carriers[to].months[month].tracks.insert(track.to_owned());
+                let carrier = &mut self.after.carriers[to];
+                carrier.months[month].tracks.insert(track.to_owned());
+                carrier.paused_tracks.extend(carrier.is_paused.then(|| track.to_owned()));
             }
         }
         self.sharing_artists = self.sharing_artists.max(sharing);
@@ -226,7 +245,10 @@ impl<'a> Draft<'a> {
     /// Finds or adds a carrier for a track. `preferred` has the track in the other month, and `home` in this one.
     fn carrier_for(&mut self, artist: &str, month: usize, preferred: Option<usize>, home: Option<usize>) -> usize {
         let (carriers, is_crowded) = (&self.after.carriers, self.is_crowded());
-        let has_room = |at: &usize| carriers[*at].months[month].tracks.len() < CARRIER_TRACKS_MAX;
+        let has_room = |at: &usize| {
+            let Carrier { months, paused_tracks, .. } = &carriers[*at];
+            months[month].tracks.len().max(paused_tracks.len()) < CARRIER_TRACKS_MAX
+        };
         if let Some(at) = preferred.filter(|at| carriers[*at].artist == artist).filter(has_room) {
             return at;
         }

@@ -1,11 +1,11 @@
 //! Plans against a real book and an independent model.
 
 use andante_api::v1::SelectionAction::{self, Add, Remove, Replace};
-use andante_base::wire_spec;
+use andante_base::{feature, wire_spec};
 use andante_campaign::{
     book::{Book, carriers::owner_key},
     limits::{CARRIER_TRACKS_MAX, MICROS_MAX},
-    proto::{CloseExpired, Command, OptInFence, SetCarriers, Update, command::Kind},
+    proto::{CloseExpired, Command, OptInFence, SetCarriers, SetState, Update, command::Kind},
 };
 use futures::executor::block_on;
 use proptest::prelude::*;
@@ -26,7 +26,11 @@ impl Desk {
     fn new(artists_max: usize) -> Self {
         let terms =
             terms_of(&wire_spec::to_book(&v1::CampaignSpec { goal_plays: MICROS_MAX, ..Default::default() }, 0));
-        Self { book: Book::new(), now_ms: NOW_MS, room: Room { artists_max, terms, ..Room::default() } }
+        Self {
+            book: Book::new(),
+            now_ms: NOW_MS,
+            room: Room { artists_max, terms, level: feature::FEATURE_LEVEL, ..Room::default() },
+        }
     }
 
     fn read(&self) -> Selection {
@@ -136,6 +140,52 @@ fn new_artists_in_every_upload_do_not_fill_the_cluster() {
         selection = block_on(plan(&selection, &change, &Desk::new(2).room)).after;
     }
     assert_eq!((selection.carriers.len(), selection.len(THIS_MONTH)), (407, 2));
+}
+
+#[test]
+fn a_paused_track_stays_paused_under_another_artist_after_a_withdrawal_and_a_year_later() {
+    let mut desk = Desk::new(5);
+    desk.make(&change(Add, [(1, 1)]), usize::MAX);
+    let name = desk.read().carriers.remove(0).name;
+    let set_state = |desk: &mut Desk, state: State| {
+        let set = SetState { name: name.clone(), state: state.into(), now_ms: desk.now_ms, ..SetState::default() };
+        desk.book.apply(&Command { kind: Some(Kind::SetState(set)) });
+    };
+    let add_again = |desk: &mut Desk| {
+        desk.make(&change(Add, [(1, 2)]), usize::MAX);
+        let selection = desk.read();
+        let homes = block_on(selection.homes())["t-1"];
+        homes.map(|home| home.map(|carrier| (carrier.is_paused, carrier.artist.clone())))
+    };
+    let in_both_months = |is_paused: bool, artist: &str| [(); 2].map(|()| Some((is_paused, artist.to_owned())));
+    set_state(&mut desk, State::Paused);
+    assert_eq!(add_again(&mut desk), in_both_months(true, "a-1"));
+    // Other tracks of the artist must not push it out of the carrier's memory.
+    for first in [1_000, 2_000, 3_000] {
+        desk.make(&change(Replace, (first..first + 600).map(|track| (track, 1))), usize::MAX);
+    }
+    desk.make(&Change { removes_all: true, ..change(Remove, []) }, usize::MAX);
+    desk.now_ms += 366 * 86_400_000;
+    let close = CloseExpired { now_ms: desk.now_ms, purge_after_ms: u64::MAX, ..CloseExpired::default() };
+    desk.book.apply(&Command { kind: Some(Kind::CloseExpired(close)) });
+    assert_eq!(add_again(&mut desk), in_both_months(true, "a-1"));
+    set_state(&mut desk, State::Active);
+    assert_eq!(add_again(&mut desk), in_both_months(false, "a-2"));
+    desk.book.check().unwrap();
+}
+
+#[test]
+fn carriers_get_a_new_billable_outcome_once_the_upgrade_is_finished() {
+    let mut desk = Desk::new(3);
+    desk.make(&change(Add, [(1, 1)]), usize::MAX);
+    let (old, new) = (desk.room.terms.billable, andante_campaign::proto::Kind::Impression.into());
+    desk.room.terms.billable = new;
+    for (level, billable) in [(feature::RIGHTS - 1, old), (feature::RIGHTS, new)] {
+        desk.room.level = level;
+        desk.make(&change(Add, []), usize::MAX);
+        assert_eq!(desk.read().carriers[0].terms.billable, billable);
+    }
+    assert_ne!(old, new);
 }
 
 #[test]

@@ -22,8 +22,8 @@ use andante_base::{
 use andante_campaign::{
     backup::LedgersDigest,
     proto::{
-        Campaign, CampaignBackup, JournalEntry, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track,
-        journal_entry::Entry, restore::Step,
+        Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track, journal_entry::Entry,
+        restore::Step,
     },
     token::{campaign_key, track_key},
 };
@@ -253,12 +253,14 @@ impl Node {
             let track = Track::decode(&bytes[..]).map_err(undecodable)?;
             shards.entry(self.host.shard_of(track_key(&track.id))).or_default().tracks.push(track);
         }
-        if !records.tracks.is_empty() {
+        let has_entry = |is_it: fn(&Entry) -> bool| {
+            let ledgers = shards.values().flat_map(|batch| &batch.final_ledgers);
+            ledgers.filter_map(|ledger| ledger.journal.as_ref()?.entry.as_ref()).any(is_it)
+        };
+        if !records.tracks.is_empty() || has_entry(|entry| matches!(entry, Entry::FormerTrack(_))) {
             self.management.register.announce_register(deadline).await?;
         }
-        let is_account =
-            |ledger: &Campaign| matches!(ledger.journal, Some(JournalEntry { entry: Some(Entry::Account(_)) }));
-        if shards.values().flat_map(|batch| &batch.final_ledgers).any(is_account) {
+        if has_entry(|entry| matches!(entry, Entry::Account(_))) {
             owners::announce_accounts(&self.host, deadline).await?;
         }
         self.restore_records(backup_id, &records, deadline).await?;

@@ -149,11 +149,18 @@ async fn a_label_has_one_selection_within_its_terms() {
     assert_eq!(label.exported().await, ("a//label b//label c//label d//label".into(), 0));
 
     operator.set_state(Method::PauseCampaign, &name).await.expect("pauses");
+    let moved = label.select(&add, "b/Z").await.expect("changes nothing");
+    assert!(moved.is_unchanged && moved.warnings[0].contains("has paused 1 track"), "{moved:?}");
+    assert_eq!(label.exported().await, ("c//label d//label".into(), 2));
     let suspension = v1::SetSuspensionRequest { owner: "label".into(), suspended: true, reason: "overdue".into() };
     operator.call::<_, ()>(Method::SetSuspension, suspension).await.expect("suspends");
     assert_eq!(why(label.select(&add, "f").await), limited);
     label.select(&remove, "c").await.expect("withdrawing always works");
-    assert_eq!((label.months().await, label.exported().await), ("a b d | b e".into(), ("d//label".into(), 3)));
+    assert_eq!(label.months().await, "a b d | b e");
+    let deadline = Instant::now() + TIMEOUT;
+    while label.exported().await != (String::new(), 4) {
+        assert!(Instant::now() < deadline, "the suspension did not end the last row");
+    }
     served.stop().await;
 }
 
@@ -213,8 +220,9 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
     operator.select(&add, "a b").await.expect("changes");
     let name = operator.selected().await.remove(0).campaign;
 
-    operator.set_terms("", OwnerTerms { max_boost_cap: Some(0.25), ..OwnerTerms::default() }).await;
-    while operator.carrier(&name).await.spec.expect("is always set").boost_cap != 0.25 {
+    let billable = v1::BillableKind::Impression.into();
+    operator.set_terms("", OwnerTerms { max_boost_cap: Some(0.25), billable, ..OwnerTerms::default() }).await;
+    while operator.carrier(&name).await.spec.map(|spec| (spec.boost_cap, spec.billable)) != Some((0.25, billable)) {
         assert!(Instant::now() < deadline, "the default terms did not arrive");
     }
     served

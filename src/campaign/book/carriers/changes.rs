@@ -19,6 +19,7 @@ pub(super) fn logged(before: &Spec, after: &Spec) -> Vec<FieldChange> {
     changes.extend(targets(before, after));
     let terms = |spec: &Spec| {
         [
+            ("billable", spec.billable().as_str_name().trim_start_matches("KIND_").to_owned()),
             ("min_stream_ms", spec.min_stream_ms.to_string()),
             ("hold_ms", spec.hold_ms.to_string()),
             ("late_window_ms", spec.late_window_ms.to_string()),

@@ -12,9 +12,9 @@ use crate::{
     book::{
         Book, CampaignState,
         archive::{CHECKED, Records, Section},
-        limits::CARRIER_KEPT_MS,
+        limits::{CARRIER_KEPT_MS, OPT_IN_LOG_BYTES_MAX},
     },
-    proto::{Caller, ChangeLog, OptInEntry, OptInLog, OptInTargets, State},
+    proto::{Caller, CarrierStops, ChangeLog, OptInEntry, OptInLog, OptInTargets, State, Stops},
 };
 
 /// A time during which a track was opted in.
@@ -33,12 +33,20 @@ pub struct Span<'a> {
 }
 
 const EVERYWHERE: &OptInTargets = &OptInTargets { markets: Vec::new(), surfaces: Vec::new() };
+const NO_STOPS: &Stops = &Stops { all: false, tracks: Vec::new() };
+
+impl Stops {
+    fn has(&self, track: &str) -> bool {
+        self.all || self.tracks.binary_search_by(|own| own.as_str().cmp(track)).is_ok()
+    }
+}
 
 /// What a log says after some of its entries.
 struct Standing<'a> {
     /// The author of each selected track, and since when it has been opted in if nothing stops it.
     tracks: BTreeMap<&'a str, (&'a str, Option<u64>)>,
     barred: BTreeSet<&'a str>,
+    stops: &'a Stops,
     targets: &'a OptInTargets,
     state: State,
 }
@@ -46,8 +54,8 @@ struct Standing<'a> {
 impl<'a> Standing<'a> {
     /// Replays entries, and passes each span that they end to `ended`.
     fn after(entries: &'a [OptInEntry], mut ended: impl FnMut(Span<'a>)) -> Self {
-        let mut standing =
-            Self { tracks: BTreeMap::new(), barred: BTreeSet::new(), targets: EVERYWHERE, state: State::Active };
+        let (tracks, barred) = Default::default();
+        let mut standing = Self { tracks, barred, stops: NO_STOPS, targets: EVERYWHERE, state: State::Active };
         entries.iter().for_each(|entry| standing.apply(entry, &mut ended));
         standing
     }
@@ -57,6 +65,10 @@ impl<'a> Standing<'a> {
         let mut affected: Vec<&str> = named.into_iter().flatten().map(String::as_str).collect();
         if entry.targets.is_some() || entry.state() != State::Unspecified {
             affected.extend(self.tracks.keys());
+        }
+        if let Some(stops) = &entry.stops {
+            affected.extend(self.tracks.keys().filter(|track| stops.has(track) != self.stops.has(track)));
+            self.stops = stops;
         }
         for &track in &affected {
             if let Some((author, since_ms)) = self.tracks.get_mut(track)
@@ -80,7 +92,8 @@ impl<'a> Standing<'a> {
         if entry.state() != State::Unspecified {
             self.state = entry.state();
         }
-        for track in affected.into_iter().filter(|track| self.state == State::Active && !self.barred.contains(track)) {
+        let is_free = |track: &&str| !self.barred.contains(track) && !self.stops.has(track);
+        for track in affected.into_iter().filter(|_| self.state == State::Active).filter(is_free) {
             self.tracks.entry(track).and_modify(|(_, since_ms)| *since_ms = Some(entry.at_ms));
         }
     }
@@ -107,6 +120,11 @@ impl OptInLog {
         }
         spans.sort_by_key(|span| (span.track, span.from_ms));
         spans
+    }
+
+    /// What is stopped at the end of the log.
+    pub fn stops(&self) -> &Stops {
+        self.entries.iter().rev().find_map(|entry| entry.stops.as_ref()).unwrap_or(NO_STOPS)
     }
 
     /// All tracks that it names.
@@ -182,6 +200,7 @@ impl OptInLog {
             barred: standing.barred.iter().map(ToString::to_string).collect(),
             targets: Some(standing.targets.clone()),
             state: standing.state.into(),
+            stops: Some(standing.stops).filter(|stops| *stops != NO_STOPS).cloned(),
             ..OptInEntry::default()
         };
         let entry = |((at_ms, author), added): ((u64, &str), _)| OptInEntry {
@@ -213,6 +232,29 @@ impl Book {
         if let Some(kept) = kept {
             self.forget_former_tracks(carrier.id(), |track| kept.contains(track));
         }
+    }
+
+    /// Enters the stops of a carrier in its log.
+    pub(in crate::book) fn record_stops(&mut self, asked: &CarrierStops, now_ms: u64) {
+        let is_asked = |at: &u32| {
+            let carrier = self.state(*at);
+            carrier.incarnation == asked.incarnation
+                && carrier.spec.opt_in.is_some()
+                && matches!(carrier.state, State::Active | State::Paused)
+        };
+        let Some(at) = self.by_key.get(&asked.campaign).copied().filter(is_asked) else { return };
+        let mut stops = asked.stops.clone().unwrap_or_default();
+        // A label can block and unblock its own tracks without end. Once its log is full, its blocks end no span.
+        if stops.all || self.opt_in_log_bytes(at) > OPT_IN_LOG_BYTES_MAX {
+            stops.tracks.clear();
+        }
+        stops.tracks.sort();
+        // A next month that has begun comes first.
+        self.record_opt_in(at, None, now_ms);
+        self.change_opt_in_log(at, |log| {
+            let stops = Some(stops).filter(|stops| stops != log.stops());
+            log.push(OptInEntry { stops, ..OptInEntry::default() }, "", now_ms);
+        });
     }
 
     pub(super) fn move_opt_in_log_back(&mut self, at: u32, now_ms: u64) {

@@ -146,7 +146,7 @@ impl Draw {
         let bars = TRACKS.iter().filter(|_| self.one_in(2)).map(bar).collect();
         let revision = state.revision + u64::from(self.one_in(8));
         let campaigns = vec![CampaignBars { campaign: state.key, incarnation: state.incarnation, revision, bars }];
-        self.recorder.apply(Kind::SetBars(SetBars { campaigns, now_ms: self.recorder.now_ms }));
+        self.recorder.apply(Kind::SetBars(SetBars { campaigns, now_ms: self.recorder.now_ms, ..SetBars::default() }));
     }
 
     fn repeat(&mut self) {
@@ -230,6 +230,7 @@ impl Draw {
                     recalls,
                     keeps_terms: self.level >= 5,
                     keeps_plan,
+                    ..Update::default()
                 };
                 owner_command::Command::Update(update)
             }

@@ -97,7 +97,10 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         counted(export.records.len() as u64, "record")
     ));
     if export.may_be_incomplete {
-        output.note("warning: changes may be missing, because the period is too old or a restore or a recovery has lost a part of it");
+        output.note(
+            "warning: changes or former ISRCs may be missing, because the period is too old or a restore or a recovery has \
+             lost a part of it",
+);
     }
     Ok(())
 }

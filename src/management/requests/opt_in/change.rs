@@ -157,7 +157,7 @@ impl Job<'_> {
         let (management, terms) = (self.management, follow::carrier_terms(self.management, self.owner));
         let artists_max = max_tracks(self.management, self.caller, self.owner).min(ARTISTS_MAX);
         let artists_max = artists_max.min(management.settings.max_campaigns / ARTISTS_PART) as usize;
-        Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp }
+        Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp, level: management.shards.feature_level() }
     }
 
     /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
@@ -215,6 +215,10 @@ async fn warnings(management: &Management, resolved: &Resolved, before: &Selecti
              unknown artist",
             plan.sharing_artists
         ));
+    }
+    if plan.paused_tracks > 0 {
+        let tracks = words::counted(plan.paused_tracks as u64, "track");
+        warnings.push(format!("the operator has paused {tracks} of this change. A paused track keeps its artist"));
     }
     if plan.after.has_mixed_targets() {
         warnings.push("a change of the markets or surfaces was interrupted. Set them again".to_owned());

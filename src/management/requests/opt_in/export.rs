@@ -132,7 +132,8 @@ pub async fn page(
     }
     // A royalty system needs the ISRCs, so the page fails if the register does not answer.
     let ids: Vec<&str> = page.records.iter().map(|record| record.track_id.as_str()).collect();
-    let lookup = management.register.look_up_ids(&ids, deadline).await?;
+    let lookup = management.register.look_up_as_of(&ids, Some(*days.end()), deadline).await?;
+    page.may_be_incomplete |= lookup.lacks_former;
     for record in &mut page.records {
         checkpoint().await;
         let known =

@@ -72,8 +72,8 @@ pub(in crate::requests) async fn update_now(
 pub(crate) async fn keep_updated(management: Arc<Management>) {
     let job = Job::new(management.register.workload.clone(), Tenant::OPERATOR, true);
     let (mut terms_version, mut terms_hash) = (0, 0);
-    // The hash of the terms and the late window for which each shard has been checked.
-    let mut checked: BTreeMap<ShardId, (u64, u64)> = BTreeMap::new();
+    // The hash of the terms, the late window and the feature level for which each shard has been checked.
+    let mut checked: BTreeMap<ShardId, (u64, u64, u32)> = BTreeMap::new();
     loop {
         sleep(PAUSE).await;
         // Before feature level 6, each booking under a limit changes the version too.
@@ -81,8 +81,9 @@ pub(crate) async fn keep_updated(management: Arc<Management>) {
             terms_version = management.accounts.terms_version();
             terms_hash = hash_of_terms(&management);
         }
-        let wanted = (terms_hash, management.cluster_settings().late_window_ms);
-        let is_used = management.shards.feature_level() >= feature::OPT_INS;
+        let level = management.shards.feature_level();
+        let (wanted, is_used) =
+            ((terms_hash, management.cluster_settings().late_window_ms, level), level >= feature::OPT_INS);
         for shard in management.topology.shards.iter() {
             let leads = is_used && shard.role() == Role::Leading && !shard.book().is_restoring();
             if leads && checked.get(&shard.id) == Some(&wanted) {
@@ -153,7 +154,8 @@ async fn update(
 ) -> Result<bool, WriteError> {
     let before = Selection::new(&owner, views, 0, management.agreed_ms()).await;
     let change = Change { action: SelectionAction::Add, ..Change::default() };
-    let room = Room { terms: carrier_terms(management, &owner), ..Room::default() };
+    let room =
+        Room { terms: carrier_terms(management, &owner), level: management.shards.feature_level(), ..Room::default() };
     let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
     // Fences keep a track out of two carriers. These writes move no track, so they use a stamp that no fence stops.
     // Each write names the revision that it has read, so it cannot overwrite a concurrent change.

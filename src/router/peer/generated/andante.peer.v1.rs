@@ -265,6 +265,9 @@ pub struct ReadRegister {
     /// Asks which rights have changed since the shard had this stamp.
     #[prost(fixed64, optional, tag = "5")]
     pub changed_since: ::core::option::Option<u64>,
+    /// If this is set, `ids` finds the tracks as they were before the month that begins on this day. Feature level 6.
+    #[prost(uint32, tag = "6")]
+    pub before_month: u32,
 }
 /// Which tracks to list.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -309,6 +312,9 @@ pub struct RegisterPart {
     /// The hashes of the tracks whose rights have changed since then.
     #[prost(fixed64, repeated, tag = "6")]
     pub changed: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the shard has had no room for all former tracks that `before_month` asks for.
+    #[prost(bool, tag = "7")]
+    pub lacks_former: bool,
 }
 /// Selects the present and the former carriers of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,0 +1,113 @@
+//! Keeps the former names and owners of registered tracks, so that exports and reports of past months stay the same.
+//!
+//! A track's first change in a month leaves a record of what it was before. The track at the end of an earlier month is
+//! then its earliest later record, or the present track if it has none.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use prost::Message as _;
+
+use crate::{
+    book::{
+        Book, TrackRef,
+        archive::{Archive, CHECKED, Key},
+        day::DAY_MS,
+        keys::track_key,
+        limits::CARRIER_KEPT_MS,
+    },
+    proto::{Campaign, FormerTrack, JournalEntry, RegisterChange, Track, journal_entry::Entry},
+};
+
+/// A shard keeps one former track for this many tracks that its register has room for.
+const TRACKS_PER_FORMER: u64 = 4;
+/// The old records that a new one removes at most. The register therefore shrinks after a large change.
+const REMOVED_MAX: usize = 2;
+
+/// The month and the track's key of each record.
+pub(super) type Months = BTreeSet<(u32, u64)>;
+
+impl Book {
+    /// The track with this id as it was before the month that begins on this day. A track that was added later is taken
+    /// as it was added.
+    pub fn track_before(&self, id: &str, month: u32) -> Option<Track> {
+        let key = track_key(id);
+        let later = self.archive.range(Key::FormerTrack(key, month)..=Key::FormerTrack(key, u32::MAX));
+        let former = later.map(|(_, bytes)| Track::decode(&**bytes).expect(CHECKED)).find(|track| track.id == id);
+        former.or_else(|| self.track(id).map(TrackRef::to_track))
+    }
+
+    /// Whether [`Book::track_before`] can be wrong for this month, because newer records have taken all the room.
+    pub fn lacks_tracks_before(&self, month: u32, tracks_max: u64) -> bool {
+        self.is_full_of_former_tracks(tracks_max)
+            && self.former_tracks.first().is_some_and(|(first, _)| *first >= month)
+    }
+
+    /// Keeps a track that a command has changed, if its names or its owner differ `after` that.
+    pub(super) fn keep_former_track(&mut self, command: &RegisterChange, before: &Track, after: Option<TrackRef<'_>>) {
+        let names = |track: TrackRef<'_>| [track.title, track.artist, track.isrc, track.owner].map(str::to_owned);
+        let key = track_key(&before.id);
+        let is_kept = self.former_tracks.contains(&(command.month, key));
+        if command.month == 0 || is_kept || after.map(names) == Some(names(before.borrowed())) {
+            return;
+        }
+        let expired_before = self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS) / DAY_MS;
+        for _ in 0..REMOVED_MAX {
+            let is_full = self.is_full_of_former_tracks(command.tracks_max);
+            let oldest = self.former_tracks.first().copied();
+            let Some((month, key)) = oldest.filter(|(month, _)| is_full || u64::from(*month) < expired_before) else {
+                break;
+            };
+            self.former_tracks.remove(&(month, key));
+            self.archive.take(Key::FormerTrack(key, month));
+        }
+        self.write_former_track(command.month, before);
+    }
+
+    /// Writes a valid record.
+    pub(super) fn write_former_track(&mut self, month: u32, track: &Track) {
+        let key = track_key(&track.id);
+        self.former_tracks.insert((month, key));
+        self.archive.write(Key::FormerTrack(key, month), &track.encode_to_vec());
+    }
+
+    pub(super) fn check_former_tracks(&self) -> Result<(), String> {
+        let is_same = load(&self.archive)? == self.former_tracks;
+        if is_same { Ok(()) } else { Err("the former tracks do not match their index".into()) }
+    }
+
+    fn is_full_of_former_tracks(&self, tracks_max: u64) -> bool {
+        self.former_tracks.len() as u64 >= tracks_max / TRACKS_PER_FORMER
+    }
+}
+
+impl FormerTrack {
+    /// Whether a book may have it under this key.
+    pub(super) fn is_valid(&self, key: u64) -> bool {
+        self.track.as_ref().is_some_and(|track| track.is_valid() && track_key(&track.id) == key)
+    }
+}
+
+/// Checks that every record can be decoded, and returns their index.
+pub(super) fn load(archive: &Archive) -> Result<Months, String> {
+    let checked = |(key, month, bytes): (u64, u32, &Arc<[u8]>)| {
+        let former = FormerTrack { month, track: Track::decode(&**bytes).ok() };
+        if former.is_valid(key) { Ok((month, key)) } else { Err("a former track is damaged".to_owned()) }
+    };
+    records(archive).map(checked).collect()
+}
+
+/// The records as a backup has them. Each is built when the iterator reaches it.
+pub(super) fn to_backup(archive: &Archive) -> impl Iterator<Item = Campaign> + Send + use<> {
+    let records: Vec<_> = records(archive).map(|(key, month, bytes)| (key, month, bytes.clone())).collect();
+    records.into_iter().map(|(key, month, bytes)| {
+        let entry = Entry::FormerTrack(FormerTrack { month, track: Some(Track::decode(&*bytes).expect(CHECKED)) });
+        Campaign { key, journal: Some(JournalEntry { entry: Some(entry) }), ..Campaign::default() }
+    })
+}
+
+fn records(archive: &Archive) -> impl Iterator<Item = (u64, u32, &Arc<[u8]>)> {
+    archive.range(Key::FormerTrack(0, 0)..).filter_map(|(key, bytes)| {
+        let Key::FormerTrack(key, month) = key else { return None };
+        Some((key, month, bytes))
+    })
+}

@@ -1,0 +1,187 @@
+//! Enters in the logs of carriers what a suspension, a block or the lack of a limit on listener cost keeps them from
+//! promoting. Scoring obeys the directory itself, so these *stops* only make the export of opt-ins agree with it.
+//!
+//! A leader compares a carrier's log with the directory when either has changed, and when it begins to lead.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+};
+
+use andante_base::{
+    blocked::{OwnerBlocks, TrackSet},
+    feature,
+    settings::ClusterSettings,
+    work::checkpoint,
+};
+use andante_campaign::{
+    book::{CampaignState, StoredCampaign},
+    carrier_names::carrier_prefix,
+    proto::{CarrierStops, SetBars, Spec, Stops, command::Kind},
+    token::track_key,
+};
+use andante_cluster::ShardId;
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::{Management, explanation::why_unlimited};
+
+/// The longest wait for the directory or for a shard.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+/// The time that the node's copies of the blocks and the settings get to follow the directory.
+const FOLLOW_WAIT: Duration = Duration::from_millis(50);
+/// The carriers that are read under one lock of a book.
+const READ_AT_ONCE: usize = 64;
+/// One command has stops with about this many bytes at most.
+const COMMAND_BYTES: usize = 64 << 10;
+
+/// What stops carriers at one moment.
+struct Causes {
+    for_all: Arc<TrackSet>,
+    of_owners: Option<Arc<OwnerBlocks>>,
+    settings: ClusterSettings,
+}
+
+impl Causes {
+    fn now(management: &Management) -> Self {
+        let (for_all, of_owners) = (management.blocked.hashes().clone(), management.blocked.of_owners().clone());
+        Self { for_all, of_owners, settings: management.cluster_settings() }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.for_all, &other.for_all)
+            && self.of_owners.as_ref().map(Arc::as_ptr) == other.of_owners.as_ref().map(Arc::as_ptr)
+            && self.settings == other.settings
+    }
+
+    fn stops_of(&self, spec: &Spec) -> Stops {
+        let of_owners = self.of_owners.as_deref();
+        if of_owners.is_some_and(|blocks| blocks.is_suspended(&spec.owner))
+            || why_unlimited(spec, &self.settings).is_some()
+        {
+            return Stops { all: true, tracks: Vec::new() };
+        }
+        let is_blocked = |track: &&String| {
+            let key = track_key(track);
+            self.for_all.contains(&key) || of_owners.is_some_and(|blocks| blocks.has_blocked(&spec.owner, key))
+        };
+        let mut tracks: Vec<String> = spec.present_and_coming_tracks().filter(is_blocked).cloned().collect();
+        tracks.sort();
+        Stops { all: false, tracks }
+    }
+}
+
+/// Keeps the stops up to date in the shards that this node leads.
+pub(super) struct StopKeeper {
+    management: Arc<Management>,
+    /// The causes with which all carriers agree, apart from the pending ones.
+    known: Causes,
+    /// The shards whose carriers must all be compared.
+    gained: BTreeSet<ShardId>,
+    /// The keys of the campaigns to compare.
+    pending: BTreeSet<u64>,
+    /// Whether the cluster's feature level had stops in the previous round.
+    has_level: bool,
+}
+
+impl StopKeeper {
+    pub(super) fn new(management: Arc<Management>) -> Self {
+        let (known, gained, pending) = (Causes::now(&management), BTreeSet::new(), BTreeSet::new());
+        Self { management, known, gained, pending, has_level: false }
+    }
+
+    /// Notes the changed campaigns of a shard that this node leads, and whether it has just begun to lead it.
+    pub(super) fn note(&mut self, shard: ShardId, is_gained: bool, changed: impl Iterator<Item = u64>) {
+        if self.has_level {
+            self.gained.extend(is_gained.then_some(shard));
+            self.pending.extend(changed);
+        }
+    }
+
+    /// Whether a round would do anything.
+    pub(super) fn has_work(&self) -> bool {
+        let is_current = self.has_level && self.known.is_same(&Causes::now(&self.management));
+        self.management.shards.feature_level() >= feature::RIGHTS
+            && !(is_current && self.gained.is_empty() && self.pending.is_empty())
+    }
+
+    /// Corrects the logs in the shards that are `led`. A carrier stays pending if its shard does not answer.
+    pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) {
+        if !mem::replace(&mut self.has_level, true) {
+            self.gained.clone_from(led);
+        }
+        let (causes, gained) = (Causes::now(&self.management), mem::take(&mut self.gained));
+        let is_same = causes.is_same(&self.known);
+        for shard in led.iter().filter(|shard| !is_same || gained.contains(shard)) {
+            self.note_carriers(*shard, gained.contains(shard), &causes).await;
+        }
+        self.known = causes;
+        let differing = self.differing(led).await;
+        if differing.is_empty() {
+            return;
+        }
+        // A node that is behind would bring back old stops.
+        let is_read = Box::pin(self.management.host().read_directory(Instant::now() + WAIT_MAX)).await.is_ok();
+        sleep(FOLLOW_WAIT).await;
+        let is_current = is_read && self.known.is_same(&Causes::now(&self.management));
+        for (shard, carriers) in differing {
+            if !(is_current && self.write(shard, &carriers).await) {
+                self.pending.extend(carriers.iter().map(|carrier| carrier.campaign));
+            }
+        }
+    }
+
+    /// Notes all carriers of a shard, or those for which these causes differ from the known ones.
+    async fn note_carriers(&mut self, shard: ShardId, notes_all: bool, causes: &Causes) {
+        let Some(shard) = self.management.topology.shards.get(shard) else { return };
+        let prefix = carrier_prefix("");
+        let mut after: Arc<str> = prefix.as_str().into();
+        loop {
+            let mut read = shard.book().campaigns_of(&[], &after, READ_AT_ONCE);
+            read.retain(|(name, _)| name.starts_with(&prefix));
+            let Some((last, _)) = read.last() else { return };
+            after = last.clone();
+            for stored in read.into_iter().filter_map(|(_, stored)| stored) {
+                checkpoint().await;
+                let CampaignState { key, spec, .. } = &*stored.state();
+                if notes_all || causes.stops_of(spec) != self.known.stops_of(spec) {
+                    self.pending.insert(*key);
+                }
+            }
+        }
+    }
+
+    /// The right stops of the pending carriers whose logs have other ones.
+    async fn differing(&mut self, led: &BTreeSet<ShardId>) -> BTreeMap<ShardId, Vec<CarrierStops>> {
+        let (topology, mut differing) = (&self.management.topology, BTreeMap::<_, Vec<_>>::new());
+        for key in mem::take(&mut self.pending) {
+            checkpoint().await;
+            let id = topology.host.shard_of(key);
+            let Some(shard) = topology.shards.get(id).filter(|_| led.contains(&id)) else { continue };
+            let stored = shard.book().stored(key).filter(StoredCampaign::is_carrier);
+            let Some(carrier) = stored.map(|stored| stored.state()) else { continue };
+            let histories = shard.book().histories_of(&carrier.spec.name);
+            let history = histories.iter().find(|history| history.state().is_some());
+            let stops = self.known.stops_of(&carrier.spec);
+            if history.is_some_and(|history| *history.opt_in_log(0).stops() != stops) {
+                let asked = CarrierStops { campaign: key, incarnation: carrier.incarnation, stops: Some(stops) };
+                differing.entry(id).or_default().push(asked);
+            }
+        }
+        differing
+    }
+
+    /// Returns whether the shard has taken all the stops.
+    async fn write(&self, shard: ShardId, carriers: &[CarrierStops]) -> bool {
+        let Management { shards, topology, .. } = &*self.management;
+        let largest = carriers.iter().map(CarrierStops::encoded_len).max().unwrap_or(1);
+        for carriers in carriers.chunks(COMMAND_BYTES.div_ceil(largest)) {
+            let set = SetBars { carriers: carriers.to_vec(), now_ms: topology.clock.now_ms(), ..SetBars::default() };
+            if Box::pin(shards.write(shard, Kind::SetBars(set), "", Instant::now() + WAIT_MAX)).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+}
