@@ -1,6 +1,6 @@
-//! A node on in-memory stores behind its real API.
+//! A node behind its real API. Its stores are in memory unless it is given a folder.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use andante_api::v1::{
     self, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
@@ -8,7 +8,7 @@ use andante_api::v1::{
 };
 use andante_cluster::{
     env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
-    storage::memory::MemoryStores,
+    storage::{DiskStores, LogEngineConfig, memory::MemoryStores},
 };
 use andante_server::{
     access::CertificateSource,
@@ -29,11 +29,30 @@ pub struct Setup {
     pub clock: Arc<dyn Clock>,
     pub auth: bool,
     pub certificate: Option<CertificateSource>,
+    /// A data directory that outlasts the node.
+    pub data_dir: Option<PathBuf>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { settings: Settings::default(), clock: Arc::new(SystemClock::default()), auth: false, certificate: None }
+        let clock = Arc::new(SystemClock::default());
+        Self { settings: Settings::default(), clock, auth: false, certificate: None, data_dir: None }
+    }
+}
+
+impl Setup {
+    /// What the node runs on.
+    pub fn env(&self) -> Env {
+        Env {
+            clock: self.clock.clone(),
+            network: Arc::new(TcpNetwork),
+            rng: Arc::new(SystemRng),
+            blocking: Arc::new(OsThreads),
+            stores: match self.data_dir {
+                Some(_) => Arc::new(DiskStores::new(self.clock.clone(), LogEngineConfig::default())),
+                None => Arc::new(MemoryStores::default()),
+            },
+        }
     }
 }
 
@@ -58,19 +77,14 @@ impl Served {
     }
 
     pub async fn start_as(setup: Setup) -> Self {
-        let Setup { settings, clock, auth, certificate } = setup;
-        let env = Env {
-            clock,
-            network: Arc::new(TcpNetwork),
-            rng: Arc::new(SystemRng),
-            blocking: Arc::new(OsThreads),
-            stores: Arc::new(MemoryStores::default()),
-        };
+        let env = setup.env();
+        let Setup { settings, auth, certificate, data_dir, .. } = setup;
         let dir = tempfile::tempdir().expect("a temporary folder");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listeners = Listeners::bind(&env, any, any).await.expect("listens");
         let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
-        let config = NodeConfig { shards: Some(2), settings, ..NodeConfig::new(dir.path()) };
+        let config =
+            NodeConfig { shards: Some(2), settings, ..NodeConfig::new(data_dir.as_deref().unwrap_or(dir.path())) };
         let node = Arc::new(Node::start(env.clone(), config).await.expect("starts"));
         let tls = match certificate {
             Some(source) => Some(node.server_tls(source, &env).await.expect("a certificate")),

@@ -1,6 +1,10 @@
 //! An accountant drives a node through its API for three years, and compares every answer with lists of its own.
 //!
-//! It shares no arithmetic with the product. `ANDANTE_HISTORIES=300` plays that many histories instead of a few.
+//! It shares no arithmetic with the product. `ANDANTE_HISTORIES=300` plays that many histories instead of a few. This file
+//! follows the money, `rights` the opt-ins, and `disasters` restores and recovers the node.
+
+mod disasters;
+mod rights;
 
 use std::{
     collections::BTreeMap,
@@ -10,16 +14,17 @@ use std::{
 
 use andante_api::v1::{self, CampaignSpec, OutcomeStatus, OwnerTerms, ReportDimension};
 use andante_campaign::{day::DAY_MS, merge::chance};
-use andante_client::{Client, ClientConfig};
+use andante_client::Client;
 use andante_server::calendar;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, spec},
+    served::{Served, TIMEOUT, spec},
     trio::streamed,
 };
 use futures::{StreamExt as _, stream};
 use prost_types::FieldMask;
 use tokio::time::{Duration, Instant, interval};
 
+use self::{disasters::Disaster, rights::Rights};
 use crate::reports::Moved;
 
 const OWNERS: [&str; 2] = ["north", "south"];
@@ -29,6 +34,7 @@ const HISTORIES_AT_ONCE: usize = 30;
 const VISITS: u64 = 15;
 const PRICE: i64 = 1_000;
 const UNIT: i64 = 100_000_000;
+const LATE_WINDOW_MS: u64 = 2 * DAY_MS;
 
 /// What the accountant has written down about one owner.
 #[derive(Default)]
@@ -41,6 +47,13 @@ struct Books {
     adjustments: Vec<(String, i64)>,
     /// The budget of the campaign that runs now, less its plays.
     unspent: i64,
+}
+
+/// A play that is reported a day late.
+struct LatePlay {
+    token: Vec<u8>,
+    owner: usize,
+    micros: i64,
 }
 
 impl Books {
@@ -59,6 +72,12 @@ struct Accountant {
     served: Served,
     clock: Arc<Moved>,
     client: Client,
+    /// It holds the data directories and the backups.
+    folder: tempfile::TempDir,
+    /// The month of each restore and recovery so far.
+    disasters: Vec<String>,
+    rights: Rights,
+    late_plays: Vec<LatePlay>,
     default_limit: Option<i64>,
     books: [Books; 2],
     campaigns: Vec<String>,
@@ -141,37 +160,87 @@ impl Accountant {
         }
     }
 
-    /// Books a campaign of an hour if the credit allows it, and bills some plays.
-    async fn run_campaign(&mut self, owner: usize) {
-        let (name, budget) = (format!("c-{}", self.draws), (1 + self.draw(3)) * UNIT);
+    /// Books a campaign of an hour if the credit allows it, and bills some plays. Returns its name if it spends money.
+    async fn run_campaign(&mut self, owner: usize) -> Option<String> {
+        let (name, is_free, is_late) = (format!("c-{}", self.draws), self.draw(5) == 0, self.draw(2) == 0);
+        let (budget, price) = if is_free { (0, 0) } else { ((1 + self.draw(3)) * UNIT, PRICE) };
         let spec = CampaignSpec {
             owner: OWNERS[owner].into(),
             budget_micros: budget.cast_unsigned(),
+            price_micros: price.cast_unsigned(),
+            goal_plays: if is_free { 100_000 } else { 0 },
             end_ms: self.served.node.now_ms() + 3_600_000,
+            late_window_ms: is_late.then_some(LATE_WINDOW_MS),
             ..spec(&name)
         };
         let created =
             self.client.create_campaign(v1::CreateCampaignRequest { request_id: name.clone(), spec: Some(spec) }).await;
-        assert_eq!(
-            created.is_ok(),
-            self.free(owner).is_none_or(|free| budget <= free),
-            "history {}: {created:?}",
-            self.seed
-        );
-        if created.is_err() {
-            return;
-        }
+        let fits = is_free || self.free(owner).is_none_or(|free| budget <= free);
+        assert_eq!(created.is_ok(), fits, "history {}: {created:?}", self.seed);
+        created.ok()?;
         self.books[owner].unspent = budget;
-        for _ in 0..=self.draw(3) {
-            let token = self.served.place(&format!("track-{name}")).await.token;
-            let results = self.served.outcome().report(streamed(&token)).await.expect("reports").into_inner().results;
-            assert_eq!(results[0].status(), OutcomeStatus::Billed);
-            let month = self.month();
-            self.statements.entry(month.clone()).or_default();
-            self.books[owner].plays.push((month, PRICE));
-            self.books[owner].unspent -= PRICE;
+        self.campaigns.push(name.clone());
+        if !self.rights.is_suspended(owner) {
+            for _ in 0..=self.draw(3) {
+                let token = self.served.place(&format!("track-{name}")).await.token;
+                assert_eq!(self.report(&token).await, OutcomeStatus::Billed);
+                self.write_down_play(owner, price);
+                self.books[owner].unspent -= price;
+            }
+            if is_late {
+                let token = self.served.place(&format!("track-{name}")).await.token;
+                self.late_plays.push(LatePlay { token, owner, micros: price });
+            }
         }
-        self.campaigns.push(name);
+        (!is_free).then_some(name)
+    }
+
+    async fn report(&self, token: &[u8]) -> OutcomeStatus {
+        self.served.outcome().report(streamed(token)).await.expect("reports").into_inner().results[0].status()
+    }
+
+    fn write_down_play(&mut self, owner: usize, micros: i64) {
+        let month = self.month();
+        self.statements.entry(month.clone()).or_default();
+        self.books[owner].plays.push((month, micros));
+    }
+
+    /// Gives a campaign to the other owner if that has the credit for it. Its late play stays with the former owner.
+    async fn hand_over(&self, name: &str, from: usize) {
+        let to = 1 - from;
+        if self.free(to).is_none_or(|free| free >= self.books[from].unspent) {
+            let spec = Some(CampaignSpec { owner: OWNERS[to].into(), ..spec(name) });
+            let update_mask = Some(FieldMask { paths: vec!["owner".into()] });
+            let request = v1::UpdateCampaignRequest { spec, update_mask, ..Default::default() };
+            self.served.campaign().update_campaign(request).await.expect("changes the owner");
+        }
+    }
+
+    /// Lets a day pass, and reports the late plays. A restored cluster knows no old token, and a recovered one keeps their
+    /// allowances open.
+    async fn report_late_plays(&mut self, disaster: Option<Disaster>) {
+        self.clock.ahead_ms.fetch_add(DAY_MS, Ordering::Relaxed);
+        if disaster.is_none() {
+            self.wait_until_closed().await;
+        }
+        for LatePlay { token, owner, micros } in std::mem::take(&mut self.late_plays) {
+            let status = self.report(&token).await;
+            match (disaster, status) {
+                (Some(Disaster::Restore(_)), OutcomeStatus::InvalidToken) => {}
+                (None | Some(Disaster::Recovery), OutcomeStatus::Billed) => self.write_down_play(owner, micros),
+                _ => panic!("a late play is {status:?} after {disaster:?} in history {}", self.seed),
+            }
+        }
+    }
+
+    async fn wait_until_closed(&self) {
+        for name in &self.campaigns {
+            let open = async || {
+                let view = self.served.node.campaigns().campaign(name, Instant::now() + TIMEOUT).await.expect("reads");
+                view.expect("exists").open_allowances
+            };
+            self.expect(&format!("the open allowances of {name}"), 0, open).await;
+        }
     }
 
     /// Renames or deletes the latest campaigns, which must not show in any final statement.
@@ -197,14 +266,8 @@ impl Accountant {
     /// Goes to the morning of a day from the 5th to the 24th, one to four months later. All earlier months are final then.
     async fn wait(&mut self) {
         // A node remembers tokens for some time after it has closed their allowance, so that must happen first.
-        self.clock.ahead_ms.fetch_add(DAY_MS, Ordering::Relaxed);
-        for name in &self.campaigns {
-            let open = async || {
-                let view = self.served.node.campaigns().campaign(name, Instant::now() + TIMEOUT).await.expect("reads");
-                view.expect("exists").open_allowances
-            };
-            self.expect("the open allowances", 0, open).await;
-        }
+        self.clock.ahead_ms.fetch_add(LATE_WINDOW_MS + DAY_MS, Ordering::Relaxed);
+        self.wait_until_closed().await;
         let now_ms = self.served.node.now_ms();
         let mut day = (now_ms / DAY_MS) as u32;
         for _ in 0..=self.draw(4) {
@@ -242,7 +305,10 @@ impl Accountant {
                 let total = summary.total.unwrap_or_default();
                 let due = total.spent_micros.cast_signed() - total.credited_micros.cast_signed();
                 assert_eq!(due, books.owed(|month| month == period), "{owner} in {period} of history {}", self.seed);
-                assert!(summary.is_final && (due == 0 || !summary.may_be_incomplete), "{period}: {summary:?}");
+                // A recovery cannot tell since when an idle shard has had no writes.
+                let may_warn = due == 0 || self.disasters.last().is_some_and(|latest| latest >= period);
+                let warns_rightly = if summary.may_be_incomplete { may_warn } else { !self.disasters.contains(period) };
+                assert!(summary.is_final && warns_rightly, "{period} of history {}: {summary:?}", self.seed);
             }
         }
     }
@@ -266,24 +332,49 @@ impl Accountant {
 
 /// Returns the number of months with plays.
 async fn play_history(seed: u64) -> usize {
-    let clock = Arc::new(Moved::default());
-    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
-    let client = Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client");
-    let (books, campaigns, statements) = Default::default();
-    let mut accountant =
-        Accountant { seed, draws: 0, served, clock, client, default_limit: None, books, campaigns, statements };
+    let (clock, folder) = (Arc::new(Moved::default()), tempfile::tempdir().expect("a temporary folder"));
+    let (served, client) = disasters::start(&clock, folder.path().join("0")).await;
+    let (disasters, rights, late_plays, default_limit, books, campaigns, statements) = Default::default();
+    let mut accountant = Accountant {
+        seed,
+        draws: 0,
+        served,
+        clock,
+        client,
+        folder,
+        disasters,
+        rights,
+        late_plays,
+        default_limit,
+        books,
+        campaigns,
+        statements,
+    };
     accountant.wait().await;
-    for _ in 0..VISITS {
+    accountant.allow_opt_ins().await;
+    for visit in 0..VISITS {
         accountant.tidy_up().await;
+        accountant.change_rights().await;
+        let mut paid = None;
         for owner in 0..OWNERS.len() {
             for _ in 0..accountant.draw(4) {
                 accountant.change_account(owner).await;
             }
-            accountant.run_campaign(owner).await;
+            paid = accountant.run_campaign(owner).await.map(|name| (name, owner)).or(paid);
             accountant.check_credit(owner).await;
         }
+        if let Some((name, owner)) = paid.filter(|_| accountant.draw(3) == 0) {
+            accountant.hand_over(&name, owner).await;
+        }
+        let disaster = (visit % 3 == 2).then(|| Disaster::ALL[(seed + visit / 3) as usize % Disaster::ALL.len()]);
+        if let Some(disaster) = disaster {
+            accountant = accountant.suffer(disaster).await;
+        }
+        accountant.place_opt_ins().await;
+        accountant.report_late_plays(disaster).await;
         accountant.wait().await;
         accountant.audit().await;
+        accountant.audit_opt_ins().await;
     }
     accountant.repeat_payments().await;
     accountant.audit().await;
@@ -292,7 +383,7 @@ async fn play_history(seed: u64) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credit_journals_and_final_statements_equal_the_accountants_books_for_three_years() {
+async fn credit_journals_statements_and_opt_ins_equal_the_accountants_books_for_three_years() {
     let histories = std::env::var("ANDANTE_HISTORIES").map_or(HISTORIES, |count| count.parse().expect("a number"));
     let months: Vec<usize> =
         stream::iter(1..=histories).map(play_history).buffer_unordered(HISTORIES_AT_ONCE).collect().await;

@@ -1,4 +1,4 @@
-//! Tests of whole nodes and clusters inside one process, on stores in memory.
+//! Tests of whole nodes and clusters inside one process.
 
 mod accountant;
 mod allocation;
