@@ -27,6 +27,7 @@ use crate::{
     counts::{FIRST_DAY, names_of, owed_micros},
     report::Report,
     requests::error::ApiError,
+    shard_client::part_of,
 };
 
 /// The lines that one command stores.
@@ -135,10 +136,17 @@ impl Management {
         let is_month = |days: &Days| calendar::month(days.first) == (days.first..=days.last);
         let is_plain = query.detail == 0 && query.campaign.is_empty() && query.label.is_empty() && !query.audience;
         let day = query.days.filter(is_month).map(|days| days.first);
-        let parts = match day.filter(|day| is_plain && self.has_accounts() && *day < first_open_day(query.now_ms)) {
-            Some(day) => Box::pin(self.closed_lines(day, &query.owners, deadline)).await?,
-            None => Vec::new(),
+        let Some(day) = day.filter(|day| is_plain && self.has_accounts() && *day < first_open_day(query.now_ms)) else {
+            return Ok(Statement { report: self.reports.report(query, deadline).await?, is_preserved: false });
         };
+        let mut live =
+            self.reports.report(ReadReport { by_owner: true, by_campaign: true, ..query.clone() }, deadline).await?;
+        let final_from_ms = live.summary.as_ref().map_or(0, |summary| summary.final_from_ms);
+        if statement::finality(*calendar::month(day).end(), final_from_ms, query.now_ms).is_final {
+            let owners = by_owner(live.rows.iter().map(|row| row.owner.clone()).chain(query.owners.iter().cloned()));
+            Box::pin(self.close_now(owners, day, part_of(deadline))).await;
+        }
+        let parts = Box::pin(self.closed_lines(day, &query.owners, deadline)).await?;
         let mut stored: Vec<ReportRow> = Vec::new();
         let mut is_preserved = true;
         for part in parts {
@@ -147,20 +155,28 @@ impl Management {
             is_preserved &= part.summary.is_some_and(|summary| !summary.may_be_incomplete);
             stored.extend(part.rows.into_iter().filter(|row| admits(&query.owners, &row.owner)));
         }
-        if stored.is_empty() {
-            return Ok(Statement { report: self.reports.report(query, deadline).await?, is_preserved: false });
-        }
-        let mut live =
-            self.reports.report(ReadReport { by_owner: true, by_campaign: true, ..query.clone() }, deadline).await?;
         let closed: BTreeSet<&str> = stored.iter().map(|row| &*row.owner).collect();
         live.rows.retain(|row| !closed.contains(&*row.owner));
-        is_preserved &= live.rows.is_empty();
+        is_preserved &= live.rows.is_empty() && !stored.is_empty();
         live.rows.extend(stored);
         Ok(Statement { report: Report::regrouped(live, &query).await, is_preserved })
     }
 
-    /// The encoded lines of a month for these owners, or for all. Whatever an owner has seen as final must stay, so the
-    /// named owners' final months are closed first.
+    /// Closes a final month of these owners without waiting for the next round, because whatever a caller has seen as final
+    /// must stay. An owner that is not closed by the deadline is answered from the histories.
+    async fn close_now(&self, owners: Vec<Vec<String>>, day: u32, deadline: Instant) {
+        let Some(now_ms) = self.closing_ms() else { return };
+        for spellings in owners.into_iter().take_while(|_| Instant::now() < deadline) {
+            checkpoint().await;
+            if self.accounts.record(&spellings[0]).closed_until_day <= day
+                && let Err(error) = self.close_months(&spellings, now_ms, deadline).await
+            {
+                tracing::debug!(?error, "a statement is answered from the histories, because it could not be closed");
+            }
+        }
+    }
+
+    /// The encoded lines of a month for these owners, or for all.
     async fn closed_lines(&self, day: u32, names: &[String], deadline: Instant) -> Result<Vec<Vec<u8>>, ReportError> {
         let read = |shards: BTreeSet<ShardId>, keys: RangeInclusive<u64>| {
             let asked = ReadStatements { day, from_owner: *keys.start(), from_number: 0, last_owner: *keys.end() };
@@ -172,11 +188,6 @@ impl Management {
         let mut parts = Vec::new();
         for spellings in by_owner(names.iter().cloned()) {
             let owner = owners::normal(&spellings[0]);
-            if let Some(now_ms) = self.closing_ms().filter(|_| self.accounts.record(&owner).closed_until_day <= day)
-                && let Err(error) = self.close_months(&spellings, now_ms, deadline).await
-            {
-                tracing::debug!(?error, "a statement is answered from the histories, because it could not be closed");
-            }
             let key = campaign_key(&owner);
             parts.extend(read([self.accounts.shard_of(&owner)].into(), key..=key).await?.statements);
         }
@@ -189,6 +200,7 @@ pub(super) fn by_owner(names: impl Iterator<Item = String>) -> Vec<Vec<String>> 
     let mut names: Vec<(String, String)> = names.map(|name| (owners::normal(&name).into_owned(), name)).collect();
     names.retain(|(owner, _)| owner != owners::DEFAULTS);
     names.sort();
+    names.dedup();
     let spellings = |names: &[(String, String)]| names.iter().map(|(_, name)| name.clone()).collect();
     names.chunk_by(|one, other| one.0 == other.0).map(spellings).collect()
 }
