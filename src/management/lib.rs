@@ -12,7 +12,7 @@
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
-//! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` enters blocks and suspensions in their logs.
+//! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `backup` reads and restores whole shards.
 

@@ -63,6 +63,8 @@ pub struct Carrier {
     pub is_paused: bool,
     /// The tracks that it has had since it was paused. They can get into no other carrier.
     paused_tracks: BTreeSet<String>,
+    /// Whether its renewal would drop some of these without a trace, because they were withdrawn before the pause.
+    may_forget: bool,
     /// The tracks that the register has barred, sorted by track.
     pub bars: Vec<Bar>,
     /// Its version in the book, or [`Version::ANY`] if it does not exist yet.
@@ -120,7 +122,9 @@ impl Selection {
             let next = next.map_or_else(|| this.clone(), month);
             let is_paused = campaign.state() == State::Paused;
             let paused_tracks = this.tracks.iter().chain(&next.tracks).chain(&withdrawn).take_while(|_| is_paused);
+            let is_kept = |track: &String| next.tracks.contains(track) || withdrawn.binary_search(track).is_ok();
             selection.carriers.push(Carrier {
+                may_forget: is_paused && !this.tracks.iter().all(is_kept),
                 paused_tracks: paused_tracks.cloned().collect(),
                 name: spec.name.clone(),
                 artist,
@@ -195,6 +199,16 @@ impl Selection {
             }
         }
         homes
+    }
+
+    /// The change that keeps the tracks of paused carriers from leaving for other carriers with the next month.
+    pub async fn change_after_pause(&self) -> Change {
+        let leaves = |[this, next]: &[Option<&Carrier>; 2]| {
+            this.zip(*next).is_some_and(|(this, next)| this.is_paused && !next.is_paused)
+        };
+        let leaving = self.homes().await.into_iter().filter(|(_, homes)| leaves(homes));
+        let tracks = leaving.map(|(track, _)| (track.to_owned(), String::new())).collect();
+        Change { action: v1::SelectionAction::Add, from_next_month: true, tracks, ..Change::default() }
     }
 
     /// The selection as the API shows it, without what depends on the caller or on the cluster.

@@ -1,7 +1,7 @@
-//! Enters in the logs of carriers what a suspension, a block or the lack of a limit on listener cost keeps them from
-//! promoting. Scoring obeys the directory itself, so these *stops* only make the export of opt-ins agree with it.
+//! Gives carriers their *stops*, which say what a suspension, a block or the lack of a limit on listener cost keeps them
+//! from promoting. The export of opt-ins follows them.
 //!
-//! A leader compares a carrier's log with the directory when either has changed, and when it begins to lead.
+//! A leader compares a carrier with the directory when either has changed, and when it begins to lead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use andante_campaign::{
     book::{CampaignState, StoredCampaign},
     carrier_names::carrier_prefix,
     proto::{CarrierStops, SetBars, Spec, Stops, command::Kind},
-    token::track_key,
+    token::{campaign_key, track_key},
 };
 use andante_cluster::ShardId;
 use prost::Message as _;
@@ -106,7 +106,7 @@ impl StopKeeper {
             && !(is_current && self.gained.is_empty() && self.pending.is_empty())
     }
 
-    /// Corrects the logs in the shards that are `led`. A carrier stays pending if its shard does not answer.
+    /// Corrects the stops in the shards that are `led`. A carrier stays pending if its shard does not answer.
     pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) {
         if !mem::replace(&mut self.has_level, true) {
             self.gained.clone_from(led);
@@ -114,46 +114,39 @@ impl StopKeeper {
         let (causes, gained) = (Causes::now(&self.management), mem::take(&mut self.gained));
         let is_same = causes.is_same(&self.known);
         for shard in led.iter().filter(|shard| !is_same || gained.contains(shard)) {
-            self.note_carriers(*shard, gained.contains(shard), &causes).await;
+            self.note_carriers(*shard).await;
         }
         self.known = causes;
         let differing = self.differing(led).await;
         if differing.is_empty() {
             return;
         }
-        // A node that is behind would bring back old stops.
+        // A node that is behind would bring back old stops, so they come from the causes after this read.
         let is_read = Box::pin(self.management.host().read_directory(Instant::now() + WAIT_MAX)).await.is_ok();
         sleep(FOLLOW_WAIT).await;
-        let is_current = is_read && self.known.is_same(&Causes::now(&self.management));
         for (shard, carriers) in differing {
-            if !(is_current && self.write(shard, &carriers).await) {
-                self.pending.extend(carriers.iter().map(|carrier| carrier.campaign));
+            if !(is_read && self.write(shard, &carriers).await) {
+                self.pending.extend(carriers.iter().map(|carrier| carrier.key));
             }
         }
     }
 
-    /// Notes all carriers of a shard, or those for which these causes differ from the known ones.
-    async fn note_carriers(&mut self, shard: ShardId, notes_all: bool, causes: &Causes) {
+    async fn note_carriers(&mut self, shard: ShardId) {
         let Some(shard) = self.management.topology.shards.get(shard) else { return };
         let prefix = carrier_prefix("");
         let mut after: Arc<str> = prefix.as_str().into();
         loop {
+            checkpoint().await;
             let mut read = shard.book().campaigns_of(&[], &after, READ_AT_ONCE);
             read.retain(|(name, _)| name.starts_with(&prefix));
             let Some((last, _)) = read.last() else { return };
             after = last.clone();
-            for stored in read.into_iter().filter_map(|(_, stored)| stored) {
-                checkpoint().await;
-                let CampaignState { key, spec, .. } = &*stored.state();
-                if notes_all || causes.stops_of(spec) != self.known.stops_of(spec) {
-                    self.pending.insert(*key);
-                }
-            }
+            self.pending.extend(read.iter().map(|(name, _)| campaign_key(name)));
         }
     }
 
-    /// The right stops of the pending carriers whose logs have other ones.
-    async fn differing(&mut self, led: &BTreeSet<ShardId>) -> BTreeMap<ShardId, Vec<CarrierStops>> {
+    /// The pending carriers whose stops differ from the right ones.
+    async fn differing(&mut self, led: &BTreeSet<ShardId>) -> BTreeMap<ShardId, Vec<Arc<CampaignState>>> {
         let (topology, mut differing) = (&self.management.topology, BTreeMap::<_, Vec<_>>::new());
         for key in mem::take(&mut self.pending) {
             checkpoint().await;
@@ -161,20 +154,22 @@ impl StopKeeper {
             let Some(shard) = topology.shards.get(id).filter(|_| led.contains(&id)) else { continue };
             let stored = shard.book().stored(key).filter(StoredCampaign::is_carrier);
             let Some(carrier) = stored.map(|stored| stored.state()) else { continue };
-            let histories = shard.book().histories_of(&carrier.spec.name);
-            let history = histories.iter().find(|history| history.state().is_some());
-            let stops = self.known.stops_of(&carrier.spec);
-            if history.is_some_and(|history| *history.opt_in_log(0).stops() != stops) {
-                let asked = CarrierStops { campaign: key, incarnation: carrier.incarnation, stops: Some(stops) };
-                differing.entry(id).or_default().push(asked);
+            if self.known.stops_of(&carrier.spec) != *carrier.stops() {
+                differing.entry(id).or_default().push(carrier);
             }
         }
         differing
     }
 
-    /// Returns whether the shard has taken all the stops.
-    async fn write(&self, shard: ShardId, carriers: &[CarrierStops]) -> bool {
+    /// Gives carriers their present stops. Returns whether the shard has taken all of them.
+    async fn write(&self, shard: ShardId, states: &[Arc<CampaignState>]) -> bool {
         let Management { shards, topology, .. } = &*self.management;
+        let (causes, mut carriers) = (Causes::now(&self.management), Vec::new());
+        for state in states {
+            checkpoint().await;
+            let stops = Some(causes.stops_of(&state.spec));
+            carriers.push(CarrierStops { campaign: state.key, incarnation: state.incarnation, stops });
+        }
         let largest = carriers.iter().map(CarrierStops::encoded_len).max().unwrap_or(1);
         for carriers in carriers.chunks(COMMAND_BYTES.div_ceil(largest)) {
             let set = SetBars { carriers: carriers.to_vec(), now_ms: topology.clock.now_ms(), ..SetBars::default() };

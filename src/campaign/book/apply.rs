@@ -171,6 +171,7 @@ impl Book {
             heard: Heard::default(),
             tracks: Vec::new(),
             bars: Arc::default(),
+            stops: None,
             token_terms: Vec::new(),
             earliest_day: 0,
             cut_reserves: Vec::new(),

@@ -28,9 +28,10 @@ impl Bar {
 }
 
 impl CampaignState {
-    /// The tracks that the campaign may promote now, in order. These are its tracks without the barred ones.
+    /// The tracks that the campaign may promote now, in order. These are its tracks without the barred ones and those
+    /// that its stops name.
     pub fn promotable_tracks(&self) -> impl Iterator<Item = &String> {
-        self.spec.tracks.iter().filter(|track| self.bar_of(track).is_none())
+        self.spec.tracks.iter().filter(|track| self.bar_of(track).is_none() && !self.stops().names(track))
     }
 
     /// The bar on this track, if it has one.
@@ -64,7 +65,7 @@ impl Book {
     pub(super) fn set_bars(&mut self, command: &SetBars) -> Reply {
         let now_ms = self.time(command.now_ms);
         command.campaigns.iter().for_each(|asked| self.set_bars_of(asked, now_ms));
-        command.carriers.iter().for_each(|asked| self.record_stops(asked, now_ms));
+        command.carriers.iter().for_each(|asked| self.set_stops(asked, now_ms));
         Reply::default()
     }
 

@@ -74,6 +74,8 @@ pub struct CampaignState {
     pub tracks: Vec<TrackPlays>,
     /// Its tracks that it must not promote, sorted by track. See [`CampaignState::promotable_tracks`].
     pub bars: Arc<[Bar]>,
+    /// What the directory keeps a carrier from promoting, as far as its log knows. It is `None` if that is nothing.
+    pub stops: Option<Arc<proto::Stops>>,
     /// The owner and the daily cap of its allowances, oldest first.
     pub(super) token_terms: Vec<TokenTerms>,
     /// The day that it had reached when its time zone last changed.
@@ -281,6 +283,7 @@ impl CampaignState {
             cut_reserves: self.cut_reserves.clone(),
             spares_ledger: self.spares_ledger,
             bars: self.bars.to_vec(),
+            stops: self.stops.as_deref().cloned(),
         }
     }
 }

@@ -4,11 +4,12 @@
 //! the carriers. No write of an earlier change can follow that read, so a track never gets into two carriers.
 //!
 //! A carrier lives on from month to month. If its next month differs, its flight ends when that month begins, so it
-//! promotes nothing until `CloseExpired` has renewed it. `log` records what it carried when, and `changes` describes a
-//! change for the change log and the feed.
+//! promotes nothing until `CloseExpired` has renewed it. `log` records what it carried when, `stops` interrupts those
+//! records, and `changes` describes a change for the change log and the feed.
 
 pub(super) mod changes;
 pub mod log;
+mod stops;
 
 use std::{collections::BTreeMap, sync::Arc};
 

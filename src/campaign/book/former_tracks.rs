@@ -1,7 +1,8 @@
 //! Keeps the former names and owners of registered tracks, so that exports and reports of past months stay the same.
 //!
 //! A track's first change in a month leaves a record of what it was before. The track at the end of an earlier month is
-//! then its earliest later record, or the present track if it has none.
+//! then its earliest later record, or the present track if it has none. A removal also leaves a record in the next month, so
+//! that the month of the removal keeps the track.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,8 +23,10 @@ use crate::{
 const TRACKS_PER_FORMER: u64 = 4;
 /// The old records that a new one removes at most. The register therefore shrinks after a large change.
 const REMOVED_MAX: usize = 2;
+/// So many days after the first day of any month lies a day of the next one.
+const INTO_NEXT_MONTH: u32 = 31;
 
-/// The month and the track's key of each record.
+/// A day of the month and the track's key of each record.
 pub(super) type Months = BTreeSet<(u32, u64)>;
 
 impl Book {
@@ -42,25 +45,44 @@ impl Book {
             && self.former_tracks.first().is_some_and(|(first, _)| *first >= month)
     }
 
-    /// Keeps a track that a command has changed, if its names or its owner differ `after` that.
-    pub(super) fn keep_former_track(&mut self, command: &RegisterChange, before: &Track, after: Option<TrackRef<'_>>) {
-        let names = |track: TrackRef<'_>| [track.title, track.artist, track.isrc, track.owner].map(str::to_owned);
-        let key = track_key(&before.id);
-        let is_kept = self.former_tracks.contains(&(command.month, key));
-        if command.month == 0 || is_kept || after.map(names) == Some(names(before.borrowed())) {
+    /// Keeps a track that a command has changed, if its names or its owner differ afterwards.
+    pub(super) fn keep_former_track(
+        &mut self,
+        command: &RegisterChange,
+        before: Option<&Track>,
+        after: Option<&Track>,
+    ) {
+        let Some(key) = before.or(after).filter(|_| command.month > 0).map(|track| track_key(&track.id)) else {
             return;
+        };
+        let next_month = command.month.saturating_add(INTO_NEXT_MONTH);
+        let Some(before) = before else { return self.remove_former_track(next_month, key) };
+        let is_kept =
+            self.archive.range(Key::FormerTrack(key, command.month)..=Key::FormerTrack(key, u32::MAX)).count() > 0;
+        if !is_kept && after.map(names) != Some(names(before)) {
+            self.add_former_track(command.month, before, command.tracks_max);
         }
+        if after.is_none() {
+            self.add_former_track(next_month, before, command.tracks_max);
+        }
+    }
+
+    fn remove_former_track(&mut self, month: u32, key: u64) {
+        self.former_tracks.remove(&(month, key));
+        self.archive.take(Key::FormerTrack(key, month));
+    }
+
+    fn add_former_track(&mut self, month: u32, track: &Track, tracks_max: u64) {
         let expired_before = self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS) / DAY_MS;
         for _ in 0..REMOVED_MAX {
-            let is_full = self.is_full_of_former_tracks(command.tracks_max);
+            let is_full = self.is_full_of_former_tracks(tracks_max);
             let oldest = self.former_tracks.first().copied();
             let Some((month, key)) = oldest.filter(|(month, _)| is_full || u64::from(*month) < expired_before) else {
                 break;
             };
-            self.former_tracks.remove(&(month, key));
-            self.archive.take(Key::FormerTrack(key, month));
+            self.remove_former_track(month, key);
         }
-        self.write_former_track(command.month, before);
+        self.write_former_track(month, track);
     }
 
     /// Writes a valid record.
@@ -78,6 +100,10 @@ impl Book {
     fn is_full_of_former_tracks(&self, tracks_max: u64) -> bool {
         self.former_tracks.len() as u64 >= tracks_max / TRACKS_PER_FORMER
     }
+}
+
+fn names(track: &Track) -> [&str; 4] {
+    [&track.title, &track.artist, &track.isrc, &track.owner]
 }
 
 impl FormerTrack {

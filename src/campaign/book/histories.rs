@@ -340,8 +340,14 @@ impl Book {
         }
         // Shard time does not advance while nothing is due, so the delete request may be later.
         let deleted_ms = state.updated_ms.max(self.shard_time_ms).clamp(1, TIME_MAX_MS);
-        let removed =
-            Campaign { spec: Some(spec), deleted_ms, requests: Vec::new(), bars: Vec::new(), ..state.to_proto() };
+        let removed = Campaign {
+            spec: Some(spec),
+            deleted_ms,
+            requests: Vec::new(),
+            bars: Vec::new(),
+            stops: None,
+            ..state.to_proto()
+        };
         let forgotten = self.removed.add(&removed, &mut self.archive);
         self.unlist_unused(forgotten);
         self.change_past(state.id(), |past| {

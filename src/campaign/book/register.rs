@@ -303,9 +303,7 @@ impl Book {
                 let before = found(&lines);
                 let result = self.register.change(&mut lines, change, command.tracks_max);
                 let after = found(&lines);
-                if let Some(before) = &before {
-                    self.keep_former_track(command, before, after.as_ref().map(Track::borrowed));
-                }
+                self.keep_former_track(command, before.as_ref(), after.as_ref());
                 self.feed_changed_rights(command, &change.id, before.map(Rights::of), after.map(Rights::of));
                 has_changed |= matches!(result, TrackResult::Created | TrackResult::Updated | TrackResult::Removed);
                 track_results[*position] = result.into();

@@ -283,6 +283,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         heard: Heard::default(),
         tracks: record.tracks,
         bars: if record.bars.is_empty() { Arc::default() } else { record.bars.into() },
+        stops: record.stops.map(Arc::new),
         token_terms: record.token_terms,
         earliest_day: record.earliest_day,
         cut_reserves: record.cut_reserves,

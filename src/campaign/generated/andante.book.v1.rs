@@ -414,7 +414,7 @@ pub struct RegisterChange {
 /// A track as it was before its names or its owner first changed in a month. Feature level 6.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FormerTrack {
-    /// The first day of that month, counted from 1970.
+    /// The first day of that month, counted from 1970. After a removal, it is a day of the next month.
     #[prost(uint32, tag = "1")]
     pub month: u32,
     /// The track.
@@ -459,7 +459,7 @@ pub struct SetBars {
     /// The proposer's time.
     #[prost(uint64, tag = "2")]
     pub now_ms: u64,
-    /// The stops of some carriers. They change only the carriers' logs. Feature level 6.
+    /// The stops of some carriers. A change raises the revision, and is entered only in the carrier's log. Feature level 6.
     #[prost(message, repeated, tag = "3")]
     pub carriers: ::prost::alloc::vec::Vec<CarrierStops>,
 }
@@ -1322,6 +1322,9 @@ pub struct Campaign {
     /// Its tracks that it must not promote, sorted by track. Feature level 5.
     #[prost(message, repeated, tag = "40")]
     pub bars: ::prost::alloc::vec::Vec<Bar>,
+    /// The stops of a carrier, if it has any. Feature level 6.
+    #[prost(message, optional, tag = "41")]
+    pub stops: ::core::option::Option<Stops>,
 }
 /// The money that grants leave for the late plays of the allowances from before a cut. Feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -303,6 +303,7 @@ fn stops_interrupt_only_the_spans_of_their_tracks_and_survive_a_restore() {
         let stops = Some(Stops { all, tracks: tracks.iter().map(ToString::to_string).collect() });
         let asked = CarrierStops { campaign: stage.campaign().key, incarnation: stage.campaign().incarnation, stops };
         stage.apply(Kind::SetBars(SetBars { carriers: vec![asked], now_ms: stage.now_ms, ..SetBars::default() }));
+        assert_eq!(stage.campaign().promotable_tracks().any(|track| track == "t-1"), !tracks.contains(&"t-1"));
     }
     let expected = ["t-0 ann 0..4", "t-0 ann 5..", "t-1 ann 0..1", "t-1 ann 3..4", "t-1 ann 5..", "t-2 ann 5.."];
     assert_eq!(stage.spans(), expected);

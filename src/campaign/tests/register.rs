@@ -143,10 +143,13 @@ proptest! {
     fn a_past_month_keeps_its_names_and_owners_across_a_restart_and_a_restore(months in vec(vec(change(), 0..30), 2..6)) {
         let (mut stage, mut model, mut ends) = (Stage::new(0), BTreeMap::new(), Vec::new());
         for (month, changes) in (stage::FIRST_DAY..).step_by(30).zip(months) {
-            ends.push((month, model.clone()));
+            // The month has its tracks as they were at its end, or when they were removed.
+            let mut last = model.clone();
             for change in &changes {
                 apply_to(&mut model, change);
+                last.extend(model.get_key_value(&change.id).map(|(id, track)| (id.clone(), track.clone())));
             }
+            ends.push((month + 30, last));
             let author = Some(String::new());
             stage.apply(Kind::Register(RegisterChange { changes, tracks_max: u64::MAX, author, month, now_ms: stage.now_ms }));
         }

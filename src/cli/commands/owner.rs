@@ -285,7 +285,14 @@ fn terms_table(owner: &Owner) -> String {
     };
     let (mut table, own) = (look::table(["term", "value", "source"]), owner.own_terms.unwrap_or_default());
     for term in TERMS {
-        let inherited = if owner.name.is_empty() { "standard" } else { "default" };
+        let inherited = match (&*owner.name, term.name) {
+            ("", _) => "standard",
+            // An owner can have a limit of its own without any own terms.
+            (_, "credit-limit") if owner.own_terms.is_none() && in_force.credit_limit_micros.is_some() => {
+                "set or default"
+            }
+            _ => "default",
+        };
         let source = if (term.text)(&own).is_some() { "set" } else { inherited };
         table.add_row([term.name, &(term.text)(&in_force).unwrap_or("none".into()), source]);
     }

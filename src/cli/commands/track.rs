@@ -150,7 +150,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 match client.unblock_track(request).await.map_err(Failure::from) {
                     Ok(unblocked) => {
                         has_unblocked = true;
-                        output.result(&unblocked, |_| format!("{} can be promoted again", in_line(&id)))?;
+                        output.result(&unblocked, |_| format!("the block of {} is lifted", in_line(&id)))?;
                     }
                     Err(failure) if failure.exit == NOT_FOUND => not_blocked = Some(failure),
                     Err(failure) => return Err(failure.into()),

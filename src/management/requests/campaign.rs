@@ -18,7 +18,7 @@ use super::{
     admission::{Admission, Draft, Edit, Verdict},
     changes,
     error::ApiError,
-    mask, page, spec, validate,
+    mask, opt_in, page, spec, validate,
 };
 use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
 
@@ -218,6 +218,13 @@ pub async fn set_state(
     let content = Content { hash: caller.accepted_loss_micros.is_some().into(), ..Content::default() };
     let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
     let view = management.campaigns.set_state(asked, name, state, expected, deadline).await?;
+    let carrier = view.as_ref().and_then(|view| view.campaign.spec.as_ref()).filter(|spec| spec.opt_in.is_some());
+    if let Some(spec) = carrier.filter(|_| state == proto::State::Paused) {
+        // The campaign is paused, so a failure must not say that nothing changed.
+        opt_in::change::follow_pause(management, &caller, &spec.owner, deadline)
+            .await
+            .map_err(|_| WriteError::Unknown)?;
+    }
     Ok(view.as_ref().map(|view| shown(management, view)))
 }
 

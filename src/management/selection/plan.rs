@@ -132,7 +132,9 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
 fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64, level: u32) -> Option<Update> {
     let is_alike = |old: &&Carrier| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
     let changed_by = match old.filter(is_alike) {
-        Some(old) if old.terms == new.terms || old.hash() == 0 => return None,
+        Some(old) if old.terms == new.terms && (!old.may_forget || level < feature::RIGHTS) || old.hash() == 0 => {
+            return None;
+        }
         Some(old) => old.changed_by,
         None => (request_hash, old.map_or(0, |old| old.hash_without(request_hash))),
     };
@@ -196,10 +198,12 @@ impl<'a> Draft<'a> {
         let mut by_artist: BTreeMap<String, Vec<&'a str>> = BTreeMap::new();
         for (track, artist) in &self.change.tracks {
             checkpoint().await;
-            if let Some(&at) = self.paused.get(track.as_str()) {
-                let tracks = &mut self.after.carriers[at].months[month].tracks;
-                if !homes.contains_key(track) && tracks.len() < CARRIER_TRACKS_MAX {
-                    tracks.insert(track.clone());
+            if let Some(&to) = self.paused.get(track.as_str()) {
+                let (home, months) = (homes.get(track).copied(), &self.after.carriers[to].months);
+                // The list of withdrawn tracks can be from an earlier pause, so it takes no track from another carrier.
+                let belongs = home.is_none() || months[THIS_MONTH].tracks.contains(track);
+                if belongs && months[month].tracks.len() < CARRIER_TRACKS_MAX {
+                    self.put(track, month, home, to);
                 }
                 continue;
             }
@@ -226,16 +230,21 @@ impl<'a> Draft<'a> {
                     continue;
                 }
                 let to = self.carrier_for(&artist, month, other_month.get(track).copied(), home);
-                if let Some(from) = home.filter(|from| *from != to) {
-                    self.after.carriers[from].months[month].tracks.remove(track);
-                    self.moved.push((from, month, track));
-                }
-                let carrier = &mut self.after.carriers[to];
-                carrier.months[month].tracks.insert(track.to_owned());
-                carrier.paused_tracks.extend(carrier.is_paused.then(|| track.to_owned()));
+                self.put(track, month, home, to);
             }
         }
         self.sharing_artists = self.sharing_artists.max(sharing);
+    }
+
+    /// Puts a track into a carrier. `home` has had it in this month so far.
+    fn put(&mut self, track: &'a str, month: usize, home: Option<usize>, to: usize) {
+        if let Some(from) = home.filter(|from| *from != to) {
+            self.after.carriers[from].months[month].tracks.remove(track);
+            self.moved.push((from, month, track));
+        }
+        let carrier = &mut self.after.carriers[to];
+        carrier.months[month].tracks.insert(track.to_owned());
+        carrier.paused_tracks.extend(carrier.is_paused.then(|| track.to_owned()));
     }
 
     fn is_crowded(&self) -> bool {

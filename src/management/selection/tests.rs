@@ -175,6 +175,21 @@ fn a_paused_track_stays_paused_under_another_artist_after_a_withdrawal_and_a_yea
 }
 
 #[test]
+fn a_change_that_was_scheduled_before_a_pause_does_not_end_it() {
+    let mut desk = Desk::new(5);
+    desk.make(&change(Add, [(1, 1), (2, 1)]), usize::MAX);
+    let name = desk.read().carriers.remove(0).name;
+    desk.make(&Change { from_next_month: true, ..change(Replace, [(1, 2)]) }, usize::MAX);
+    let pause = SetState { name, state: State::Paused.into(), now_ms: desk.now_ms, ..SetState::default() };
+    desk.book.apply(&Command { kind: Some(Kind::SetState(pause)) });
+    desk.make(&block_on(desk.read().change_after_pause()), usize::MAX);
+    desk.now_ms = next_month_ms(desk.now_ms);
+    assert_eq!(desk.read().len(THIS_MONTH), 1);
+    desk.make(&change(Add, [(2, 3)]), usize::MAX);
+    assert_eq!(artists_by_track(&desk.read(), THIS_MONTH), change(Add, [(1, 1), (2, 1)]).tracks);
+}
+
+#[test]
 fn carriers_get_a_new_billable_outcome_once_the_upgrade_is_finished() {
     let mut desk = Desk::new(3);
     desk.make(&change(Add, [(1, 1)]), usize::MAX);

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 
+use super::stops::NO_STOPS;
 use crate::{
     book::{
         Book, CampaignState,
         archive::{CHECKED, Records, Section},
-        limits::{CARRIER_KEPT_MS, OPT_IN_LOG_BYTES_MAX},
+        limits::CARRIER_KEPT_MS,
     },
-    proto::{Caller, CarrierStops, ChangeLog, OptInEntry, OptInLog, OptInTargets, State, Stops},
+    proto::{Caller, ChangeLog, OptInEntry, OptInLog, OptInTargets, State, Stops},
 };
 
 /// A time during which a track was opted in.
@@ -33,13 +34,6 @@ pub struct Span<'a> {
 }
 
 const EVERYWHERE: &OptInTargets = &OptInTargets { markets: Vec::new(), surfaces: Vec::new() };
-const NO_STOPS: &Stops = &Stops { all: false, tracks: Vec::new() };
-
-impl Stops {
-    fn has(&self, track: &str) -> bool {
-        self.all || self.tracks.binary_search_by(|own| own.as_str().cmp(track)).is_ok()
-    }
-}
 
 /// What a log says after some of its entries.
 struct Standing<'a> {
@@ -122,11 +116,6 @@ impl OptInLog {
         spans
     }
 
-    /// What is stopped at the end of the log.
-    pub fn stops(&self) -> &Stops {
-        self.entries.iter().rev().find_map(|entry| entry.stops.as_ref()).unwrap_or(NO_STOPS)
-    }
-
     /// All tracks that it names.
     pub fn tracks(&self) -> BTreeSet<&str> {
         self.entries.iter().flat_map(|entry| &entry.added).map(String::as_str).collect()
@@ -181,6 +170,7 @@ impl OptInLog {
         let barred: BTreeSet<&str> = carrier.bars.iter().map(|bar| bar.track.as_str()).collect();
         entry.barred = barred.difference(&standing.barred).map(ToString::to_string).collect();
         entry.unbarred = standing.barred.difference(&barred).map(ToString::to_string).collect();
+        entry.stops = Some(carrier.stops()).filter(|stops| *stops != standing.stops).cloned();
         if carrier.state != standing.state {
             entry.set_state(carrier.state);
         }
@@ -232,29 +222,6 @@ impl Book {
         if let Some(kept) = kept {
             self.forget_former_tracks(carrier.id(), |track| kept.contains(track));
         }
-    }
-
-    /// Enters the stops of a carrier in its log.
-    pub(in crate::book) fn record_stops(&mut self, asked: &CarrierStops, now_ms: u64) {
-        let is_asked = |at: &u32| {
-            let carrier = self.state(*at);
-            carrier.incarnation == asked.incarnation
-                && carrier.spec.opt_in.is_some()
-                && matches!(carrier.state, State::Active | State::Paused)
-        };
-        let Some(at) = self.by_key.get(&asked.campaign).copied().filter(is_asked) else { return };
-        let mut stops = asked.stops.clone().unwrap_or_default();
-        // A label can block and unblock its own tracks without end. Once its log is full, its blocks end no span.
-        if stops.all || self.opt_in_log_bytes(at) > OPT_IN_LOG_BYTES_MAX {
-            stops.tracks.clear();
-        }
-        stops.tracks.sort();
-        // A next month that has begun comes first.
-        self.record_opt_in(at, None, now_ms);
-        self.change_opt_in_log(at, |log| {
-            let stops = Some(stops).filter(|stops| stops != log.stops());
-            log.push(OptInEntry { stops, ..OptInEntry::default() }, "", now_ms);
-        });
     }
 
     pub(super) fn move_opt_in_log_back(&mut self, at: u32, now_ms: u64) {

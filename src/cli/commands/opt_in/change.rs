@@ -186,6 +186,7 @@ fn describe(difference: &SelectionDifference, listed: &Listed, shown_max: usize)
         lines.push(format!("  and {more} more"));
     }
     let warnings = difference.warnings.iter().cloned().chain(opt_in::obstacles(&after));
-    lines.extend(warnings.map(|warning| format!("warning: {}", in_line(&warning))));
+    lines
+        .extend(warnings.map(|warning| format!("warning: {}", Vec::from_iter(warning.lines().map(in_line)).join(" "))));
     lines.join("\n")
 }

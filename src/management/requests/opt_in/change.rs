@@ -55,7 +55,8 @@ pub async fn run(
     let allowed = admission::allowed_tracks(management, owner, true);
     let resolved = Resolver { management, caller, owner, allowed, deadline }.resolve(&asked, &tracks).await?;
     drop(tracks);
-    let job = Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, deadline };
+    let job =
+        Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, is_limited: true, deadline };
     let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
     let mut difference = selection::difference(&before, &plan.after).await;
     difference.before = Some(lists::summary(management, caller, &before).await);
@@ -66,6 +67,19 @@ pub async fn run(
         tracing::info!(owner, changed_tracks = difference.changed_count, by, "selection changed");
     }
     Ok(SelectionDifference { refused: resolved.refused, refused_total: resolved.refused_total, ..difference })
+}
+
+/// Keeps the changes that an owner has scheduled for the next month from ending the pause of its carriers.
+#[boxed]
+pub(in crate::requests) async fn follow_pause(
+    management: &Management,
+    caller: &Caller,
+    owner: &str,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let selection = management.carriers.selection(owner, management.agreed_ms(), deadline).await?;
+    let change = &selection.change_after_pause().await;
+    Job { management, caller, owner, change, etag: "", is_limited: false, deadline }.make().await.map(drop)
 }
 
 /// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
@@ -82,6 +96,8 @@ struct Job<'a> {
     owner: &'a str,
     change: &'a Change,
     etag: &'a str,
+    /// Whether the owner's terms and the node's limits can refuse it.
+    is_limited: bool,
     deadline: Instant,
 }
 
@@ -146,7 +162,7 @@ impl Job<'_> {
             return Err(ApiError::Conflict(why.to_owned()));
         }
         let plan = Box::pin(selection::plan(&before, self.change, room)).await;
-        if admits {
+        if admits && self.is_limited {
             self.admit(&before, &plan, room)?;
         }
         Ok((before, plan))
