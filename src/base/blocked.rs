@@ -155,9 +155,9 @@ impl Blocked {
         self.is_suspended(owner).then(|| self.find(&owners::normal(owner), SUSPENSION)).flatten()
     }
 
-    /// The suspended owners, in no particular order.
-    pub fn suspended_owners(&self) -> Vec<String> {
-        self.of_owners().iter().flat_map(|blocks| &blocks.suspended).cloned().collect()
+    /// The suspended owners that pass a filter, in no particular order.
+    pub fn suspended_owners(&self, passes: impl Fn(&str) -> bool) -> Vec<String> {
+        self.of_owners().iter().flat_map(|blocks| &blocks.suspended).filter(|name| passes(name)).cloned().collect()
     }
 
     /// The block that keeps a track out of this owner's campaigns, if there is one. A block for all campaigns comes first.

@@ -133,7 +133,7 @@ async fn repair_round(management: &Management, migrated: &mut Option<u64>) -> Re
     let accounts = &management.accounts;
     let directory = accounts.directory();
     let revision = Some(owners::revision(&directory));
-    let mut moving = management.blocked.suspended_owners();
+    let mut moving = management.blocked.suspended_owners(|owner| !accounts.known.read().records.contains_key(owner));
     if *migrated != revision {
         let has_moved =
             |record: &OwnerRecord| record.name == DEFAULTS || !record.is_set_up() && record.payments.is_empty();

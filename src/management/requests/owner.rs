@@ -87,9 +87,8 @@ pub async fn list(
     let after = &*request.page_token;
     let set_up = management.accounts.page(after, size + 1, OwnerRecord::is_set_up);
     let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
-    page.extend(
-        management.blocked.suspended_owners().into_iter().filter(|name| **name > *after).map(|name| (name, None)),
-    );
+    let is_on_page = |name: &str| name > after && set_up.get(size).is_none_or(|next| *name < *next.name);
+    page.extend(management.blocked.suspended_owners(is_on_page).into_iter().map(|name| (name, None)));
     page.extend(set_up.into_iter().map(|record| (record.name.clone(), Some(record))));
     let has_more = page.len() > size;
     let defaults = record(management, DEFAULTS);
