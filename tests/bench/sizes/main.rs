@@ -14,6 +14,7 @@ mod figures;
 mod late;
 mod live;
 mod midnight;
+mod owners;
 mod rest;
 #[path = "../compare/scores.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
@@ -52,6 +53,8 @@ enum Part {
     Late,
     /// The console's pages, with campaigns that have a history of `--days` days.
     Console,
+    /// Bookings and the list of owners. The size is the number of owners with a credit limit.
+    Owners,
 }
 
 /// Measures nodes with so many campaigns.
@@ -98,6 +101,7 @@ fn main() -> anyhow::Result<()> {
                 Part::Midnight => runtime.block_on(midnight::measure(size, &args))?,
                 Part::Block => runtime.block_on(block::measure(size))?,
                 Part::Console => runtime.block_on(console::measure(size, &args))?,
+                Part::Owners => runtime.block_on(owners::measure(size))?,
                 Part::Late => late::measure(size, args.days)?,
             };
             println!("{size}: {figures:?}");
@@ -108,7 +112,7 @@ fn main() -> anyhow::Result<()> {
     let mut table = Table::new();
     table
         .load_style(ASCII_MARKDOWN)
-        .set_header(["campaigns".into()].into_iter().chain(args.sizes.iter().map(usize::to_string)));
+        .set_header(["size".into()].into_iter().chain(args.sizes.iter().map(usize::to_string)));
     for (at, (what, _)) in columns[0].iter().enumerate() {
         table.add_row([*what].into_iter().chain(columns.iter().map(|column| column[at].1.as_str())));
     }
