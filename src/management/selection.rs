@@ -63,7 +63,7 @@ pub struct Carrier {
     pub is_paused: bool,
     /// The tracks that it has had since it was paused. They can get into no other carrier.
     paused_tracks: BTreeSet<String>,
-    /// Whether its renewal would drop some of these without a trace, because they were withdrawn before the pause.
+    /// Whether some of these leave it next month and are not yet stored as withdrawn. The next plan then stores them.
     may_forget: bool,
     /// The tracks that the register has barred, sorted by track.
     pub bars: Vec<Bar>,

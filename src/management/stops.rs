@@ -72,7 +72,7 @@ impl Causes {
     }
 }
 
-/// Keeps the stops up to date in the shards that this node leads.
+/// Tells the carriers in the shards that this node leads which of their tracks are blocked, or that all are stopped.
 pub(super) struct StopKeeper {
     management: Arc<Management>,
     /// The causes with which all carriers agree, apart from the pending ones.
@@ -81,7 +81,7 @@ pub(super) struct StopKeeper {
     gained: BTreeSet<ShardId>,
     /// The keys of the campaigns to compare.
     pending: BTreeSet<u64>,
-    /// Whether the cluster's feature level had stops in the previous round.
+    /// Whether a round has run. The first one compares all carriers, because nothing is noted before feature level 6.
     has_level: bool,
 }
 

@@ -21,9 +21,9 @@ use crate::{
 
 /// A shard keeps one former track for this many tracks that its register has room for.
 const TRACKS_PER_FORMER: u64 = 4;
-/// The old records that a new one removes at most. The register therefore shrinks after a large change.
+/// A new record removes up to this many expired ones, so that their number falls again after a large change.
 const REMOVED_MAX: usize = 2;
-/// So many days after the first day of any month lies a day of the next one.
+/// Adding this many days to the first day of any month gives a day of the next month.
 const INTO_NEXT_MONTH: u32 = 31;
 
 /// A day of the month and the track's key of each record.

@@ -148,7 +148,7 @@ pub struct Bystander {
     pub bidder: Bidder,
     /// The boost that its pacer wants now. At 0 it only protects its tracks.
     pub boost: f64,
-    /// The rate of wins that its pacer's throttle allows now.
+    /// The most bids that the campaign may win per millisecond without running ahead of its spending plan.
     pub wins_per_ms: f64,
     /// Whether it has earned the protection of its tracks.
     pub protects: bool,

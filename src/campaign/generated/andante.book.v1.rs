@@ -414,7 +414,8 @@ pub struct RegisterChange {
 /// A track as it was before its names or its owner first changed in a month. Feature level 6.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FormerTrack {
-    /// The first day of that month, counted from 1970. After a removal, it is a day of the next month.
+    /// The first day of the month in which the track changed, as days since 1 January 1970. The removal of a track also
+    /// leaves a record that has a day of the following month.
     #[prost(uint32, tag = "1")]
     pub month: u32,
     /// The track.

@@ -21,7 +21,8 @@ const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// This node's copy of the accounts.
 #[derive(Default)]
 pub(super) struct Known {
-    /// The record of each account without its count, and the account's stamp.
+    /// For each owner, the stamp of its account's latest known change, and its record. The record leaves out what the
+    /// owner has booked.
     pub(super) records: BTreeMap<String, (u64, OwnerRecord)>,
     /// For each shard that has answered, the stamp up to which its accounts are known.
     pub(super) stamps: BTreeMap<ShardId, u64>,

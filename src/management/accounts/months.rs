@@ -176,7 +176,8 @@ impl Management {
         }
     }
 
-    /// The encoded lines of a month for these owners, or for all.
+    /// Reads the stored statement lines of the month that begins on `day`. If `names` is empty, it reads those of all
+    /// owners.
     async fn closed_lines(&self, day: u32, names: &[String], deadline: Instant) -> Result<Vec<Vec<u8>>, ReportError> {
         let read = |shards: BTreeSet<ShardId>, keys: RangeInclusive<u64>| {
             let asked = ReadStatements { day, from_owner: *keys.start(), from_number: 0, last_owner: *keys.end() };

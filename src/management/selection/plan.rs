@@ -160,7 +160,7 @@ struct Draft<'a> {
     by_artist: BTreeMap<String, Vec<usize>>,
     change: &'a Change,
     room: &'a Room,
-    /// The position of the paused carrier to which a named track belongs.
+    /// For each track that the change names and that a paused carrier holds, that carrier's index in `after.carriers`.
     paused: BTreeMap<&'a str, usize>,
     /// The carrier, the month and the id of each track that leaves a carrier for another one.
     moved: Vec<(usize, usize, &'a str)>,

@@ -39,7 +39,8 @@ fn setup(clock: &Arc<Moved>, data_dir: PathBuf) -> Setup {
 pub(super) async fn start(clock: &Arc<Moved>, data_dir: PathBuf) -> (Served, Client) {
     let served = Served::start_as(setup(clock, data_dir)).await;
     let client = Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client");
-    // A node stores its time only every ten real minutes, so it seems to have been down for months.
+    // The test's clock jumps by months, but a node saves its time only every ten real minutes. A restarted node therefore
+    // believes that it was down for months, and waits for this confirmation.
     client.confirm_clock(served.node.now_ms()).await.expect("confirms");
     (served, client)
 }

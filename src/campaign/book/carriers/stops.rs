@@ -41,7 +41,8 @@ impl Book {
         };
         let Some(at) = self.by_key.get(&asked.campaign).copied().filter(is_asked) else { return };
         let mut stops = asked.stops.clone().unwrap_or_default();
-        // A label can block and unblock its own tracks without end. Once its log is full, blocks end no span.
+        // A label could make the log grow without limit by blocking and unblocking a track. A full log therefore records
+        // no more blocks, and the export keeps listing the blocked tracks.
         if self.opt_in_log_bytes(at) > OPT_IN_LOG_BYTES_MAX {
             stops.tracks.clear();
         }

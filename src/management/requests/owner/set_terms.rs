@@ -49,7 +49,8 @@ pub async fn set_terms(
         if request.dry_run {
             return Ok(response);
         }
-        // Merged terms can contradict each other, so they are written only as they were reviewed.
+        // Another caller may have changed a term since the review, and the merged terms could then contradict each other.
+        // In that case nothing is written, and the loop reviews them again.
         let set = |edit: &mut Edit| {
             let is_reviewed = wanted_terms(&request, &edit.record)? == new;
             if is_reviewed {
