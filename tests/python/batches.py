@@ -1,13 +1,14 @@
 """The outcome batchers, against mock nodes."""
 
+import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, results
 
 from andante import AccessDeniedError, BatcherConfig, BatcherFullError, last_report, status_name
-from andante.v1.outcome_pb2 import ReportResponse
+from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
 
 # With this age, only a full batch or a flush is sent during a test.
 NEVER_S = 3_600
@@ -21,6 +22,24 @@ def echo(request, context):
     """Bills each event with its length, so that a test can tell whose result it got."""
     billed = [{"status": "OUTCOME_STATUS_BILLED", "billed_micros": sent.stream_ms} for sent in request.events]
     return ReportResponse(results=billed)
+
+
+class Holding(Prepared):
+    """A node that holds each patient report until it gets a flush. It refuses the flush, as an older node does."""
+
+    def __init__(self):
+        super().__init__([self.report])
+        self.held = queue.Queue()
+        self.flushed = threading.Event()
+
+    def report(self, request, context):
+        if request.flush:
+            self.flushed.set()
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "events must not be empty")
+        if request.patient:
+            self.held.put(request)
+            self.flushed.wait(DEADLINE_S)
+        return echo(request, context)
 
 
 class Batches(Blocking):
@@ -106,5 +125,65 @@ class Batches(Blocking):
             self.batcher(self.serve(echo)[0]).send(last_report(bytes(65), 1))
 
 
+class Patience(Blocking):
+    def holding(self, **limits):
+        """Returns a node that holds one patient report, and the batcher that has sent it."""
+        address, node = self.node(Holding())
+        batcher = self.batcher(self.client([address]), BatcherConfig(max_age_s=0, **limits))
+        batcher.send(event(0))
+        node.held.get(timeout=DEADLINE_S)
+        return node, batcher
+
+    def test_a_report_is_patient_only_on_request_and_only_in_its_first_attempt(self):
+        client, requests = self.serve(echo, LOST, results("UNKNOWN"), echo)
+        client.report([event(1)], DEADLINE_S)
+        client.report([event(1)], DEADLINE_S, patient=True)
+        self.assertEqual([request.patient for request in requests], [False, True, False, False])
+
+    def test_a_batch_that_is_full_or_flushed_or_reaches_the_limit_is_not_patient(self):
+        client, requests = self.serve(echo)
+        for limit in ["batch_events", "pending_events"]:
+            batcher = self.batcher(client, BatcherConfig(max_age_s=NEVER_S, **{limit: 2}))
+            batcher.send(event(1))
+            batcher.send(event(2)).result(DEADLINE_S)
+            batcher.send(event(3))
+            batcher.flush()
+        self.assertEqual([(request.patient, request.flush) for request in requests], [(False, False)] * 4)
+
+    def test_flush_and_close_end_the_wait_once_and_ignore_a_refusal(self):
+        for end in ["flush", "close"]:
+            node, batcher = self.holding()
+            with self.subTest(end=end), self.assertNoLogs("andante"), self.assertNoLogs("asyncio"):
+                getattr(batcher, end)()
+                batcher.close()
+                self.assertEqual((node.requests[1:], batcher.pending_events), ([ReportRequest(flush=True)], 0))
+
+    def test_only_the_node_that_holds_a_report_gets_the_flush(self):
+        addresses, nodes = zip(self.node(Holding()), self.node(Holding()), strict=True)
+        nodes[1].held = nodes[0].held
+        batcher = self.batcher(self.client(addresses))
+        batcher.send(event(0))
+        nodes[0].held.get(timeout=DEADLINE_S)
+        batcher.close()
+        self.assertCountEqual([len(node.requests) for node in nodes], [0, 2])
+
+    def test_a_full_batch_ends_the_wait_of_the_calls_that_are_in_its_way(self):
+        node, batcher = self.holding(batch_events=2, batches_in_flight=1)
+        batcher.send(event(1))
+        batcher.send(event(2)).result(DEADLINE_S)
+        sent = [(len(request.events), request.patient, request.flush) for request in node.requests]
+        self.assertEqual(sent, [(1, True, False), (0, False, True), (2, False, False)])
+
+    def test_a_blocked_sender_ends_the_wait(self):
+        node, batcher = self.holding(pending_events=2, batches_in_flight=1)
+        batcher.send(event(1))
+        batcher.send(event(2), timeout_s=DEADLINE_S / 2)
+        self.assertTrue(node.flushed.is_set())
+
+
 class AsyncBatches(Asyncio, Batches):
+    pass
+
+
+class AsyncPatience(Asyncio, Patience):
     pass

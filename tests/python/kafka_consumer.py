@@ -12,10 +12,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import quote
 
+from batches import echo
+from mocks import Blocking, results
 from play_logs import GROUP_SETTINGS, PATIENCE_S, Cluster, Kafka, Log, Processes, kill, row, until
 
 from andante import placement_id
 from andante.play_log import BadRowError, LogMapping, Reversal, Skipped
+from andante.settling import settle
 from andante.v1.outcome_pb2 import OutcomeKind
 
 CASES = json.loads((Path(__file__).parents[2] / "src/ingest/read/cases.json").read_text())
@@ -38,6 +41,16 @@ def meaning(mapping: LogMapping, text: str) -> str:
     assert entry.token == TOKEN
     kind = OutcomeKind.Name(entry.kind).removeprefix("OUTCOME_KIND_")
     return f"{kind} {entry.stream_ms}{' last' * entry.last}{' new' * entry.new_listener}"
+
+
+class Patience(Blocking):
+    def test_only_the_last_report_of_a_batch_of_rows_is_patient(self) -> None:
+        client, requests = self.serve(echo, echo, results("UNKNOWN"), echo)
+        token = base64.urlsafe_b64encode(TOKEN).decode()
+        rows = [json.dumps({"token": token, "kind": kind}).encode() for kind in ["impression"] + ["not_used"] * 1_001]
+        settle(client, LogMapping({}), rows, self.fail, patient=True)
+        sent = [(len(request.events), request.patient) for request in requests]
+        self.assertEqual(sent, [(1, False), (1_000, False), (1, True), (1, False)])
 
 
 class Mappings(unittest.TestCase):

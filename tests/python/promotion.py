@@ -1,18 +1,19 @@
 """What `promote` sends, how it protects a listener, and how it copes with faulty input and outages."""
 
 import math
+import random
 import threading
 import time
 import unittest
 from datetime import datetime, timedelta, timezone
 
 import grpc
-from mocks import DEADLINE_S, LOST, Asyncio, Blocking, give
-from slates import OPTIONS, RELEVANCES, offers, one_of_each_artist, placed, protecting
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, give, results
+from slates import OPTIONS, REFUSED, RELEVANCES, offers, one_of_each_artist, placed, protecting
 
 import andante
-from andante import ListenerHistory, Slate
-from andante.v1.score_pb2 import ClaimResponse, Placement, ScoreResponse
+from andante import ListenerHistory, Ranking, Slate
+from andante.v1.score_pb2 import ClaimResponse, Offer, Placement, ScoreResponse
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
 
@@ -42,6 +43,55 @@ class Histories(unittest.TestCase):
         for text in ["", "[]", "{}", '{"promoted_ms":["1"],"skipped_ms":{}}', '{"promoted_ms":[],"skipped_ms":[]}']:
             with self.subTest(text=text), self.assertRaises(ValueError):
                 ListenerHistory.from_json(text)
+
+
+class Shortlists(Blocking):
+    def test_promote_gives_the_slate_that_a_ranking_of_all_candidates_gives(self):
+        chance, node = random.Random(1), Prepared([])
+        node.Score = lambda *_: ScoreResponse(offers=made)
+        node.Claim = lambda claim, _: ClaimResponse(results=[answers[quote.decode()] for quote in claim.quotes])
+        node.Report = lambda report, _: results(*["RELEASED"] * len(report.events))
+        client, placements = self.client([self.node(node)[0]]), 0
+        for case in range(1_000):
+            relevances = random_relevances(chance)
+            made = [random_offer(chance, track) for track in relevances if chance.random() < 0.3]
+            held_out = chance.random() < 0.2
+            answers = {track: placed(track, held_out) if chance.random() < 0.8 else REFUSED for track in relevances}
+            skipped = [track for track in relevances if chance.random() < 0.1]
+            length = chance.choice([1, 2, 3, 5, 10, 50])
+            limits = {"only_moved": chance.random() < 0.7, "organic_depth": chance.choice([0, 0, 2, 15])}
+            artists = {track: chance.randrange(12) for track in relevances}
+            choose = one_of_each_artist(artists, length) if chance.random() < 0.1 else length
+
+            allowed = [offer for offer in made if offer.protects or offer.track_id not in skipped]
+            ranking = Ranking(relevances, allowed, choose, **limits)
+            wanted = ranking.to_claim()
+            ranking.record(wanted, [answers[offer.track_id] for offer in wanted])
+            slate = client.promote(relevances, choose, skipped_track_ids=skipped, **limits, **OPTIONS)
+            self.assertEqual(vars(slate), vars(ranking.slate()), f"case {case}")
+            placements += len(slate.placements)
+        self.assertGreater(placements, 500)
+
+    def test_a_single_faulty_candidate_is_found_among_valid_ones(self):
+        client, requests = self.serve(ScoreResponse())
+        faulty = [("", 1.0), (7, 1.0), (b"b", 1.0), ("x" * 65, 1.0), ("é" * 33, 1.0), ("\ud800", 1.0), ("x", 2e6)]
+        for track, relevance in [*faulty, ("x" * 64, 1e6), ("é" * 32, 1.0)]:
+            client.promote({"a": 1.0, "n": math.nan, track: relevance}, 1, **OPTIONS)
+        expected = ["(faulty candidate 2)"] * len(faulty) + ["x" * 64, "é" * 32]
+        self.assertEqual([sent.track_ids[2] for sent in requests], expected)
+
+
+def random_relevances(chance):
+    """Returns relevances with many ties, also after a lift. Some are negative, infinite or NaN."""
+    usual = [0.5, 1.0, 1.5, 2.0, 3.0]
+    values = chance.choice([usual, usual, [-1.0, -1.5, -2.0], [*usual, 0.0, -0.0, -1.0, math.inf, -math.inf, math.nan]])
+    count = 600 if chance.random() < 0.02 else chance.randint(1, 60)
+    return {f"t{number}": chance.choice([*values, values[0] + chance.random()]) for number in range(count)}
+
+
+def random_offer(chance, track):
+    kind = {"protects": chance.random() < 0.3, "opt_in": chance.random() < 0.3}
+    return Offer(track_id=track, score=chance.choice([0, 0.5, 1, 2, chance.random()]), quote=track.encode(), **kind)
 
 
 class Promotion(Blocking):

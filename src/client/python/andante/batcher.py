@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from andante.client import AsyncClient, Client
+from andante.itemized import end_waits
 from andante.outcomes import EVENTS_MAX, OPEN_STATUSES
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult
 from andante.waiting import LoopMonitor, Monitor, ThreadMonitor, finish
@@ -38,7 +39,7 @@ class BatcherConfig:
 
     Attributes:
         batch_events: The most events in one call, up to 1,000.
-        max_age_s: How long an event waits for its batch to fill.
+        max_age_s: How long an event waits for its batch to fill. A node may then hold the batch for half a second more.
         batches_in_flight: The most calls at the same time, up to 64. The blocking batcher has a thread for each.
         pending_events: The most events without a result. At this limit `send` waits.
         deadline_s: How long an event is retried. It should be longer than the restart of a node takes.
@@ -71,19 +72,28 @@ class _Item(NamedTuple):
 
 
 class _Batches:
-    """The queue and the work of both batchers."""
+    """The queue and the work of both batchers.
+
+    `report` takes the events, the deadline and whether the call is patient. `hurry` ends the wait of the patient calls
+    in flight, and must not block.
+    """
 
     def __init__(
         self,
-        report: Callable[[Sequence[OutcomeEvent], float], Awaitable[list[OutcomeResult]]],
+        report: Callable[[Sequence[OutcomeEvent], float, bool], Awaitable[list[OutcomeResult]]],
+        hurry: Callable[[], None],
         monitor: Monitor,
         config: BatcherConfig,
     ) -> None:
         self._report, self._monitor, self._config = report, monitor, config
+        self._hurry = hurry
         self._waiting: deque[_Item] = deque()
         # Events are numbered as they are accepted. A batch in flight is known by the number of its first event.
         self._accepted = 0
         self._in_flight: set[int] = set()
+        # The batches in flight that a node may still hold.
+        self._patient: set[int] = set()
+        self._blocked_senders = 0
         self._flush_below = 0
         self._closed = False
         self.pending = 0
@@ -99,10 +109,9 @@ class _Batches:
         # The caller may reuse its message.
         copy = OutcomeEvent()
         copy.CopyFrom(event)
-        limit = self._config.pending_events
         with self._monitor.lock:
-            if not await self._monitor.wait_for(lambda: self._closed or self.pending < limit, timeout_s):
-                raise BatcherFullError(f"{limit} events are pending, which is the limit pending_events")
+            if self.pending >= self._config.pending_events:
+                await self._wait_for_room(timeout_s)
             if self._closed:
                 raise ValueError("the batcher is closed")
             self._waiting.append(_Item(self._accepted, time.monotonic(), copy, receipt))
@@ -110,12 +119,15 @@ class _Batches:
             self.pending += 1
             if len(self._waiting) == 1 or self._is_urgent():
                 self._monitor.notify()
+            if len(self._waiting) >= self._config.batch_events and len(self._patient) == self._config.batches_in_flight:
+                self._end_waits()
 
     async def flush(self, *, close: bool = False) -> None:
         with self._monitor.lock:
             self._closed |= close
             below = self._flush_below = self._accepted
             self._monitor.notify()
+            self._end_waits()
             await self._monitor.wait_for(lambda: self._oldest_pending() >= below)
 
     async def work(self) -> None:
@@ -126,8 +138,24 @@ class _Batches:
             finally:
                 with self._monitor.lock:
                     self._in_flight.remove(batch[0].number)
+                    self._patient.discard(batch[0].number)
                     self.pending -= len(batch)
                     self._monitor.notify()
+
+    async def _wait_for_room(self, timeout_s: float | None) -> None:
+        limit = self._config.pending_events
+        self._end_waits()
+        self._blocked_senders += 1
+        try:
+            if not await self._monitor.wait_for(lambda: self._closed or self.pending < limit, timeout_s):
+                raise BatcherFullError(f"{limit} events are pending, which is the limit pending_events")
+        finally:
+            self._blocked_senders -= 1
+
+    def _end_waits(self) -> None:
+        if self._patient:
+            self._patient.clear()
+            self._hurry()
 
     async def _take(self) -> list[_Item]:
         with self._monitor.lock:
@@ -139,6 +167,8 @@ class _Batches:
                 if due_in_s <= 0 or self._is_urgent():
                     break
                 await self._monitor.wait_for(lambda: not self._waiting or self._is_urgent(), due_in_s)
+            if not self._is_urgent() and not self._blocked_senders:
+                self._patient.add(self._waiting[0].number)
             batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._config.batch_events))]
             self._in_flight.add(batch[0].number)
             return batch
@@ -146,8 +176,11 @@ class _Batches:
     async def _resolve(self, batch: list[_Item]) -> None:
         deadline_s = self._config.deadline_s
         left_s = max(batch[-1].accepted_s + deadline_s - time.monotonic(), min(deadline_s, SHORTEST_REPORT_S))
+        events = [item.event for item in batch]
+        with self._monitor.lock:
+            patient = batch[0].number in self._patient
         try:
-            results = await self._report([item.event for item in batch], left_s)
+            results = await self._report(events, left_s, patient)
         except Exception as error:
             # Callers may ignore their receipts, so the log must show that events were not counted.
             LOG.error("%d outcomes could not be reported: %s", len(batch), error)
@@ -177,16 +210,19 @@ class OutcomeBatcher:
 
     An accepted event is retried until it has a final status or its deadline has passed. Events may arrive in any order.
     They are kept only in memory, so close the batcher before your program exits.
+
+    Batches are patient, so a result usually takes up to half a second. They are not patient while there is a backlog,
+    and `flush` and `close` end their wait.
     """
 
     def __init__(self, client: Client, config: BatcherConfig | None = None) -> None:
-        async def report(events: Sequence[OutcomeEvent], deadline_s: float) -> list[OutcomeResult]:
-            return client.report(events, deadline_s)
+        async def report(events: Sequence[OutcomeEvent], deadline_s: float, patient: bool) -> list[OutcomeResult]:
+            return client.report(events, deadline_s, patient=patient)
 
         if isinstance(client, AsyncClient):
             raise TypeError("OutcomeBatcher needs a Client. Use AsyncOutcomeBatcher with an AsyncClient")
         config = config or BatcherConfig()
-        self._batches = _Batches(report, ThreadMonitor(), config)
+        self._batches = _Batches(report, lambda: end_waits(client._nodes), ThreadMonitor(), config)
         self._workers = [
             threading.Thread(target=finish, args=[self._batches.work()], name="andante-outcomes", daemon=True)
             for _ in range(config.batches_in_flight)
@@ -240,10 +276,13 @@ class AsyncOutcomeBatcher:
     """The `OutcomeBatcher` for asyncio. Create and use it in the event loop of its client."""
 
     def __init__(self, client: AsyncClient, config: BatcherConfig | None = None) -> None:
+        async def report(events: Sequence[OutcomeEvent], deadline_s: float, patient: bool) -> list[OutcomeResult]:
+            return await client.report(events, deadline_s, patient=patient)
+
         if isinstance(client, Client):
             raise TypeError("AsyncOutcomeBatcher needs an AsyncClient. Use OutcomeBatcher with a Client")
         config = config or BatcherConfig()
-        self._batches = _Batches(client.report, LoopMonitor(), config)
+        self._batches = _Batches(report, lambda: end_waits(client._nodes), LoopMonitor(), config)
         self._workers = [asyncio.create_task(self._batches.work()) for _ in range(config.batches_in_flight)]
 
     async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:

@@ -1,10 +1,11 @@
-"""Turns any candidates into a list that a node accepts. Nothing here calls a node."""
+"""Selects the candidates that a node gets, and those that can be in a slate. Nothing here calls a node."""
 
 from __future__ import annotations
 
+import heapq
 import math
-from collections.abc import Mapping
-from itertools import islice
+from collections.abc import Collection, Mapping
+from operator import countOf
 from typing import Any
 
 # The limits of a score request.
@@ -21,34 +22,81 @@ def is_track_id(value: object) -> bool:
         return False
 
 
-def as_numbers(relevances: Mapping[str, Any]) -> dict[str, float]:
-    """Returns the relevances as floats. A value that is not a number, such as None, becomes NaN."""
-    return {track: _number(value) for track, value in relevances.items()}
+class Candidates:
+    """The candidates of one request.
+
+    A ranker has hundreds of candidates, so the usual case is checked with built-in functions instead of a Python loop.
+
+    Attributes:
+        relevances: The relevances as floats. A value that is not a number, such as None, has become NaN.
+    """
+
+    def __init__(self, relevances: Mapping[str, Any]) -> None:
+        self.relevances: dict[str, float] = relevances.copy() if type(relevances) is dict else dict(relevances.items())
+        if countOf(map(type, self.relevances.values()), float) < len(self.relevances):
+            self.relevances = {track: _number(value) for track, value in self.relevances.items()}
+        self._best: list[str] = []
+
+    def best(self, count: int) -> list[str]:
+        """Returns this number of the most relevant tracks, in the order of `best_first`."""
+        relevances = self.relevances
+        if len(self._best) < min(count, len(relevances)):
+            if len(relevances) > CANDIDATES_MAX or math.isnan(sum(relevances.values())):
+                self._best = list(best_first(relevances))
+            else:
+                lowest = heapq.nlargest(count, relevances.values())[-1]
+                tracks = [track for track, relevance in relevances.items() if relevance >= lowest]
+                self._best = sorted(tracks, key=relevances.__getitem__, reverse=True)
+        return self._best[:count]
+
+    def sendable(self) -> dict[str, float]:
+        """Returns the 500 most relevant candidates, with a placeholder for each that a node would refuse or misplace.
+
+        The placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
+        """
+        relevances = self.relevances
+        if len(relevances) > CANDIDATES_MAX:
+            relevances = {track: relevances[track] for track in self.best(CANDIDATES_MAX)}
+        if all(relevances[track] <= RELEVANCE_MAX for track in self.best(1)) and _are_ascii_track_ids(relevances):
+            return relevances
+        sent = {}
+        for position, (track, relevance) in enumerate(relevances.items()):
+            is_faulty = relevance > RELEVANCE_MAX or not is_track_id(track)
+            sent[f"(faulty candidate {position})" if is_faulty else track] = min(relevance, RELEVANCE_MAX)
+        return sent
+
+    def shortlist(self, count: int, lifted: Collection[str]) -> dict[str, float]:
+        """Returns the lifted tracks and at least this number of the most relevant others.
+
+        A `Ranking` builds the same slate from these as from all candidates, if neither its length nor its organic depth
+        is above `count`. The tracks keep the order of the candidates, because that order breaks ties.
+        """
+        members = set(self.best(count))
+        if not members.isdisjoint(lifted):
+            # A lift lowers a negative relevance, and so may make room for another track.
+            members.update(self.best(count + len(lifted)))
+        members.update(lifted)
+        return {track: self.relevances[track] for track in filter(members.__contains__, self.relevances)}
 
 
 def best_first(values: Mapping[str, float]) -> dict[str, float]:
     """Sorts tracks from the highest value to the lowest. Equal values keep their order, and NaN comes last."""
     numbers = [track for track, value in values.items() if not math.isnan(value)]
-    return {track: values[track] for track in sorted(numbers, key=values.__getitem__, reverse=True)} | dict(values)
-
-
-def sendable(relevances: Mapping[str, float]) -> dict[str, float]:
-    """Returns the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace.
-
-    The placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
-    """
-    if len(relevances) > CANDIDATES_MAX:
-        relevances = dict(islice(best_first(relevances).items(), CANDIDATES_MAX))
-    sent = {}
-    for position, (track, relevance) in enumerate(relevances.items()):
-        is_faulty = relevance > RELEVANCE_MAX or not is_track_id(track)
-        sent[f"(faulty candidate {position})" if is_faulty else track] = min(relevance, RELEVANCE_MAX)
-    return sent
+    ranked = {track: values[track] for track in sorted(numbers, key=values.__getitem__, reverse=True)}
+    return ranked if len(ranked) == len(values) else ranked | dict(values)
 
 
 def clamped(relevance: float) -> float:
     """Returns the nearest valid relevance. NaN counts as 0."""
     return min(relevance, RELEVANCE_MAX) if relevance > 0 else 0.0
+
+
+def _are_ascii_track_ids(values: Collection[str]) -> bool:
+    try:
+        is_ascii = "".join(values).isascii()
+    except TypeError:
+        return False
+    return is_ascii and all(0 < length <= TRACK_ID_BYTES_MAX for length in set(map(len, values)))
 
 
 def _number(value: Any) -> float:

@@ -40,7 +40,7 @@ class Home:
     def learn(self, node: Hashable, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
         """Records and returns the cluster that a reply names. Broken connections and older nodes name none."""
         cluster = next((str(value) for key, value in head or () if key == CLUSTER), None)
-        if cluster:
+        if cluster and cluster != self._latest.get(node):
             with self._lock:
                 self._first.setdefault(node, cluster)
                 self._latest[node] = cluster

@@ -11,11 +11,16 @@ from andante.nodes import Method, Nodes
 from andante.outcomes import EVENTS_MAX
 from andante.retry import Deadline
 from andante.v1 import outcome_pb2
-from andante.v1.outcome_pb2 import OutcomeResult, ReversalResult
+from andante.v1.outcome_pb2 import OutcomeResult, ReportRequest, ReversalResult
 from andante.v1.outcome_pb2_grpc import OutcomeServiceStub
 
 Item = TypeVar("Item")
 Result = TypeVar("Result", OutcomeResult, ReversalResult)
+# Builds the request for some of the items.
+Request = Callable[[list[Item]], Any]
+
+# The timeout of a flush. Any later, the patient reports have ended their wait by themselves.
+FLUSH_TIMEOUT_S = 0.5
 
 
 @dataclass(frozen=True)
@@ -28,16 +33,19 @@ class Itemized(Generic[Result]):
     unknown: Any
 
     async def call(
-        self, nodes: Nodes, items: Sequence[Item], request: Callable[[list[Item]], object], deadline_s: float
+        self, nodes: Nodes, items: Sequence[Item], request: Request[Item], deadline_s: float, *, patient: bool = False
     ) -> list[Result]:
-        """Returns one result for each item. Each batch of 1,000 items has its own deadline."""
+        """Returns one result for each item. Each batch of 1,000 items has its own deadline.
+
+        With `patient`, the first attempt of each batch is patient. Only a report can be.
+        """
         results: list[Result] = []
         for start in range(0, len(items), EVENTS_MAX):
-            results += await self._call_batch(nodes, items[start : start + EVENTS_MAX], request, deadline_s)
+            results += await self._call_batch(nodes, items[start : start + EVENTS_MAX], request, deadline_s, patient)
         return results
 
     async def _call_batch(
-        self, nodes: Nodes, items: Sequence[Item], request: Callable[[list[Item]], object], deadline_s: float
+        self, nodes: Nodes, items: Sequence[Item], request: Request[Item], deadline_s: float, patient: bool
     ) -> list[Result]:
         results = [self.result(status=self.unavailable) for _ in items]
         pending = list(range(len(items)))
@@ -46,8 +54,12 @@ class Itemized(Generic[Result]):
         deadline = Deadline(nodes, deadline_s)
         while True:
             asked_s = 0.0
+            message = request([items[i] for i in pending])
+            if patient:
+                message.patient = True
             try:
-                reply = await nodes.attempt(self.method, request([items[i] for i in pending]), deadline.share_s())
+                # A node holds a report only if the attempt has a second left, so the wait never uses up the timeout.
+                reply = await nodes.attempt(self.method, message, deadline.share_s(), may_be_held=patient)
                 answers = reply.results
             except TransientError as error:
                 status = self.unknown if isinstance(error, UnknownFateError) else self.unavailable
@@ -64,6 +76,7 @@ class Itemized(Generic[Result]):
             pending = [i for i in pending if results[i].status in (self.unavailable, self.unknown)]
             if not pending or not await deadline.pause(asked_s):
                 return results
+            patient = False
 
 
 REPORT = Itemized(
@@ -78,3 +91,8 @@ REVERSE = Itemized(
     outcome_pb2.REVERSAL_STATUS_UNAVAILABLE,
     outcome_pb2.REVERSAL_STATUS_UNKNOWN,
 )
+
+
+def end_waits(nodes: Nodes) -> None:
+    """Asks the nodes that hold patient reports of this client to apply them now. Older nodes hold none and refuse."""
+    nodes.tell_holders(REPORT.method, ReportRequest(flush=True), FLUSH_TIMEOUT_S)

@@ -163,7 +163,10 @@ class PlayConsumer:
 
     def _settle(self, batch: list[_Row]) -> Settled:
         """Runs on the second thread."""
-        settled = settle(self._client, self._mapping, [row.value for row in batch], self._wait)
+        values = [row.value for row in batch]
+        # A full batch means a backlog. It does not wait, so patience does not limit the throughput.
+        is_full = len(batch) >= BATCH_MESSAGES_MAX or sum(len(value or b"") for value in values) >= BATCH_BYTES_MAX
+        settled = settle(self._client, self._mapping, values, self._wait, patient=not (is_full or self._stop.is_set()))
         rejects = []
         for index, fields in sorted(settled.rejects.items()):
             (topic, partition), offset = batch[index].partition, batch[index].offset

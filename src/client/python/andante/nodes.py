@@ -7,6 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import cycle, islice
 from typing import Any
 
@@ -46,14 +47,17 @@ class Nodes(ABC):
         self.channels = [self._open(address, ca_pem, tls_name) for address in addresses]
         self._monitor = monitor
         self._ready: set[Any] = set()
+        # The node of each running attempt that the node may hold on purpose.
+        self._holders: list[Any] = []
         self._turns = cycle(self.channels)
         self._closed = False
 
-    async def attempt(self, method: Method, request: Any, timeout_s: float) -> Any:
+    async def attempt(self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False) -> Any:
         """Makes one attempt on the next node that is ready. Skips nodes that belong to another cluster.
 
         If the method streams its replies, the result is an asynchronous generator, and the timeout applies only to the
-        first reply. If the method takes a stream, the request is a list.
+        first reply. If the method takes a stream, the request is a list. With `may_be_held`, `tell_holders` reaches the
+        node for as long as the attempt runs.
 
         Raises:
             AndanteError: The attempt failed.
@@ -63,9 +67,11 @@ class Nodes(ABC):
             node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()))
             meant = self.home.cluster
             sent = self.metadata
-            metadata = (*sent, (CLUSTER, meant)) if meant else sent
+            if may_be_held:
+                with self._monitor.lock:
+                    self._holders.append(node)
             try:
-                answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
+                answer, headers = await self._send(method(node), request, until - time.monotonic(), _to(meant, sent))
             except grpc.RpcError as failure:
                 error = classify(failure)
                 # An error reply has no separate headers, so the cluster's id is in the trailers.
@@ -79,6 +85,23 @@ class Nodes(ABC):
             else:
                 if self.home.learn(node, headers) in (None, self.home.cluster):
                     return answer
+            finally:
+                if may_be_held:
+                    with self._monitor.lock:
+                        self._holders.remove(node)
+
+    def tell_holders(self, method: Method, request: Any, timeout_s: float) -> None:
+        """Sends a request to each node that may hold an attempt. It does not wait or retry, and ignores all errors."""
+
+        async def tell(node: Any) -> None:
+            # ValueError means that the client was closed.
+            with suppress(grpc.RpcError, ValueError):
+                await self._send(method(node), request, timeout_s, _to(self.home.cluster, self.metadata))
+
+        with self._monitor.lock:
+            holders = set(self._holders)
+        for node in holders:
+            self.spawn(partial(tell, node))
 
     @abstractmethod
     async def sleep(self, pause_s: float) -> None:
@@ -119,15 +142,24 @@ class Nodes(ABC):
 
     async def _next(self, timeout_s: float) -> Any:
         with self._monitor.lock:
-            await self._monitor.wait_for(lambda: self._closed or self._usable(), timeout_s)
+            usable = self._usable()
+            if not usable:
+                await self._monitor.wait_for(lambda: self._closed or self._usable(), timeout_s)
+                usable = self._usable() or self._ready
             if self._closed:
                 raise ValueError("the client is closed")
-            ready = self._usable() or self._ready
-            round_of_all = islice(self._turns, len(self.channels))
-            return next((channel for channel in round_of_all if channel in ready), self.channels[0])
+            for channel in islice(self._turns, len(self.channels)):
+                if channel in usable:
+                    return channel
+            return self.channels[0]
 
     def _usable(self) -> set[Any]:
         return {channel for channel in self._ready if not self.home.lacks(channel)}
+
+
+def _to(cluster: str | None, metadata: Metadata) -> Metadata:
+    """Adds the cluster that a call is meant for, if it is known."""
+    return (*metadata, (CLUSTER, cluster)) if cluster else metadata
 
 
 def _checked_addresses(addresses: Sequence[str]) -> Sequence[str]:

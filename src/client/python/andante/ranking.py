@@ -24,9 +24,10 @@ def apply_offers(relevances: Mapping[str, float], offers: Iterable[Offer]) -> di
     """
     values = dict(relevances)
     for offer in offers:
-        if offer.track_id not in relevances:
-            raise ValueError(f"there is an offer for the track {offer.track_id!r}, which has no relevance")
-        values[offer.track_id] = relevances[offer.track_id] * (1 + offer.score)
+        track = offer.track_id
+        if track not in relevances:
+            raise ValueError(f"there is an offer for the track {track!r}, which has no relevance")
+        values[track] = relevances[track] * (1 + offer.score)
     return best_first(values)
 
 
@@ -131,8 +132,8 @@ class Ranking:
 
         After a refusal, another offer may move into the slate. Call this method again if you have time to claim it.
         """
-        standing = [offer for track, offer in self._offers.items() if track not in self._refused]
-        unclaimed = {offer.track_id: offer for offer in standing if offer.track_id not in self._placed}
+        standing = [track for track in self._offers if track not in self._refused]
+        unclaimed = {track: self._offers[track] for track in standing if track not in self._placed}
         return [unclaimed.pop(track) for track in self._tracks(standing) if track in unclaimed] if unclaimed else []
 
     def record(self, offers: Sequence[Offer], results: Sequence[ClaimResult]) -> None:
@@ -142,26 +143,27 @@ class Ranking:
         for offer, result in zip(offers, results, strict=True):
             if offer.protects:
                 continue
-            self._offers[offer.track_id] = offer
+            track = offer.track_id
+            self._offers[track] = offer
             if result.status == CLAIM_STATUS_PLACED:
-                self._placed[offer.track_id] = result.placement
-                self._refused.pop(offer.track_id, None)
+                self._placed[track] = result.placement
+                self._refused.pop(track, None)
             else:
-                self._refused[offer.track_id] = result
+                self._refused[track] = result
 
     def slate(self) -> Slate:
         """Builds the slate. Offers that were refused, held out or never claimed do not lift their tracks."""
         # A track that drops out is not paid for, so its lift must not affect the others either. Hold-outs drop out by
         # the same rule, so that both groups report on the same kind of placements.
         kept = set(self._placed)
-        tracks = self._tracks(self._offers[track] for track in kept)
+        tracks = self._tracks(kept)
         while not kept.issubset(tracks):
             kept.intersection_update(tracks)
-            tracks = self._tracks(self._offers[track] for track in kept)
+            tracks = self._tracks(kept)
         held_out = {track: self._placed[track] for track in tracks if track in kept and self._placed[track].hold_out}
         lifted = kept.difference(held_out)
         if held_out:
-            tracks = self._tracks(self._offers[track] for track in lifted)
+            tracks = self._tracks(lifted)
         placements = {track: self._placed[track] for track in tracks if track in lifted}
         used, played = {*placements, *held_out}, set(tracks)
         total = self._sum(self._organic)
@@ -185,15 +187,18 @@ class Ranking:
         """The slate without promotion."""
         return self._chosen(dict(self._by_relevance))
 
-    def _tracks(self, offers: Iterable[Offer]) -> list[str]:
-        """Builds the slate with the paid lifts, and then lets the opt-ins in."""
-        lifts = {offer.track_id: offer for offer in offers}
-        paid = {track: offer for track, offer in lifts.items() if not offer.opt_in}
-        first = self._lifted(self._organic, {}, paid, self._protected - self._open_to_paid)
-        placed = {track: paid[track] for track in first if track in paid}
-        opt_ins = {track: offer for track, offer in lifts.items() if offer.opt_in}
-        tracks = self._lifted(first, placed, opt_ins, {*placed, *self._protected.intersection(first)})
-        return self._ordered(tracks) if self._only_moved and lifts else tracks
+    def _tracks(self, lifted: Collection[str]) -> list[str]:
+        """Builds the slate with the paid lifts of these tracks, and then lets their opt-ins in."""
+        paid: dict[str, Offer] = {}
+        opt_ins: dict[str, Offer] = {}
+        for track in lifted:
+            offer = self._offers[track]
+            (opt_ins if offer.opt_in else paid)[track] = offer
+        tracks = self._lifted(self._organic, {}, paid, self._protected - self._open_to_paid)
+        if opt_ins:
+            placed = {track: paid[track] for track in tracks if track in paid}
+            tracks = self._lifted(tracks, placed, opt_ins, {*placed, *self._protected.intersection(tracks)})
+        return self._ordered(tracks) if self._only_moved and lifted else tracks
 
     def _ordered(self, tracks: list[str]) -> list[str]:
         """Moves the promoted tracks to the positions of the displaced ones, as far as the rule allows."""
@@ -224,6 +229,10 @@ class Ranking:
             plain = self._chosen(dict(ranked))
             if kept.issubset(plain):
                 return plain
+            if not callable(self._choose):
+                others = [track for track in ranked if track not in kept]
+                members = {*kept, *others[: self._choose - len(kept)]}
+                return [track for track in ranked if track in members]
             # The rule first chooses the tracks with the kept ones in front, and then orders what it has chosen.
             members = set(self._chosen(_moved_to_front(ranked, kept)))
             tracks = self._chosen(_others_moved_back(ranked, members))
@@ -238,7 +247,7 @@ class Ranking:
         return list(self._choose(ranked) if callable(self._choose) else islice(ranked, self._choose))
 
     def _sum(self, tracks: Iterable[str]) -> float:
-        return math.fsum(clamped(self._relevances.get(track, 0.0)) for track in tracks)
+        return math.fsum([clamped(self._relevances.get(track, 0.0)) for track in tracks])
 
 
 def _in_place(tracks: list[str], organic: list[str]) -> list[str]:

@@ -11,7 +11,7 @@ from typing import Any
 
 import grpc
 
-from andante.candidates import CANDIDATES_MAX, as_numbers, clamped, sendable
+from andante.candidates import CANDIDATES_MAX, Candidates, clamped
 from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError, too_old
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
@@ -40,6 +40,8 @@ class ScoreCalls:
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
+        # Creating a stub for each call would take a twentieth of the time of `promote`.
+        self._stubs = {node: ScoreServiceStub(node) for node in nodes.channels}
         self._outage = Outage(nodes)
         self._usages = Usages()
         self._logged_refusals: set[grpc.StatusCode] = set()
@@ -93,8 +95,12 @@ class ScoreCalls:
             if promoted_recently or skipped_track_ids:
                 raise ValueError("give either history or promoted_recently and skipped_track_ids")
             promoted_recently, skipped_track_ids = history.promoted_recently, history.skipped_track_ids
-        relevances, skipped = as_numbers(relevances), set(_listed(skipped_track_ids))
-        plain = Ranking(relevances, [], choose).slate()
+        candidates = Candidates(relevances)
+        relevances = candidates.relevances
+        skipped = set(_listed(skipped_track_ids))
+        # With a plain length, few tracks can be in the slate. A custom rule may choose any, so it gets all of them.
+        length = choose if isinstance(choose, int) and choose > 0 else None
+        plain = Slate(candidates.best(length)) if length else Ranking(relevances, [], choose).slate()
         try:
             _check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
             if hold_out_share:
@@ -102,7 +108,7 @@ class ScoreCalls:
             if not relevances or not plain.tracks:
                 return plain
             self._outage.check()
-            sent = sendable(relevances)
+            sent = candidates.sendable()
             request = _request(
                 sent,
                 offers=True,
@@ -115,7 +121,7 @@ class ScoreCalls:
                 cutoff=_cutoff(relevances, plain.tracks) if only_moved and callable(choose) else 0.0,
                 organic_depth=min(organic_depth, CANDIDATES_MAX),
                 promoted_recently=promoted_recently,
-                skipped_track_ids=[track for track in sent if track in skipped],
+                skipped_track_ids=[track for track in sent if track in skipped] if skipped else [],
                 request_id=request_id,
             )
             if callable(choose) and (usage := self._usages.take(surface, model)).offers:
@@ -125,6 +131,9 @@ class ScoreCalls:
             offers = [o for o in reply.offers if o.track_id in relevances and (o.protects or o.track_id not in skipped)]
             if not offers:
                 return plain
+            if length:
+                lifted = [offer.track_id for offer in offers if not offer.protects]
+                relevances = candidates.shortlist(max(length, organic_depth), lifted)
             ranking = Ranking(relevances, offers, choose, only_moved=only_moved, organic_depth=organic_depth)
             wanted = ranking.to_claim()
             results = await self.claim(
@@ -146,8 +155,9 @@ class ScoreCalls:
         if callable(choose) and not hold_out:
             self._usages.add(surface, model, reply, slate)
         # The access token may lack the role for reports. The money of these placements then returns when they expire.
-        with suppress(RefusedError):
-            await self.report([not_used(placement) for placement in slate.unused], score_deadline_s)
+        if slate.unused:
+            with suppress(RefusedError):
+                await self.report([not_used(placement) for placement in slate.unused], score_deadline_s)
         return slate
 
     async def _score_or_begin_outage(self, request: ScoreRequest, deadline_s: float) -> ScoreResponse:
@@ -320,7 +330,7 @@ class ScoreCalls:
             hold_ms=hold_ms,
             request_id=request_id,
         )
-        reply = await repeat(self._nodes, lambda n: ScoreServiceStub(n).Claim, request, Effect.EACH_TIME, deadline_s)
+        reply = await repeat(self._nodes, lambda n: self._stubs[n].Claim, request, Effect.EACH_TIME, deadline_s)
         return list(reply.results)
 
     async def score(self, request: ScoreRequest, deadline_s: float = SCORE_DEADLINE_S) -> ScoreResponse:
@@ -340,7 +350,7 @@ class ScoreCalls:
             timeout_s = deadline.share_s() if request.offers else deadline.left_s()
             try:
                 reply: ScoreResponse = await self._nodes.attempt(
-                    lambda node: ScoreServiceStub(node).Score, request, timeout_s
+                    lambda node: self._stubs[node].Score, request, timeout_s
                 )
             except TransientError as error:
                 if request.slots and not request.offers and isinstance(error, UnknownFateError):
@@ -355,7 +365,7 @@ class ScoreCalls:
                 return reply
 
     async def report(
-        self, events: Sequence[OutcomeEvent], deadline_s: float = OUTCOME_DEADLINE_S
+        self, events: Sequence[OutcomeEvent], deadline_s: float = OUTCOME_DEADLINE_S, *, patient: bool = False
     ) -> list[OutcomeResult]:
         """Reports events and returns one result for each, in order.
 
@@ -366,10 +376,15 @@ class ScoreCalls:
         A result has `retried` set if an earlier attempt of this call may have counted the event. It has `late` set if
         the event came in its campaign's late window.
 
+        With `patient`, a node may hold the events for up to half a second, so that they share log entries with those of
+        other callers. This saves most of the cluster's cost of a small report. Retries are not patient.
+
         Raises:
             RefusedError: The report was refused, for example because the access token lacks a role.
         """
-        return await REPORT.call(self._nodes, events, lambda batch: ReportRequest(events=batch), deadline_s)
+        return await REPORT.call(
+            self._nodes, events, lambda batch: ReportRequest(events=batch), deadline_s, patient=patient
+        )
 
     async def reverse(
         self, placements: Iterable[Placement | bytes], reason: str, *, deadline_s: float = OUTCOME_DEADLINE_S
@@ -424,10 +439,13 @@ def _request(relevances: Mapping[str, float], **fields: Any) -> ScoreRequest:
         if not 0 <= fields[name] <= limit:
             raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
     fields["skipped_track_ids"] = _listed(fields["skipped_track_ids"])
-    for track in relevances:
-        if not isinstance(track, str | bytes):
-            raise TypeError(f"a track id must be a string, but one is {track!r}")
-    return ScoreRequest(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
+    try:
+        return ScoreRequest(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
+    except (TypeError, ValueError):
+        for track in relevances:
+            if not isinstance(track, str | bytes):
+                raise TypeError(f"a track id must be a string, but one is {track!r}") from None
+        raise
 
 
 def _listed(skipped_track_ids: Iterable[str]) -> list[str]:
@@ -439,6 +457,8 @@ def _listed(skipped_track_ids: Iterable[str]) -> list[str]:
 def _check_texts(**fields: Any) -> None:
     """Refuses a value that cannot be sent as text, in the same way as a node refuses an invalid text."""
     for name, value in fields.items():
+        if isinstance(value, str) and value.isascii():
+            continue
         try:
             ScoreRequest(**{name: value})
         except (TypeError, ValueError):

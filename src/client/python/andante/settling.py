@@ -6,6 +6,7 @@ import base64
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeVar
 
 from andante.client import Client
@@ -40,8 +41,18 @@ class Settled:
     has_matched: bool = False
 
 
-def settle(client: Client, mapping: LogMapping, rows: Sequence[bytes | None], wait: Callable[[str], None]) -> Settled:
-    """Reports the rows. It calls `wait` with the cause before each retry, and gives up only if that raises an error."""
+def settle(
+    client: Client,
+    mapping: LogMapping,
+    rows: Sequence[bytes | None],
+    wait: Callable[[str], None],
+    *,
+    patient: bool = False,
+) -> Settled:
+    """Reports the rows. It calls `wait` with the cause before each retry, and gives up only if that raises an error.
+
+    With `patient`, the last report is patient. The reports follow each other, so further waits would add up.
+    """
     settled = Settled()
     events: list[tuple[int, OutcomeEvent]] = []
     reversals: list[tuple[int, bytes | str]] = []
@@ -68,9 +79,11 @@ def settle(client: Client, mapping: LogMapping, rows: Sequence[bytes | None], wa
     def stage(event: OutcomeEvent) -> int:
         return 2 if event.kind == outcome_pb2.OUTCOME_KIND_NOT_USED else int(event.last)
 
-    for number in range(3):
+    stages = sorted({stage(event) for _, event in events})
+    for number in stages:
         staged = [(index, event) for index, event in events if stage(event) == number]
-        for index, event, result in _until_final(staged, client.report, wait):
+        last_call = partial(client.report, patient=True) if patient and number == stages[-1] else None
+        for index, event, result in _until_final(staged, client.report, wait, last_call):
             name = _result_name(event, result)
             settled.counts[name] += 1
             if name in ("refused", "too_late", "unfunded"):
@@ -97,12 +110,18 @@ def _reverse(
 
 
 def _until_final(
-    items: list[tuple[int, Item]], call: Callable[[list[Item]], list[Result]], wait: Callable[[str], None]
+    items: list[tuple[int, Item]],
+    call: Callable[[list[Item]], list[Result]],
+    wait: Callable[[str], None],
+    last_call: Callable[[list[Item]], list[Result]] | None = None,
 ) -> Iterator[tuple[int, Item, Result]]:
+    """Sends the items in batches. `last_call` replaces `call` for the last batch, but not for its retries."""
     for start in range(0, len(items), EVENTS_MAX):
         pending = items[start : start + EVENTS_MAX]
+        send = last_call if last_call and start + EVENTS_MAX >= len(items) else call
         while pending:
-            answered, pending, cause = zip(pending, call([item for _, item in pending]), strict=True), [], ""
+            answered, pending, cause = zip(pending, send([item for _, item in pending]), strict=True), [], ""
+            send = call
             for (index, item), result in answered:
                 if status_name(result) in ("UNAVAILABLE", "UNKNOWN"):
                     pending.append((index, item))
