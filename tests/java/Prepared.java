@@ -26,11 +26,16 @@ import io.grpc.stub.StreamObserver;
 import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Function;
 
-/** A node that gives one answer after the other, and a client of it. */
+/**
+ * A node that gives one answer after the other, and a client of it. An answer is a message, an error, or a function of
+ * the request that returns one of these.
+ */
 final class Prepared implements AutoCloseable {
     final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
     final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
+    final List<ReportRequest> reports = new CopyOnWriteArrayList<>();
     final List<ReverseRequest> reversals = new CopyOnWriteArrayList<>();
     final Client client;
     final String address;
@@ -50,25 +55,26 @@ final class Prepared implements AutoCloseable {
                 @Override
                 public void score(ScoreRequest request, StreamObserver<ScoreResponse> caller) {
                     scores.add(request);
-                    answer(ScoreResponse.class, caller);
+                    answer(request, ScoreResponse.class, caller);
                 }
 
                 @Override
                 public void claim(ClaimRequest request, StreamObserver<ClaimResponse> caller) {
                     claims.add(request);
-                    answer(ClaimResponse.class, caller);
+                    answer(request, ClaimResponse.class, caller);
                 }
             })
             .addService(new OutcomeServiceGrpc.OutcomeServiceImplBase() {
                 @Override
                 public void report(ReportRequest request, StreamObserver<ReportResponse> caller) {
-                    answer(ReportResponse.class, caller);
+                    reports.add(request);
+                    answer(request, ReportResponse.class, caller);
                 }
 
                 @Override
                 public void reverse(ReverseRequest request, StreamObserver<ReverseResponse> caller) {
                     reversals.add(request);
-                    answer(ReverseResponse.class, caller);
+                    answer(request, ReverseResponse.class, caller);
                 }
             })
             .intercept(new Named(cluster))
@@ -108,8 +114,12 @@ final class Prepared implements AutoCloseable {
         return UnknownFieldSet.newBuilder().addField(number, field).build().toByteString();
     }
 
-    private <T> void answer(Class<T> kind, StreamObserver<T> caller) {
+    @SuppressWarnings("unchecked")
+    private <T> void answer(Object request, Class<T> kind, StreamObserver<T> caller) {
         Object answer = isDown ? Status.UNAVAILABLE : answers.remove(0);
+        if (answer instanceof Function) {
+            answer = ((Function<Object, Object>) answer).apply(request);
+        }
         if (answer instanceof Status) {
             caller.onError(((Status) answer).asRuntimeException());
         } else if (answer instanceof StatusRuntimeException error) {

@@ -3,6 +3,7 @@ import andante.client.ListenerHistory;
 import andante.client.RankRequest;
 import andante.client.Ranking;
 import andante.client.Slate;
+import andante.v1.ClaimRequest;
 import andante.v1.ClaimResponse;
 import andante.v1.ClaimResult;
 import andante.v1.Offer;
@@ -20,6 +21,10 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Random;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Function;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
@@ -33,6 +38,7 @@ final class Slates {
 
     public static void main(String[] args) throws Exception {
         aRankingIsTheSameInEveryLanguage(Path.of(args[0]));
+        theClientBuildsTheSlateThatARankingOfAllCandidatesGives();
         aHistoryCountsHoldOutsAlikeForgetsAndIsBounded();
         theLimitsOfASlateHoldEvenIfTheNodeIgnoresThem();
         tooManyAndFaultyCandidatesAreRanked();
@@ -67,6 +73,65 @@ final class Slates {
             Retries.check(slate.heldOut().size(), words(cells[7]).size());
             Retries.check(slate.placements().size(), results.size() - words(cells[7]).size());
         }
+    }
+
+    private static void theClientBuildsTheSlateThatARankingOfAllCandidatesGives() throws Exception {
+        Random random = new Random(1);
+        List<Offer> made = new CopyOnWriteArrayList<>();
+        Map<String, ClaimResult> answers = new ConcurrentHashMap<>();
+        Function<Object, Object> answer = request -> request instanceof ClaimRequest claim
+            ? ClaimResponse.newBuilder()
+                .addAllResults(claim.getQuotesList().stream().map(quote -> answers.get(quote.toStringUtf8())).toList())
+                .build()
+            : ScoreResponse.newBuilder().addAllOffers(made).build();
+        int cases = 1_000;
+        int placements = 0;
+        try (Prepared node = new Prepared(Collections.nCopies(4 * cases, answer).toArray())) {
+            for (int number = 0; number < cases; number++) {
+                int count = random.nextInt(50) == 0 ? 700 : random.nextInt(1, 60);
+                // Some tracks are listed twice.
+                List<String> tracks = random.ints(count, 0, 3 * count).mapToObj(i -> "t" + i).toList();
+                List<Double> relevances = randomRelevances(random, count);
+                List<String> skipped = tracks.stream().filter(track -> random.nextInt(10) == 0).toList();
+                int depth = List.of(0, 0, 2, 15).get(random.nextInt(4));
+                int size = List.of(1, 2, 3, 5, 10, 50).get(random.nextInt(6));
+                boolean isHeldOut = random.nextInt(5) == 0;
+                RankRequest request = new RankRequest("anna", "radio", "SE").organicDepth(depth);
+                request.skippedTrackIds(skipped);
+                made.clear();
+                for (int i = 0; i < count; i++) {
+                    String track = tracks.get(i);
+                    request.add(track, relevances.get(i));
+                    boolean isRefused = random.nextInt(5) == 0;
+                    answers.put(track, isRefused ? ClaimResult.getDefaultInstance() : Offers.placed(track, isHeldOut));
+                    if (random.nextInt(3) == 0) {
+                        Offer.Builder offer = Offers.offer(track, random.nextInt(5) / 2.0).toBuilder();
+                        made.add(offer.setProtects(random.nextInt(3) == 0).setOptIn(random.nextInt(3) == 0).build());
+                    }
+                }
+
+                List<Offer> allowed =
+                    made.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
+                Ranking all = Ranking.of(tracks, relevances, allowed).withoutLiftsWithin(depth);
+                all = all.withClaims(all.movedInto(size).stream().map(o -> answers.get(o.getTrackId())).toList());
+                Slate slate = slate(node, request, size);
+                Retries.check(List.of(number, slate), List.of(number, Slate.of(all, size)));
+                Ranking promoted = node.client.promote(request, size, HoldOut.NONE, DEADLINE, DEADLINE);
+                Retries.check(List.of(number, promoted.tracks()), List.of(number, all.tracks()));
+                placements += slate.placements().size();
+            }
+        }
+        Retries.check(placements > cases / 4, true);
+    }
+
+    /** Returns relevances with many ties, also after a lift. Some are negative, infinite or NaN. */
+    private static List<Double> randomRelevances(Random random, int count) {
+        List<Double> usual = List.of(.5, 1., 1.5, 2., 3.);
+        List<Double> odd = List.of(.5, 1., 0., -0., -1., Double.POSITIVE_INFINITY, Double.NaN);
+        List<Double> values = List.of(usual, usual, odd, List.of(-1., -1.5, -2.)).get(random.nextInt(4));
+        return random.ints(count, 0, values.size() + 1)
+            .mapToObj(i -> i < values.size() ? values.get(i) : values.get(0) + random.nextDouble())
+            .toList();
     }
 
     private static void aHistoryCountsHoldOutsAlikeForgetsAndIsBounded() {

@@ -3,7 +3,6 @@ package andante.client;
 import andante.v1.ScoreRequest;
 import java.nio.charset.StandardCharsets;
 import java.util.HashSet;
-import java.util.List;
 import java.util.Set;
 
 /** Turns any candidates into a list that a node accepts. */
@@ -22,14 +21,14 @@ final class Candidates {
     /**
      * Keeps the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
      * placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
+     *
+     * @param organic the ranking of the request's candidates without offers
      */
-    static ScoreRequest sendable(ScoreRequest request) {
+    static ScoreRequest sendable(ScoreRequest request, Ranking organic) {
         ScoreRequest.Builder sent = request.toBuilder().clearSkippedTrackIds();
         if (request.getTrackIdsCount() > MAX) {
             sent.clearTrackIds().clearRelevances();
-            Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of())
-                .top(MAX)
-                .forEach(track -> sent.addTrackIds(track.trackId()).addRelevances(track.relevance()));
+            organic.top(MAX).forEach(track -> sent.addTrackIds(track.trackId()).addRelevances(track.relevance()));
         }
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
         for (int i = 0; i < sent.getTrackIdsCount(); i++) {

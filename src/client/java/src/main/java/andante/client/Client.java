@@ -8,6 +8,7 @@ import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
+import andante.v1.ReportRequest;
 import andante.v1.ReversalResult;
 import andante.v1.ReverseRequest;
 import andante.v1.ScoreRequest;
@@ -18,6 +19,7 @@ import com.google.protobuf.ByteString;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
 import io.grpc.ConnectivityState;
+import io.grpc.Context;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
@@ -62,7 +64,11 @@ public final class Client implements AutoCloseable {
     /** The deadline of the first call, which has to load gRPC and connect. */
     private static final long FIRST_CALL_S = 5;
     /** The largest number of events or tokens that a node accepts in one call. */
-    private static final int EVENTS_MAX = 1_000;
+    static final int EVENTS_MAX = 1_000;
+    /** The deadline of a flush. Any later, the patient reports have ended their wait by themselves. */
+    private static final long FLUSH_MS = 500;
+    /** The size of a slate that needs every candidate. */
+    private static final int ALL_TRACKS = Integer.MAX_VALUE;
     /** The deadline of the call that finds out why no node is reachable. That call normally fails at once. */
     private static final long PROBE_MS = 10;
     /**
@@ -214,10 +220,12 @@ public final class Client implements AutoCloseable {
      * {@link HoldOut#NONE} to hold out nobody.
      */
     public Slate slate(RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
+        Ranking organic = request.withoutOffers();
         try {
-            return Slate.of(promote(request, size, holdOut, scoreDeadline, claimDeadline), size);
+            Promotion promotion = offerAndClaim(request, organic, size, holdOut, scoreDeadline, claimDeadline);
+            return Slate.of(promotion.shortlist().withClaims(promotion.claims()), size);
         } catch (StatusRuntimeException e) {
-            return Slate.of(request.withoutOffers(), size).withError(e);
+            return Slate.of(organic.shortlist(size, List.of()), size).withError(e);
         }
     }
 
@@ -235,17 +243,29 @@ public final class Client implements AutoCloseable {
      */
     public Ranking promote(
             RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
-        ScoreRequest sent = Candidates.sendable(request.toScoreRequest());
+        Ranking organic = request.withoutOffers();
+        Promotion promotion = offerAndClaim(request, organic, size, holdOut, scoreDeadline, claimDeadline);
+        return request.ranking(organic, promotion.offers(), ALL_TRACKS).withClaims(promotion.claims());
+    }
+
+    /** The offers for one slate, the ranking of the tracks that can be in it, and the results of its claims. */
+    private record Promotion(List<Offer> offers, Ranking shortlist, List<ClaimResult> claims) {}
+
+    private Promotion offerAndClaim(
+            RankRequest request, Ranking organic, int size, HoldOut holdOut, Duration scoreDeadline,
+            Duration claimDeadline) {
+        ScoreRequest sent = Candidates.sendable(request.toScoreRequest(), organic);
         int length = Math.min(size, sent.getTrackIdsCount());
         if (length <= 0) {
-            return request.withoutOffers();
+            return new Promotion(List.of(), organic, List.of());
         }
         ScoreResponse reply = scoreUnlessDown(sent.toBuilder().setSlateLength(length).build(), scoreDeadline);
-        Ranking ranking = request.ranking(reply.getOffersList());
+        Ranking shortlist = request.ranking(organic, reply.getOffersList(), size);
         ClaimOptions options = holdOut.claimOptions(sent.getListenerId())
-            .withSlateSize(ranking.top(size).size())
+            .withSlateSize(Math.min(size, organic.tracks().size()))
             .withPromotedRecently(sent.getPromotedRecently());
-        return ranking.withClaims(claimOffers(ranking.movedInto(size), options, claimDeadline));
+        List<ClaimResult> claims = claimOffers(shortlist.movedInto(size), options, claimDeadline);
+        return new Promotion(reply.getOffersList(), shortlist, claims);
     }
 
     private ScoreResponse scoreUnlessDown(ScoreRequest request, Duration deadline) {
@@ -286,8 +306,10 @@ public final class Client implements AutoCloseable {
      *     {@link RankRequest#withoutOffers()}.
      */
     public Ranking rank(RankRequest request, Duration deadline) {
-        ScoreRequest sent = Candidates.sendable(request.toScoreRequest());
-        return request.ranking(sent.getTrackIdsCount() == 0 ? List.of() : score(sent, deadline).getOffersList());
+        Ranking organic = request.withoutOffers();
+        ScoreRequest sent = Candidates.sendable(request.toScoreRequest(), organic);
+        List<Offer> offers = sent.getTrackIdsCount() == 0 ? List.of() : score(sent, deadline).getOffersList();
+        return request.ranking(organic, offers, ALL_TRACKS);
     }
 
     /** Calls {@link #claimOffers(List, ClaimOptions)} for an ordinary claim. */
@@ -391,7 +413,32 @@ public final class Client implements AutoCloseable {
      * @throws StatusRuntimeException if the report is refused
      */
     public List<OutcomeResult> report(List<OutcomeEvent> events, Duration deadline) {
-        return callItemized(new Itemized.Report(), events, deadline);
+        return report(events, deadline, false);
+    }
+
+    /**
+     * With {@code patient}, a node may hold the first attempt. It does so only if the attempt has a second left, so the
+     * wait never uses up the attempt's timeout.
+     */
+    List<OutcomeResult> report(List<OutcomeEvent> events, Duration deadline, boolean patient) {
+        return callItemized(new Itemized.Report(patient), events, deadline);
+    }
+
+    /**
+     * Asks all nodes to apply the patient reports that they hold. It does not wait or retry, and ignores all errors.
+     * Older nodes hold no reports, and refuse the call.
+     */
+    void endWaits() {
+        // The main channel cannot address a particular node, so this uses the connections of the health checks.
+        List<Channel> nodes = health.channels();
+        // The caller may be serving a gRPC call of its own, whose cancellation must not cancel the flush.
+        Context.current().fork().run(() -> {
+            for (Channel node : nodes.isEmpty() ? List.of(channel) : nodes) {
+                var unused = OutcomeServiceGrpc.newFutureStub(node)
+                    .withDeadlineAfter(FLUSH_MS, TimeUnit.MILLISECONDS)
+                    .report(ReportRequest.newBuilder().setFlush(true).build());
+            }
+        });
     }
 
     /** Calls {@link #reverse(List, String, Duration)} with {@link #REPORT_DEADLINE}. */
@@ -490,12 +537,13 @@ public final class Client implements AutoCloseable {
         // The positions of the items that an earlier attempt may have applied.
         Set<Integer> maybe = new HashSet<>();
         Time left = new Time(deadline);
+        boolean isRetry = false;
         do {
             try {
                 var stub = OutcomeServiceGrpc.newBlockingStub(channel)
                     .withWaitForReady()
                     .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS);
-                List<R> answers = call.send(stub, pending.stream().map(items::get).toList());
+                List<R> answers = call.send(stub, pending.stream().map(items::get).toList(), isRetry);
                 for (int k = 0; k < pending.size(); k++) {
                     int i = pending.get(k);
                     results.set(i, maybe.contains(i) ? call.afterUnknown(answers.get(k)) : answers.get(k));
@@ -509,6 +557,7 @@ public final class Client implements AutoCloseable {
             }
             pending.stream().filter(i -> call.isUnknown(results.get(i))).forEach(maybe::add);
             pending.removeIf(i -> !call.isUnknown(results.get(i)) && !call.isUnavailable(results.get(i)));
+            isRetry = true;
         } while (!pending.isEmpty() && left.pause());
         return results;
     }

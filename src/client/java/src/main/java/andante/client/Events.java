@@ -6,7 +6,7 @@ import com.google.protobuf.ByteString;
 import java.time.Duration;
 
 /**
- * Events for {@link Client#report(java.util.List)}. Each method takes the token of a placement.
+ * Events for an {@link OutcomeBatcher} or {@link Client#report(java.util.List)}. Each method takes a placement's token.
  *
  * <p>End every placement with {@link #played}, {@link #skipped} or {@link #notUsed}. Otherwise the money of a placement
  * that does not bill stays reserved until its token expires.

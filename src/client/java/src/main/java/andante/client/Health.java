@@ -1,6 +1,7 @@
 package andante.client;
 
 import io.grpc.CallOptions;
+import io.grpc.Channel;
 import io.grpc.ManagedChannel;
 import io.grpc.MethodDescriptor;
 import io.grpc.stub.ClientCalls;
@@ -85,6 +86,11 @@ final class Health {
         List<InetSocketAddress> serving =
             nodes.stream().filter(node -> probes.containsKey(node) && probes.get(node).serves).toList();
         return serving.isEmpty() ? nodes : serving;
+    }
+
+    /** Returns a channel to each node. There are none if the client has only one node. */
+    synchronized List<Channel> channels() {
+        return probes.values().stream().<Channel>map(probe -> probe.channel).toList();
     }
 
     /** Starts a check of each node whose previous check has ended. */

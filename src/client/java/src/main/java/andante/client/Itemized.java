@@ -19,7 +19,7 @@ import java.util.function.Function;
  */
 interface Itemized<I, R> {
     /** Makes one attempt. */
-    List<R> send(OutcomeServiceBlockingStub stub, List<I> items);
+    List<R> send(OutcomeServiceBlockingStub stub, List<I> items, boolean isRetry);
 
     /** Returns the result of an item whose reply was lost. */
     R unknown(String detail);
@@ -31,11 +31,12 @@ interface Itemized<I, R> {
     /** Corrects an answer for an item that an earlier attempt may have applied. UNAVAILABLE becomes UNKNOWN. */
     R afterUnknown(R answer);
 
-    /** The call Report. */
-    record Report() implements Itemized<OutcomeEvent, OutcomeResult> {
+    /** The call Report. If it is {@code patient}, that applies only to its first attempt. */
+    record Report(boolean patient) implements Itemized<OutcomeEvent, OutcomeResult> {
         @Override
-        public List<OutcomeResult> send(OutcomeServiceBlockingStub stub, List<OutcomeEvent> events) {
-            return stub.report(ReportRequest.newBuilder().addAllEvents(events).build()).getResultsList();
+        public List<OutcomeResult> send(OutcomeServiceBlockingStub stub, List<OutcomeEvent> events, boolean isRetry) {
+            ReportRequest.Builder request = ReportRequest.newBuilder().addAllEvents(events);
+            return stub.report(request.setPatient(patient && !isRetry).build()).getResultsList();
         }
 
         @Override
@@ -62,7 +63,7 @@ interface Itemized<I, R> {
     /** The call Reverse. {@code request} builds the request for some of the plays. */
     record Reverse<I>(Function<List<I>, ReverseRequest> request) implements Itemized<I, ReversalResult> {
         @Override
-        public List<ReversalResult> send(OutcomeServiceBlockingStub stub, List<I> plays) {
+        public List<ReversalResult> send(OutcomeServiceBlockingStub stub, List<I> plays, boolean isRetry) {
             return stub.reverse(request.apply(plays)).getResultsList();
         }
 

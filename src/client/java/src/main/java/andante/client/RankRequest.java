@@ -88,16 +88,17 @@ public final class RankRequest {
 
     /** Returns the ranking by relevance alone. Serve it if {@link Client#rank(RankRequest)} fails. */
     public Ranking withoutOffers() {
-        return ranking(List.of());
+        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
     }
 
-    /** A node before feature level 5 also makes offers for skipped tracks and within the organic depth. */
-    Ranking ranking(List<Offer> offers) {
+    /** Applies offers to the result of {@link #withoutOffers()}, and keeps what a slate of this size needs. */
+    Ranking ranking(Ranking organic, List<Offer> offers, int size) {
+        // A node before feature level 5 also makes offers for skipped tracks and within the organic depth.
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
         List<Offer> allowed =
             offers.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
-        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), allowed)
-            .withoutLiftsWithin(request.getOrganicDepth());
+        int depth = request.getOrganicDepth();
+        return organic.shortlist(Math.max(size, depth), allowed).withoutLiftsWithin(depth);
     }
 
     /** Returns the request for offers with packed lists. Pass it to {@code score} to get the whole reply. */

@@ -6,7 +6,9 @@ import andante.v1.Placement;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Iterator;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -74,11 +76,17 @@ public final class Ranking {
             throw new IllegalArgumentException(
                 "there are " + trackIds.size() + " track ids but " + relevances.size() + " relevances");
         }
-        Map<String, Track> tracks = new HashMap<>();
+        // Candidates often come in the order of their relevance. Keeping that order makes the sort cheap.
+        Map<String, Track> tracks = new LinkedHashMap<>(2 * trackIds.size());
         for (int i = 0; i < trackIds.size(); i++) {
             Track track = new Track(i, trackIds.get(i), relevances.get(i), Optional.empty(), Optional.empty());
             tracks.merge(track.trackId(), track, Ranking::merged);
         }
+        return withOffers(tracks, offers);
+    }
+
+    /** Applies offers to tracks that have none. It changes the map, whose keys are the ids of the tracks. */
+    private static Ranking withOffers(Map<String, Track> tracks, List<Offer> offers) {
         Map<String, Offer> protections = new HashMap<>();
         for (Offer offer : offers) {
             if (offer.getProtects()) {
@@ -89,6 +97,28 @@ public final class Ranking {
             }
         }
         return new Ranking(tracks.values().stream(), protections);
+    }
+
+    /**
+     * Applies offers to this ranking, which must have none. The result has only the offered tracks and the most
+     * relevant others. Up to this size, its slates and organic depths are the same as those of the whole ranking.
+     */
+    Ranking shortlist(int size, List<Offer> offers) {
+        Set<String> lifted = new HashSet<>();
+        for (Offer offer : offers) {
+            if (!offer.getProtects()) {
+                lifted.add(offer.getTrackId());
+            }
+        }
+        // Offered tracks do not use up the room, because a lift lowers a negative relevance.
+        int room = size;
+        Map<String, Track> members = new LinkedHashMap<>();
+        for (Track track : tracks) {
+            if (lifted.contains(track.trackId()) || room-- > 0) {
+                members.put(track.trackId(), track);
+            }
+        }
+        return withOffers(members, offers);
     }
 
     /**
@@ -124,14 +154,19 @@ public final class Ranking {
 
     /** Returns the tracks that lifts push out of a slate of this size, most relevant first. */
     public List<Track> displaced(int size) {
-        Set<String> slate = ids(top(size));
-        return organic(size).stream().filter(track -> !slate.contains(track.trackId())).toList();
+        return without(organic(size), top(size));
     }
 
     /** Returns the share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %. */
     public double listenerCost(int size) {
-        double lost = sum(displaced(size)) - sum(entered(size));
-        return lost > 0 ? lost / sum(organic(size)) : 0;
+        return listenerCost(top(size), organic(size));
+    }
+
+    /** Builds the slate of this size with its figures. */
+    Slate slate(int size) {
+        List<Track> slate = top(size);
+        List<Track> organic = organic(size);
+        return new Slate(slate, without(organic, slate), heldOut(), listenerCost(slate, organic), Optional.empty());
     }
 
     /** Returns the unclaimed offers of all tracks in a slate of this size, in its order. */
@@ -144,7 +179,7 @@ public final class Ranking {
      * alone. If you claim only these, no campaign pays for a play that its track would have had anyway.
      */
     public List<Offer> movedInto(int size) {
-        return unclaimed(entered(size));
+        return unclaimed(without(top(size), organic(size)));
     }
 
     /**
@@ -228,10 +263,14 @@ public final class Ranking {
         return tracks.stream().sorted(bestFirst(Track::relevance)).limit(size).toList();
     }
 
-    /** Returns the tracks that are in a slate of this size only because of a lift. */
-    private List<Track> entered(int size) {
-        Set<String> organic = ids(organic(size));
-        return top(size).stream().filter(track -> !organic.contains(track.trackId())).toList();
+    private static double listenerCost(List<Track> slate, List<Track> organic) {
+        double lost = sum(without(organic, slate)) - sum(without(slate, organic));
+        return lost > 0 ? lost / sum(organic) : 0;
+    }
+
+    private static List<Track> without(List<Track> tracks, List<Track> removed) {
+        Set<String> removedIds = ids(removed);
+        return tracks.stream().filter(track -> !removedIds.contains(track.trackId())).toList();
     }
 
     private static List<Offer> unclaimed(List<Track> tracks) {
@@ -253,7 +292,9 @@ public final class Ranking {
 
     /** Java sorts NaN after every number, and -0.0 before 0.0. Subtracting either zero from 0.0 gives 0.0. */
     private static Comparator<Track> bestFirst(ToDoubleFunction<Track> value) {
-        return Comparator.<Track>comparingDouble(track -> 0.0 - value.applyAsDouble(track))
-            .thenComparingInt(Track::candidate);
+        return (one, other) -> {
+            int order = Double.compare(0.0 - value.applyAsDouble(one), 0.0 - value.applyAsDouble(other));
+            return order != 0 ? order : Integer.compare(one.candidate(), other.candidate());
+        };
     }
 }

@@ -26,8 +26,7 @@ public record Slate(
         Optional<StatusRuntimeException> error) {
     /** Returns the slate of this size. Call {@link Ranking#withClaims(List)} first. */
     public static Slate of(Ranking ranking, int size) {
-        double cost = ranking.listenerCost(size);
-        return new Slate(ranking.top(size), ranking.displaced(size), ranking.heldOut(), cost, Optional.empty());
+        return ranking.slate(size);
     }
 
     /** Returns the placements of the promoted tracks, without hold-outs. */
