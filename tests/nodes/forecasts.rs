@@ -70,16 +70,14 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     let sheet = [planned("a", "near"), planned("b", "far"), planned("c", "naer"), mistyped, like];
     let complete = async || loop {
         let answer = forecast(&client, &sheet).await;
-        if answer
-            .basis
-            .as_ref()
-            .is_some_and(|basis| basis.missing_nodes.is_empty() && basis.sampled_requests == 4 * REQUESTS)
-        {
-            break answer.forecasts;
+        if let Some(basis) = answer.basis.filter(|basis| basis.missing_nodes.is_empty()) {
+            break (answer.forecasts, basis.sampled_requests);
         }
         tokio::task::yield_now().await;
     };
-    let all = tokio::time::timeout(TIMEOUT, complete()).await.expect("all nodes answer");
+    let (all, sampled) = tokio::time::timeout(TIMEOUT, complete()).await.expect("all nodes answer");
+    // A node counts a sample, which now and then lacks a request even when there are few.
+    assert_eq!(sampled.div_ceil(REQUESTS), 4, "{sampled} requests were counted");
     let limits: Vec<_> = all.iter().map(v1::Forecast::limit).collect();
     assert_eq!(
         limits[1..4],
@@ -94,9 +92,9 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     let stopped = trio.node(2).info().node_id;
     trio.stop(2).await;
     let basis = forecast(&client, &sheet).await.basis.expect("is set");
-    assert_eq!((basis.missing_nodes, basis.sampled_requests), (vec![stopped], 3 * REQUESTS));
+    assert_eq!((basis.missing_nodes, basis.sampled_requests.div_ceil(REQUESTS)), (vec![stopped], 3));
     trio.run(2).await;
-    tokio::time::timeout(TIMEOUT, complete()).await.expect("the counts are back");
+    assert_eq!(tokio::time::timeout(TIMEOUT, complete()).await.expect("the node is back").1, sampled);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,6 +25,9 @@ use crate::{
 
 /// The candidates that are counted for each request, on average. This bounds the cost of a score.
 const CANDIDATES_PER_REQUEST: f32 = 40.0;
+/// The most candidates that a node counts in a second, on average over [`DEMAND_MS`]. This bounds the cost of a busy node.
+const CANDIDATES_PER_S: f32 = 8_000.0;
+const DEMAND_MS: f32 = 10_000.0;
 /// The weight of a request grows by one each time a window has this many more samples. A busy node then spends less, and
 /// the sums stay small enough for their 24 bits.
 const THINNING_SAMPLES: f32 = 65_536.0;
@@ -240,12 +243,19 @@ pub struct Counts {
     table: Table,
     /// The `distinct_listeners` of the traffic, which are encoded only when it is read.
     listeners: [Sketch; 2],
+    /// The candidates that would have been counted without thinning. They fade over [`DEMAND_MS`].
+    demand: f32,
 }
 
 impl Counts {
     /// Creates empty counts with room for this many rows.
     pub fn new(rows_max: usize) -> Self {
-        Self { traffic: CountedTraffic::default(), table: Table::new(rows_max), listeners: Default::default() }
+        Self {
+            traffic: CountedTraffic::default(),
+            table: Table::new(rows_max),
+            listeners: Default::default(),
+            demand: 0.0,
+        }
     }
 
     /// Continues stored counts, whose rows [`Counts::restore_rows`] adds. The time in between is not observed. The result
@@ -256,7 +266,7 @@ impl Counts {
         let stored = std::mem::take(&mut traffic.distinct_listeners);
         let listeners = [0, 1].map(|week| Sketch::from_proto(stored.get(week)).unwrap_or_default());
         let traffic = CountedTraffic { until_ms: now_ms, ..traffic };
-        is_whole.then(|| Self { traffic, table: Table::new(rows_max), listeners })
+        is_whole.then(|| Self { traffic, table: Table::new(rows_max), listeners, demand: 0.0 })
     }
 
     /// Adds rows from [`Counts::stored_rows`]. A smaller table prefers the frequent ones.
@@ -291,13 +301,16 @@ impl Counts {
     /// The factor on the weight of the next requests.
     pub fn thinning(&self) -> f32 {
         let samples = self.traffic.windows.last().map_or(0, |window| window.samples);
-        1.0 + samples as f32 / THINNING_SAMPLES
-            + (self.row_count() as f32 / THINNING_ROWS.0).floor().min(THINNING_ROWS.1)
+        let of_rows = (self.row_count() as f32 / THINNING_ROWS.0).floor().min(THINNING_ROWS.1);
+        let of_rate = self.demand / (CANDIDATES_PER_S * DEMAND_MS / 1_000.0);
+        of_rate.max(1.0 + samples as f32 / THINNING_SAMPLES + of_rows)
     }
 
     /// Counts a request with its [weight](request_weight). `requests` have come since the previous one, including it.
     pub fn count(&mut self, request: &Request, weight: f32, requests: u64) {
         let Request { seed, listener, organic, typical_relevance, .. } = *request;
+        let kept = (-(request.now_ms.abs_diff(self.traffic.until_ms) as f32) / DEMAND_MS).exp();
+        self.demand = kept * (self.demand + requests as f32 * CANDIDATES_PER_REQUEST.min(request.tracks.len() as f32));
         let (source, is_kept) = self.count_request(request, weight.into(), requests);
         let (market, cutoff, has_slate) = (market_code(request.market), organic.cutoff(), organic.has_slate());
         let value = |relevance: f64| (relevance / typical_relevance).min(1e30) as f32;

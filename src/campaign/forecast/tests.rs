@@ -484,3 +484,39 @@ fn a_rival_has_no_loss_while_there_is_too_little_traffic_to_tell_the_plays() {
     }
     assert!(glimpsed >= 10, "only {glimpsed} tracks have a few samples");
 }
+
+#[test]
+fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
+    let world = World::new(1, 0.0);
+    let relevances = [1.0; CANDIDATES];
+    let (organic, mut counts) = (Organic::new(SLATE, &relevances), Counts::new(10_000));
+    let (mut requests, mut counted, mut weights) = (0, 0, 0.0);
+    // 10,000 requests come in each of 60 seconds, and the last 20 seconds are judged.
+    for number in 0..600_000 {
+        let seed = chance(number, 1);
+        requests += 1;
+        let Some(weight) = request_weight(CANDIDATES, counts.thinning(), seed) else { continue };
+        let request = Request {
+            now_ms: START_MS + number / 10,
+            seed,
+            listener: seed,
+            surface: "radio",
+            slot: 1,
+            market: *b"SE",
+            has_offers: true,
+            tracks: &world.keys[..CANDIDATES],
+            relevances: &relevances,
+            typical_relevance: 1.0,
+            organic: &organic,
+            skipped: &[],
+            room: 1,
+        };
+        counts.count(&request, weight, std::mem::take(&mut requests));
+        if number >= 400_000 {
+            counted += CANDIDATES;
+            weights += weight;
+        }
+    }
+    assert!((7_000..9_000).contains(&(counted / 20)), "{counted}");
+    assert!((weights / 200_000.0 - 1.0).abs() < 0.06, "{weights}");
+}
