@@ -2,11 +2,12 @@
 //! the older rows of the feed, the journal, the track register, and the accounts of owners.
 //!
 //! The records stay outside [`CampaignState`](super::CampaignState), so that an idle campaign remains small and a
-//! history can outlive its campaign. The recent history of the campaigns with the latest outcomes is also kept decoded.
-//! No reply, record or digest depends on which ones those are.
+//! history can outlive its campaign. The recent history of each campaign that gets outcomes is also kept [`decoded`].
+
+mod decoded;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     mem,
     ops::RangeBounds,
     sync::Arc,
@@ -15,17 +16,15 @@ use std::{
 use andante_machine::{Record, RecordChange};
 use prost::Message;
 
+use self::decoded::DecodedHistories;
 use crate::{
     book::{
         history::{recent::Recent, span::Span},
-        key_hash::KeyState,
         records::{ACCOUNT, FEED, FORMER_TRACK, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
     },
     proto::{ArchiveRecord, Campaign, RecentHistory},
 };
 
-/// The recent histories that a book keeps decoded. Each takes about 2 KB.
-const DECODED_MAX: usize = 1_024;
 /// Every record is checked when it enters the book from a disk or a backup.
 pub(super) const CHECKED: &str = "the archive holds only valid records";
 
@@ -180,22 +179,11 @@ impl Records {
     }
 }
 
-/// A recent history that is newer than its encoded record.
-#[derive(Debug, Clone)]
-struct Decoded {
-    incarnation: u32,
-    recent: Arc<Recent>,
-    /// Whether its key is in [`Archive::changed`]. This saves a search for each outcome.
-    is_marked: bool,
-}
-
 #[derive(Debug, Clone, Default)]
 pub(super) struct Archive {
     encoded: BTreeMap<Key, Arc<[u8]>>,
-    /// By the campaign's key. It is never iterated, because its order is not deterministic.
-    decoded: HashMap<u64, Decoded, KeyState>,
-    /// The keys of `decoded`, oldest first.
-    decoded_order: VecDeque<u64>,
+    /// The recent histories that are newer than their encoded records.
+    decoded: DecodedHistories,
     /// The records of periods, so that the oldest months and weeks are found at once.
     periods: BTreeSet<(Span, CampaignId)>,
     /// The records that were written or removed since the last [`Archive::cut_changes`].
@@ -273,9 +261,7 @@ impl Archive {
 
     /// Removes the history of a campaign.
     pub(super) fn remove(&mut self, (campaign, incarnation): CampaignId) {
-        if self.decoded.get(&campaign).is_some_and(|decoded| decoded.incarnation == incarnation) {
-            self.decoded.remove(&campaign);
-        }
+        self.decoded.remove((campaign, incarnation));
         let key = |section| Key::History(campaign, incarnation, section);
         let keys: Vec<Key> = self.range(key(Section::Past)..=key(Section::LAST)).map(|(key, _)| key).collect();
         for key in keys {
@@ -290,44 +276,42 @@ impl Archive {
 
     /// Returns a campaign's recent history for a change, or `None` if it has none.
     #[inline]
-    pub(super) fn recent_mut(&mut self, (campaign, incarnation): CampaignId) -> Option<&mut Recent> {
-        if self.decoded.get(&campaign).is_none_or(|decoded| decoded.incarnation != incarnation) {
-            self.decode((campaign, incarnation))?;
+    pub(super) fn recent_mut(&mut self, id: CampaignId) -> Option<&mut Recent> {
+        if !self.decoded.contains(id) {
+            self.decode(id)?;
         }
-        let decoded = self.decoded.get_mut(&campaign)?;
-        if !mem::replace(&mut decoded.is_marked, true) {
-            self.changed.insert(Key::History(campaign, incarnation, Section::Recent));
+        let (recent, was_marked) = self.decoded.change(id)?;
+        if !was_marked {
+            self.changed.insert(recent_key(id));
         }
-        Some(Arc::make_mut(&mut decoded.recent))
+        Some(recent)
     }
 
-    fn decode(&mut self, (campaign, incarnation): CampaignId) -> Option<()> {
-        let bytes = self.encoded.get(&Key::History(campaign, incarnation, Section::Recent))?;
+    fn decode(&mut self, id: CampaignId) -> Option<()> {
+        let bytes = self.encoded.get(&recent_key(id))?;
         let recent = Recent::from_proto(RecentHistory::decode(&**bytes).expect(CHECKED)).expect(CHECKED);
-        // The entry may belong to an earlier campaign of the same name.
-        self.encode(campaign);
-        if self.decoded_order.len() >= DECODED_MAX
-            && let Some(oldest) = self.decoded_order.pop_front()
-        {
-            self.encode(oldest);
-        }
-        self.decoded.insert(campaign, Decoded { incarnation, recent: Arc::new(recent), is_marked: false });
-        self.decoded_order.push_back(campaign);
+        let evicted = self.decoded.insert(id, recent);
+        self.encode(evicted);
         Some(())
     }
 
-    fn encode(&mut self, campaign: u64) {
-        if let Some(Decoded { incarnation, recent, .. }) = self.decoded.remove(&campaign) {
-            let key = Key::History(campaign, incarnation, Section::Recent);
-            self.encoded.insert(key, recent.to_proto().encode_to_vec().into());
+    /// Frees the memory of some decoded histories whose campaigns no longer get outcomes.
+    pub(super) fn encode_idle(&mut self, now_ms: u64) {
+        let evicted = self.decoded.sweep(now_ms);
+        self.encode(evicted);
+    }
+
+    fn encode(&mut self, histories: Vec<(CampaignId, Arc<Recent>)>) {
+        for (id, recent) in histories {
+            self.encoded.insert(recent_key(id), recent.to_proto().encode_to_vec().into());
         }
     }
 
     fn value(&self, key: Key, bytes: &Arc<[u8]>) -> Value {
         if let Key::History(campaign, incarnation, Section::Recent) = key
-            && let Some(decoded) = self.decoded.get(&campaign).filter(|decoded| decoded.incarnation == incarnation)
+            && let Some(recent) = self.decoded.get((campaign, incarnation))
         {
-            return Value::Decoded(decoded.recent.clone());
+            return Value::Decoded(recent.clone());
         }
         Value::Encoded(bytes.clone())
     }
@@ -335,8 +319,8 @@ impl Archive {
     /// Returns the records that changed since the last call. They are encoded when the iterator is read.
     pub(super) fn cut_changes(&mut self) -> impl Iterator<Item = RecordChange> + Send + use<> {
         let changed = mem::take(&mut self.changed).into_iter().map(|key| {
-            if let Key::History(campaign, ..) = key {
-                self.decoded.entry(campaign).and_modify(|decoded| decoded.is_marked = false);
+            if let Key::History(campaign, incarnation, Section::Recent) = key {
+                self.decoded.unmark((campaign, incarnation));
             }
             (key, self.encoded.get(&key).map(|bytes| self.value(key, bytes)))
         });
@@ -358,6 +342,10 @@ impl Archive {
         let periods = records.iter().filter_map(|(key, _)| key.period()).collect();
         Self { encoded: records.into_iter().collect(), periods, ..Self::default() }
     }
+}
+
+fn recent_key((campaign, incarnation): CampaignId) -> Key {
+    Key::History(campaign, incarnation, Section::Recent)
 }
 
 /// A record of the archive that was read from a disk.

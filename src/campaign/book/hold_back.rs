@@ -26,7 +26,7 @@ use crate::{
         Book, CampaignState, RestoreError,
         allowance::grant_size,
         day::DAY_MS,
-        limits::{OPEN_ALLOWANCES_MAX, TIME_MAX_MS},
+        limits::{OPEN_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX, TIME_MAX_MS},
         records::{ALLOWANCE, LEDGER, META, allowance_record_key},
     },
     proto::{Allowance, Campaign, Holder, LostTime, ShardMeta, State, TokenTerms},
@@ -37,6 +37,8 @@ const SKIPPED: u32 = 1 << 20;
 /// How many of a campaign's newest open allowances stay open, which leaves room for new grants. Older ones are closed.
 /// Their money is still held back, but their tokens no longer bill.
 const KEPT_MAX: usize = OPEN_ALLOWANCES_MAX / 2;
+/// The same for a campaign whose open allowances show that its cluster has the higher limit.
+const KEPT_OF_MANY_MAX: usize = OPEN_ALLOWANCES_OF_MANY_MAX / 2;
 /// The fewest late billings that are assumed to be lost. A device that comes online reports some dozen plays at once.
 const LATE_PLAYS_MIN: u64 = 20;
 
@@ -210,7 +212,8 @@ fn spends_until_ms(state: &CampaignState) -> u64 {
 
 /// The number of the oldest open allowance that stays open.
 fn oldest_kept(state: &CampaignState) -> u32 {
-    state.open.keys().rev().take(KEPT_MAX).next_back().copied().unwrap_or(0)
+    let kept = if state.open.len() > OPEN_ALLOWANCES_MAX { KEPT_OF_MANY_MAX } else { KEPT_MAX };
+    state.open.keys().rev().take(kept).next_back().copied().unwrap_or(0)
 }
 
 /// Returns the ledger with its allowance numbers skipped, and the record of an extra allowance. That allowance has one
@@ -252,7 +255,7 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
     (Campaign { next_allowance: number + 1, counters: Some(counters), open_micros, ..ledger }, reserve)
 }
 
-/// Extends an open allowance to the end of the flight, or closes it if it is not among the newest [`KEPT_MAX`].
+/// Extends an open allowance to the end of the flight, or closes it if it is older than the [`oldest_kept`] one.
 fn extend_or_close(allowance: Allowance, state: &CampaignState, now_ms: u64, lapses: bool) -> Allowance {
     if allowance.number < oldest_kept(state) {
         // 0 means "open".

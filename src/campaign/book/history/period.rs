@@ -69,6 +69,11 @@ impl Pending {
         self.days.is_empty()
     }
 
+    /// About how much memory its days take.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of_val(&self.days[..]) + self.rows * Rows::ROW_BYTES + self.listeners * size_of::<Listener>()
+    }
+
     /// Whether the caller must now enter it in the periods.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {

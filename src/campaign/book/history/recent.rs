@@ -113,6 +113,14 @@ impl Recent {
         older
     }
 
+    /// About how much memory it takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let Self { rows, owners, surfaces, buckets, pending, .. } = self;
+        let names: usize = owners.iter().chain(surfaces).map(|name| size_of::<String>() + name.len()).sum();
+        let buckets = size_of_val(&buckets.plain[..]) + size_of_val(&buckets.weighted[..]);
+        size_of::<Self>() + rows.len() * Rows::ROW_BYTES + names + buckets + pending.memory_bytes()
+    }
+
     pub(crate) fn to_proto(&self) -> RecentHistory {
         let Self { rows, owners, surfaces, past_until_day, buckets, pending } = self;
         RecentHistory {

@@ -165,6 +165,9 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
+    /// The memory of one row.
+    pub(crate) const ROW_BYTES: usize = size_of::<RowKey>() + size_of::<Tally>();
+
     /// Adds to a row if it exists, and returns whether it does.
     #[inline]
     pub(crate) fn add_to_existing(&mut self, key: RowKey, tally: &Tally) -> bool {
