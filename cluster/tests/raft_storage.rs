@@ -105,6 +105,27 @@ fn published(storage: &Storage) -> Option<u64> {
     decode_applied(info.meta).expect("decodes").last.map(|id| id.index)
 }
 
+#[tokio::test(start_paused = true)]
+async fn records_are_written_after_half_a_minute_or_when_a_restart_would_have_much_to_repeat() {
+    let storage = Storage::in_memory(&MemoryStores::default(), open_gate());
+    let apply = async |index: u64, bytes: usize| {
+        let payload = EntryPayload::Normal(Command(vec![0; bytes].into()));
+        storage.machine().apply(stream::iter([Ok((Entry { payload, ..entry(index) }, None))])).await.expect("applied");
+    };
+    let marker_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        storage.marker()
+    };
+    apply(0, 16).await;
+    assert_eq!([marker_after(29).await, marker_after(2).await], [None, Some(0)]);
+    apply(1, 15 << 20).await;
+    assert_eq!(marker_after(5).await, Some(0));
+    apply(2, 1 << 20).await;
+    assert_eq!(marker_after(1).await, Some(2));
+    append_and_apply(&storage, 3..9).await;
+    assert_eq!(marker_after(5).await, Some(2), "the work counts from the last pass");
+}
+
 #[tokio::test]
 async fn records_of_entries_that_are_applied_but_not_flushed_wait_for_the_log() {
     let memory = MemoryStores::default();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, pin::pin, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::{
     sync::MutexGuard,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -15,12 +15,14 @@ use super::{
 };
 use crate::{GroupId, Machine, Record, env::Blocking, fatal::Fatal, storage::StateStore};
 
-/// Shortest time from the first change to the batch that makes it durable. A longer time loses nothing, because the log has
-/// all entries, but a restart applies more of them again; a shorter one means more syncs.
+/// The shortest time from the first change to the pass that makes it durable. The log has all entries, so waiting loses
+/// nothing, and a record that changes often is written only once.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest such time. It is as long as the passes need to take up a small part of the node's time only: the longer it is,
-/// the more changes of a record are written at once.
+/// The longest such time while passes are quick. A pass begins earlier once a restart would have enough work to repeat.
+const FLUSH_INTERVAL_USUAL: Duration = Duration::from_secs(30);
+
+/// The longest such time if passes are slow. They must take only a small part of the node's time.
 const FLUSH_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// How much longer than a pass the time until the next one is.
@@ -86,16 +88,22 @@ impl Flusher {
         self.replicas.lock().retain(|replica| replica.group() != group);
     }
 
-    /// Flushes changes after a second, or later if that takes long, or earlier if there are many. Idle while nothing changes. Returns when
+    /// Flushes changes when there are enough of them, or when they are old. It is idle while nothing changes. Returns when
     /// stopped, or after an error, which stops the node.
     pub async fn run(self: Arc<Self>) {
         let mut interval = FLUSH_INTERVAL;
         loop {
             self.signals.dirty.notified().await;
+            let due = async {
+                sleep(interval).await;
+                let _is_old =
+                    timeout(FLUSH_INTERVAL_USUAL.saturating_sub(interval), self.signals.enough.notified()).await;
+            };
             tokio::select! {
                 () = self.signals.now.notified() => {}
-                () = sleep(interval) => {}
+                () = due => {}
             }
+            self.signals.reset_work();
             let began = Instant::now();
             let mut flush = pin!(self.flush());
             let flushed = loop {

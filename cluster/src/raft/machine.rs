@@ -19,6 +19,9 @@ use crate::{
     storage::{SnapshotStore, StateStore},
 };
 
+/// After this many bytes of commands, other tasks get their turn. Applying them takes about a quarter of a millisecond.
+const YIELD_AFTER_BYTES: u64 = 4 << 10;
+
 /// What all groups of a node share.
 pub struct GroupStores {
     /// Records.
@@ -37,12 +40,14 @@ pub struct GroupStores {
 pub struct GroupMachine {
     replica: Arc<Replica>,
     stores: Arc<GroupStores>,
+    /// The bytes that the replica had applied when this task last yielded.
+    yielded_at_bytes: u64,
 }
 
 impl GroupMachine {
     /// The machine of a replica.
     pub fn new(replica: Arc<Replica>, stores: Arc<GroupStores>) -> Self {
-        Self { replica, stores }
+        Self { replica, stores, yielded_at_bytes: 0 }
     }
 }
 
@@ -67,6 +72,11 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             }
             if let Some(responder) = responder {
                 responder.send(reply);
+            }
+            let applied_bytes = self.replica.position().bytes;
+            if applied_bytes >= self.yielded_at_bytes + YIELD_AFTER_BYTES {
+                self.yielded_at_bytes = applied_bytes;
+                tokio::task::yield_now().await;
             }
         }
         Ok(())

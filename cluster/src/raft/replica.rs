@@ -26,6 +26,12 @@ use crate::{GroupId, Machine, Record, RecordChange, fatal::Fatal};
 /// size of one batch, while a hot record is still written once for thousands of changes.
 const FLUSH_AFTER_APPLIES: u64 = 20_000;
 
+/// The work that a restart may repeat, counted in bytes of the commands of all groups. That is some 200,000 outcomes, which
+/// take a second or two.
+const REPLAY_BYTES_MAX: u64 = 16 << 20;
+/// Reading an entry again takes as long as applying this many bytes.
+const ENTRY_BYTES: u64 = 512;
+
 /// Bytes of commands after which a snapshot is due, however few they are. Ordinary ones are so short that the number of
 /// entries decides.
 const SNAPSHOT_EVERY_BYTES: u64 = 64 << 20;
@@ -35,6 +41,10 @@ const SNAPSHOT_EVERY_BYTES: u64 = 64 << 20;
 pub(super) struct FlushSignals {
     /// There are changes to flush.
     pub(super) dirty: Notify,
+    /// There are enough of them for a pass.
+    pub(super) enough: Notify,
+    /// The work since the last pass began. See [`REPLAY_BYTES_MAX`].
+    work_bytes: AtomicU64,
     /// Flush them now.
     pub(super) now: Notify,
     /// Nothing is flushed after this.
@@ -43,11 +53,29 @@ pub(super) struct FlushSignals {
 
 impl Default for FlushSignals {
     fn default() -> Self {
-        Self { dirty: Notify::new(), now: Notify::new(), stopped: watch::Sender::new(false) }
+        Self {
+            dirty: Notify::new(),
+            enough: Notify::new(),
+            work_bytes: AtomicU64::new(0),
+            now: Notify::new(),
+            stopped: watch::Sender::new(false),
+        }
     }
 }
 
 impl FlushSignals {
+    fn add_work(&self, bytes: u64) {
+        let before = self.work_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before < REPLAY_BYTES_MAX && before + bytes >= REPLAY_BYTES_MAX {
+            self.enough.notify_one();
+        }
+    }
+
+    /// Call it before a pass takes the changes.
+    pub(super) fn reset_work(&self) {
+        self.work_bytes.store(0, Ordering::Relaxed);
+    }
+
     /// Waits for `awaited`, at most until flushing stops. Fails if that was before.
     pub(super) async fn or_stopped<T>(&self, awaited: impl Future<Output = T>) -> io::Result<T> {
         let mut stopped = self.stopped.subscribe();
@@ -245,6 +273,11 @@ impl Replica {
     /// Applies one entry.
     pub(super) fn apply(&self, entry: Entry) -> io::Result<Reply> {
         let id = entry.log_id;
+        let work_bytes = match &entry.payload {
+            EntryPayload::Normal(command) if self.group != GroupId::DIRECTORY => ENTRY_BYTES + command.0.len() as u64,
+            // A starting node reads the directory and the memberships from the records, so they must be recent.
+            _ => REPLAY_BYTES_MAX,
+        };
         let (reply, applies, new_leader) = self.with_core(|core| {
             let reply = match entry.payload {
                 EntryPayload::Blank => Reply::default(),
@@ -265,6 +298,7 @@ impl Replica {
         if new_leader {
             self.applied_by.send_replace(Some(id.leader_id));
         }
+        self.signals.add_work(work_bytes);
         if applies == 1 {
             self.signals.dirty.notify_one();
         } else if applies == FLUSH_AFTER_APPLIES {
