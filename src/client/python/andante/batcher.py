@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from andante.client import AsyncClient, Client
 from andante.itemized import end_waits
-from andante.outcomes import EVENTS_MAX, OPEN_STATUSES
+from andante.outcomes import EVENTS_MAX, OPEN_STATUSES, can_be_patient
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult
 from andante.waiting import LoopMonitor, Monitor, ThreadMonitor, finish
 
@@ -75,13 +75,13 @@ class _Batches:
     """The queue and the work of both batchers.
 
     `report` takes the events, the deadline and whether the call is patient. `hurry` ends the wait of the patient calls
-    in flight, and must not block.
+    in flight, and must not block. Without it, no call is patient.
     """
 
     def __init__(
         self,
         report: Callable[[Sequence[OutcomeEvent], float, bool], Awaitable[list[OutcomeResult]]],
-        hurry: Callable[[], None],
+        hurry: Callable[[], None] | None,
         monitor: Monitor,
         config: BatcherConfig,
     ) -> None:
@@ -153,7 +153,7 @@ class _Batches:
             self._blocked_senders -= 1
 
     def _end_waits(self) -> None:
-        if self._patient:
+        if self._patient and self._hurry:
             self._patient.clear()
             self._hurry()
 
@@ -167,7 +167,7 @@ class _Batches:
                 if due_in_s <= 0 or self._is_urgent():
                     break
                 await self._monitor.wait_for(lambda: not self._waiting or self._is_urgent(), due_in_s)
-            if not self._is_urgent() and not self._blocked_senders:
+            if self._hurry and not self._is_urgent() and not self._blocked_senders:
                 self._patient.add(self._waiting[0].number)
             batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._config.batch_events))]
             self._in_flight.add(batch[0].number)
@@ -205,6 +205,10 @@ class _Batches:
         return min(self._in_flight, default=self._waiting[0].number if self._waiting else math.inf)
 
 
+def _hurry_of(client: Client | AsyncClient) -> Callable[[], None] | None:
+    return (lambda: end_waits(client._nodes)) if can_be_patient(client.report) else None
+
+
 class OutcomeBatcher:
     """Collects events and reports them in batches. Share one batcher between threads, and close it before the client.
 
@@ -217,12 +221,12 @@ class OutcomeBatcher:
 
     def __init__(self, client: Client, config: BatcherConfig | None = None) -> None:
         async def report(events: Sequence[OutcomeEvent], deadline_s: float, patient: bool) -> list[OutcomeResult]:
-            return client.report(events, deadline_s, patient=patient)
+            return client.report(events, deadline_s, patient=True) if patient else client.report(events, deadline_s)
 
         if isinstance(client, AsyncClient):
             raise TypeError("OutcomeBatcher needs a Client. Use AsyncOutcomeBatcher with an AsyncClient")
         config = config or BatcherConfig()
-        self._batches = _Batches(report, lambda: end_waits(client._nodes), ThreadMonitor(), config)
+        self._batches = _Batches(report, _hurry_of(client), ThreadMonitor(), config)
         self._workers = [
             threading.Thread(target=finish, args=[self._batches.work()], name="andante-outcomes", daemon=True)
             for _ in range(config.batches_in_flight)
@@ -277,12 +281,14 @@ class AsyncOutcomeBatcher:
 
     def __init__(self, client: AsyncClient, config: BatcherConfig | None = None) -> None:
         async def report(events: Sequence[OutcomeEvent], deadline_s: float, patient: bool) -> list[OutcomeResult]:
-            return await client.report(events, deadline_s, patient=patient)
+            if patient:
+                return await client.report(events, deadline_s, patient=True)
+            return await client.report(events, deadline_s)
 
         if isinstance(client, Client):
             raise TypeError("AsyncOutcomeBatcher needs an AsyncClient. Use OutcomeBatcher with a Client")
         config = config or BatcherConfig()
-        self._batches = _Batches(report, lambda: end_waits(client._nodes), LoopMonitor(), config)
+        self._batches = _Batches(report, _hurry_of(client), LoopMonitor(), config)
         self._workers = [asyncio.create_task(self._batches.work()) for _ in range(config.batches_in_flight)]
 
     async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
@@ -14,6 +16,11 @@ from andante.v1.score_pb2 import ClaimResult, Placement
 EVENTS_MAX = 1_000
 # An event with one of these statuses must be reported again.
 OPEN_STATUSES = (outcome_pb2.OUTCOME_STATUS_UNAVAILABLE, outcome_pb2.OUTCOME_STATUS_UNKNOWN)
+
+
+def can_be_patient(report: Callable[..., object]) -> bool:
+    """Returns whether a client's `report` takes `patient`. That of a user's subclass or test double may not."""
+    return "patient" in inspect.signature(report).parameters
 
 
 def last_report(

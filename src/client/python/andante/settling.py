@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from andante.client import Client
-from andante.outcomes import EVENTS_MAX, status_name
+from andante.outcomes import EVENTS_MAX, can_be_patient, status_name
 from andante.play_log import BadRowError, LogMapping, Reversal, Skipped, is_play
 from andante.v1 import outcome_pb2
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReversalResult
@@ -79,6 +79,7 @@ def settle(
     def stage(event: OutcomeEvent) -> int:
         return 2 if event.kind == outcome_pb2.OUTCOME_KIND_NOT_USED else int(event.last)
 
+    patient = patient and can_be_patient(client.report)
     stages = sorted({stage(event) for _, event in events})
     for number in stages:
         staged = [(index, event) for index, event in events if stage(event) == number]
