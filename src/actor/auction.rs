@@ -13,7 +13,7 @@ use andante_campaign::{
     listener_cost::{Ceiling, SlateCost},
     merge::Offer,
     opt_in::OptInSlate,
-    score::Intent,
+    score::{Intent, need},
     slate::{Contest, Organic},
 };
 
@@ -42,6 +42,9 @@ pub struct Auction {
     /// What all bids have in common.
     pub terms: SlateTerms,
     protects_rivals: bool,
+    /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them, and
+    /// its decision may not be the first reason that applies. It must be off for a preview and for an explained request.
+    pub passes_out_of_reach: bool,
     /// The bids of this node's cells, each with its candidate and its place among that candidate's campaigns.
     pub bids: Vec<(u32, u32, SlateBid)>,
     /// The offers for the second round, from any node.
@@ -64,7 +67,7 @@ impl Auction {
     /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
     pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
         let terms = SlateTerms { cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
-        Self { terms, protects_rivals, bids: Vec::new(), opt_in_offers: Vec::new() }
+        Self { terms, protects_rivals, passes_out_of_reach: false, bids: Vec::new(), opt_in_offers: Vec::new() }
     }
 
     /// Asks a cell for its bid, and returns its offer for the paid round if it has one. `place` is the cell's position
@@ -81,11 +84,22 @@ impl Auction {
         (track, relevance): (u64, f64),
         is_dry_run: bool,
     ) -> Result<Option<Offer>, DecisionReason> {
+        let need = need(relevance, self.terms.cutoff);
+        if self.passes_out_of_reach && cell.is_out_of_reach(need) {
+            cell.pass_out_of_reach(query, (track, relevance), need);
+            return Err(DecisionReason::BoostCap);
+        }
         let bid = cell.bid_for_slate(query, self.terms, (track, relevance), is_dry_run)?;
         self.bids.push((candidate, place, bid));
         let mut offer = bid.offer(query, self.terms, (candidate, place), cell.key);
         self.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
         Ok(offer)
+    }
+
+    /// Whether [`Auction::bid`] will read more of a cell than its reach.
+    #[inline]
+    pub fn reads(&self, cell: &Cell, relevance: f64) -> bool {
+        !(self.passes_out_of_reach && cell.is_out_of_reach(need(relevance, self.terms.cutoff)))
     }
 
     /// Lets the paid `offers` and then the opt-ins enter the slate, at most `room` in all. Tells the cells what their

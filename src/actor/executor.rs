@@ -10,14 +10,15 @@ use andante_campaign::{
 };
 use andante_machine::mutant;
 
-use crate::cell::{Block, Cell, HolderState};
+use crate::cell::{Block, Cell, HolderState, LocalShard};
 
 /// The time of a step of this campaign.
-pub(super) fn step_time(book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
+pub(super) fn step_time(shard: &LocalShard, book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
     StepTime {
         now_ms,
         shard_time_ms: book.shard_time_ms(),
         today: andante_base::calendar::today(book, campaign, now_ms),
+        open_max: shard.open_allowances_max(),
     }
 }
 
@@ -55,7 +56,7 @@ impl Executor {
     /// Makes one step. `campaign` comes from the leader's `book`.
     pub fn step(&mut self, at: Moment, campaign: &CampaignState, book: &Book) -> Decision {
         self.install_granted(campaign);
-        let time = step_time(book, campaign, at.now_ms);
+        let time = step_time(&self.cell.shard, book, campaign, at.now_ms);
         let late = self.late.update(book, campaign, time.today.map(|today| today.day.number), at.now_ms);
         let observation = self.observe(at, late);
         let decision = self.controller.step(time, campaign, &observation);
@@ -98,7 +99,7 @@ impl Executor {
     fn observe(&self, at: Moment, late: LatePlays) -> Observation {
         let reports = self.cell.inbox().take_reports();
         let runs_out = self.cell.schedule().runs_out(at);
-        let reported = reports.iter().map(|report| report.seen.opportunities).sum();
+        let reported = reports.iter().map(|report| self.cell.schedule().weigh(&report.seen)).sum();
         let traffic = self.cell.schedule().begin_step(at.monotonic_ms, reported);
         let allowance = self.cell.tokens().block().map(|block| OwnAllowance {
             current: block.current(),

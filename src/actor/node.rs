@@ -1,7 +1,8 @@
 //! Supervises the shards of a node and ticks them.
 //!
 //! The node has one timer. A shard gets a tick only if this node leads it and there is traffic or something is due:
-//! idle shards cost one comparison per tick.
+//! idle shards cost one comparison per tick. A node with few actors ticks its shards together, so that their log entries
+//! share a sync. A node with many spreads them over the tick, so that their work leaves a processor to scores.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,11 +15,16 @@ use tokio::time::{Duration, MissedTickBehavior, interval};
 use super::supervisor::{ShardArgs, ShardMessage, ShardSupervisor};
 use crate::shard::Shard;
 
+/// With more running actors than this, the shards get their ticks one after the other.
+const ACTORS_TOGETHER_MAX: i64 = 10_000;
+
 /// Messages to the node's supervisor.
 #[derive(Debug)]
 pub enum NodeMessage {
     /// Tick the shards that need it.
     Tick,
+    /// Tick the shard at this position if it needs it.
+    TickShard(usize),
     /// Make a campaign's actor panic; replies with its holder, if it was running.
     Crash {
         /// Position of its shard.
@@ -83,6 +89,7 @@ impl Actor for NodeSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             NodeMessage::Tick => state.tick(&myself).await,
+            NodeMessage::TickShard(position) => state.tick_shard(&myself, position).await,
             NodeMessage::Crash { shard, key, reply } => state.forward(shard, ShardMessage::Crash(key, reply)),
             NodeMessage::Drain { shard, reply } => state.forward(shard, ShardMessage::Drain(reply)),
         }
@@ -132,18 +139,30 @@ impl NodeState {
             }
         }
         self.metrics.clock_trusted.set(self.clock.trusted().into());
-        let (now_ms, monotonic_ms) = (self.clock.now_ms(), self.clock.monotonic_ms());
+        let is_crowded = self.metrics.actors_alive.get() > ACTORS_TOGETHER_MAX;
         for position in 0..self.shards.len() {
-            match &self.supervisors[position] {
-                Some(supervisor) if needs_tick(&self.shards[position].shard, now_ms, monotonic_ms) => {
-                    drop(supervisor.send_message(ShardMessage::Tick));
-                }
-                Some(_) => {}
-                // A supervisor that can't start is started again at the next tick: no other backoff is needed.
-                None => {
-                    if let Err(error) = self.start(myself, position).await {
-                        tracing::error!(shard = %self.shards[position].shard.id, %error, "shard supervisor did not start");
-                    }
+            let shard = &self.shards[position].shard;
+            if is_crowded && shard.hosts_actors() {
+                // A change between the two ways must not delay a tick by a whole one, which would count as a hang.
+                let span = Duration::from_millis(shard.local.tick_ms) * 3 / 4;
+                let delay = span * position as u32 / self.shards.len() as u32;
+                myself.send_after(delay, move || NodeMessage::TickShard(position));
+            } else {
+                self.tick_shard(myself, position).await;
+            }
+        }
+    }
+
+    async fn tick_shard(&mut self, myself: &ActorRef<NodeMessage>, position: usize) {
+        match &self.supervisors[position] {
+            Some(supervisor) if needs_tick(&self.shards[position].shard, &self.clock) => {
+                drop(supervisor.send_message(ShardMessage::Tick));
+            }
+            Some(_) => {}
+            // A supervisor that can't start is started again at the next tick: no other backoff is needed.
+            None => {
+                if let Err(error) = self.start(myself, position).await {
+                    tracing::error!(shard = %self.shards[position].shard.id, %error, "shard supervisor did not start");
                 }
             }
         }
@@ -165,9 +184,11 @@ impl NodeState {
 }
 
 /// Followers need no ticks: only the log changes their cells.
-fn needs_tick(shard: &Shard, now_ms: u64, monotonic_ms: u64) -> bool {
+fn needs_tick(shard: &Shard, clock: &NodeClock) -> bool {
     shard.hosts_actors()
-        && (shard.local.needs_tick(monotonic_ms) || shard.is_due_dirty() || now_ms >= shard.next_due_ms())
+        && (shard.local.needs_tick(clock.monotonic_ms())
+            || shard.is_due_dirty()
+            || clock.now_ms() >= shard.next_due_ms())
 }
 
 /// Sends ticks until the node's supervisor ends. Missed ticks are skipped.

@@ -202,6 +202,7 @@ impl ShardState {
     async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
         let now_ms = self.args.clock.now_ms();
         self.args.metrics.ticks.inc();
+        self.learn_level();
         if self.args.shard.local.supervisor_ticked(self.args.clock.monotonic_ms()) {
             self.args.metrics.cells_suspended.inc();
         }
@@ -214,6 +215,10 @@ impl ShardState {
         self.args.shard.update_stale_weights();
         self.proposer.maybe_close(myself, now_ms);
         self.maybe_propose(myself);
+    }
+
+    fn learn_level(&self) {
+        self.args.shard.local.set_level(feature::level(&self.args.host.directory().borrow()));
     }
 
     fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, request: ActorRequest) {
@@ -315,6 +320,7 @@ impl ShardState {
 
     fn lead(&mut self, myself: &ActorRef<ShardMessage>) {
         let shard = self.args.shard.clone();
+        self.learn_level();
         let waiting = self.proposer.lead();
         self.children.entry_done(&waiting);
         // Setting the time in an earlier term has already sealed all cells.

@@ -29,7 +29,7 @@ use ractor::ActorRef;
 use tokio::time::{Duration, Instant};
 
 use super::supervisor::{ShardArgs, ShardMessage};
-use crate::shard::{Role, Shard};
+use crate::shard::{Role, Shard, patience::WAIT_MAX_MS};
 
 /// Grants per entry; the rest waits for the next one. This and the limits below keep an entry far under its size limit.
 const GRANTS_PER_ENTRY: usize = 4_096;
@@ -246,6 +246,7 @@ impl TickProposer {
             freezes_terms: level >= feature::FROZEN_TERMS,
             keeps_terms: level >= feature::KEPT_TERMS,
             follows_late_reports: level >= feature::LATE_REPORTS,
+            allows_many_holders: level >= feature::MANY_HOLDERS,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
         };
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
@@ -319,6 +320,9 @@ impl TickProposer {
 
     /// Proposes a closing if one is due, the grace is over, the clock is trusted and the cluster's settings are
     /// confirmed. The command carries the settings: all replicas close by the same ones.
+    ///
+    /// A closing lags behind the clock by the longest wait of a patient report. A report that has arrived in time is
+    /// therefore applied in time.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
         let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
         // Read before the settings, because a change of settings is marked after it.
@@ -327,7 +331,7 @@ impl TickProposer {
         let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, .. } = settings;
         if dirty {
             let due_ms = self.shard.book().next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
-            self.close_due_ms = due_ms.unwrap_or(u64::MAX);
+            self.close_due_ms = due_ms.unwrap_or(u64::MAX).saturating_add(WAIT_MAX_MS);
         }
         let leads_for_ms = self.clock.monotonic_ms().saturating_sub(self.leads_since_ms);
         let quiet = self.role != Role::Leading || leads_for_ms < close_grace_ms && !mutant!(GraceSkipped);
@@ -336,6 +340,7 @@ impl TickProposer {
             return;
         }
         self.closing_in_flight = true;
+        let now_ms = now_ms.saturating_sub(WAIT_MAX_MS);
         let close = proto::CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
         let command = proto::Command { kind: Some(proto::command::Kind::CloseExpired(close)) }.encode_to_vec();
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());

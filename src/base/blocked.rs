@@ -51,7 +51,9 @@ pub struct OwnerBlocks {
 impl OwnerBlocks {
     /// Whether the campaigns of this owner may not promote the track with this hash.
     pub fn stops(&self, owner: &str, track: u64) -> bool {
-        self.is_suspended(owner) || self.has_blocked(owner, track)
+        let owner = owners::normal(owner);
+        self.suspended.contains(&*owner)
+            || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| *one == *owner))
     }
 
     /// Whether this owner is suspended.

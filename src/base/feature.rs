@@ -81,8 +81,12 @@
 //!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]). With the same
 //!     level, a carrier's log has its stops, a paused carrier remembers its withdrawn tracks, a carrier's billable outcome
 //!     can change, and the register keeps former tracks.
+//!   - A campaign may have more open allowances ([`MANY_HOLDERS`]).
 //!   - The accounts of owners, and the feed's rows about them and about rights ([`ACCOUNTS`]). The directory's records of
 //!     single owners no longer change, and it has more room for suspensions and tokens with the role `seller`.
+//!
+//!   Outside the log, patient reports wait ([`PATIENCE`]), and cells sample the candidates that they cannot win
+//!   ([`OUT_OF_REACH`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -94,6 +98,7 @@ use std::collections::BTreeMap;
 use andante_api::settings::{SETTINGS, Setting};
 use andante_campaign::{
     lift::Method,
+    limits::{OPEN_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX},
     pacing::Pacer,
     proto::{
         Caller, Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, Spec, State,
@@ -243,6 +248,15 @@ pub const RIGHTS: u32 = 6;
 /// From this level on each owner has an account with a journal, in the shard of its name.
 pub const ACCOUNTS: u32 = 6;
 
+/// From this level on a campaign may have enough open allowances for the largest cluster.
+pub const MANY_HOLDERS: u32 = 6;
+
+/// From this level on every leader delays its closings by the longest wait of a patient report.
+pub const PATIENCE: u32 = 6;
+
+/// From this level on every leader understands opportunities that are counted apart from the sample of their values.
+pub const OUT_OF_REACH: u32 = 6;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";
@@ -250,6 +264,11 @@ pub const FINISH_UPGRADE: &str =
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
+}
+
+/// The most allowances that a campaign may have open in a cluster of this level.
+pub fn open_allowances_max(level: u32) -> usize {
+    if level >= MANY_HOLDERS { OPEN_ALLOWANCES_OF_MANY_MAX } else { OPEN_ALLOWANCES_MAX }
 }
 
 /// The first of a campaign's settings that a cluster of this level lacks.

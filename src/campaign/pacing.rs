@@ -408,7 +408,9 @@ impl Pacer {
         if input.opportunities > 0
             && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
         {
-            self.surge.observe(input.opportunities, expected, self.unreported(input.now_ms));
+            // An estimate comes in lumps, which must not look like a surge.
+            let counted = input.within_reach() + input.out_of_reach.min(expected as u64);
+            self.surge.observe(counted, expected, self.unreported(input.now_ms));
         }
         self.traffic.observe(input.now_ms, input.opportunities);
         if self.last.now_ms > 0 {
@@ -421,7 +423,8 @@ impl Pacer {
     /// Learns from opportunities.
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
-        if self.ratios.observe(input.samples(), count, input.price_sum_micros / count) {
+        let sampled_micros = input.price_sum_micros * (input.within_reach() as f64 / count);
+        if self.ratios.observe(input.samples(), count, sampled_micros / count) {
             self.means = Means::default();
         }
         self.means.observe(count, input.value_sum, input.price_sum_micros);

@@ -6,7 +6,9 @@
 //! 3. A cell reads the resulting [`Qualities`]. It prefers a campaign's better tracks, and holds back a track whose
 //!    excess of skips is above the cluster's margin.
 //! 4. A campaign with few plays of a track goes by what other campaigns have made [`known`] about it.
+//! 5. Other nodes get the [`changes`] from the campaign's leader.
 
+pub mod changes;
 pub mod known;
 pub mod plays;
 pub mod usual;

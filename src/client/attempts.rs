@@ -108,7 +108,7 @@ impl<'a> Attempts<'a> {
         let left = self.time_left();
         let limit = match self.kind {
             Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
-            Kind::Read | Kind::Write => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
+            Kind::Read | Kind::Write | Kind::Patient => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
         };
         self.attempt_within(limit, request, send).await
     }
@@ -145,7 +145,7 @@ impl<'a> Attempts<'a> {
         let mut request = Request::new(request);
         request.set_timeout(limit);
         let mut answer = None;
-        let call = endpoint.begin();
+        let call = endpoint.begin(self.kind != Kind::Patient);
         let sent = send(endpoint.service.clone(), request);
         self.finish(
             endpoint,
@@ -192,8 +192,8 @@ impl<'a> Attempts<'a> {
         };
         match timeout_at(Instant::now() + limit, answered).await {
             Ok(Ok(_)) => {
-                // The time that a claim waits for an allowance says nothing about the node's load.
-                if self.kind == Kind::Claiming {
+                // The time that a claim waits for an allowance, or a report for others, says nothing about the node's load.
+                if matches!(self.kind, Kind::Claiming | Kind::Patient) {
                     call.end_unmeasured();
                 } else {
                     call.end(None, false);

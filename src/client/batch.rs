@@ -1,4 +1,7 @@
 //! Outcomes in batches: few calls for many events, with bounded memory.
+//!
+//! A batch is a patient report, unless its wait could hold up the caller. That is the case if it is full, if a flush waits
+//! for it, or if half of the room for pending events is in use.
 
 use async_recursion::async_recursion as boxed;
 use std::{
@@ -13,6 +16,7 @@ use tokio::{
     task::{self, JoinHandle, JoinSet},
     time::{Instant, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Client, Reported, config::Deadlines, error::CallError};
 use andante_api::{EVENTS_MAX, v1::OutcomeEvent};
@@ -101,6 +105,9 @@ enum Message {
 /// Reports outcomes in batches and resolves a [`Receipt`] for each. It never drops an event silently: an accepted event
 /// is reported until its result is final or its deadline has passed.
 ///
+/// A node may hold a batch for up to half a second, because that makes its events much cheaper. See
+/// [`Client::report_patiently`]. [`OutcomeBatcher::flush`] and [`OutcomeBatcher::close`] end that wait.
+///
 /// Share it by reference or in an `Arc`. If it is dropped without [`OutcomeBatcher::close`], it still reports the
 /// pending events as long as the runtime lives.
 pub struct OutcomeBatcher {
@@ -126,8 +133,13 @@ impl OutcomeBatcher {
         let client = client.with_deadlines(Deadlines { report: deadline, ..client.deadlines });
         // The two semaphores bound it.
         let (queue, accepted) = mpsc::unbounded_channel();
+        let events = Arc::new(Semaphore::new(config.pending_events));
+        let bytes = Arc::new(Semaphore::new(config.pending_bytes));
         let worker = Worker {
             client,
+            events: Arc::clone(&events),
+            bytes: Arc::clone(&bytes),
+            hurry: CancellationToken::new(),
             config,
             waiting: Vec::new(),
             due: Instant::now(),
@@ -138,8 +150,8 @@ impl OutcomeBatcher {
         };
         Self {
             queue,
-            events: Arc::new(Semaphore::new(config.pending_events)),
-            bytes: Arc::new(Semaphore::new(config.pending_bytes)),
+            events,
+            bytes,
             events_max: config.pending_events,
             bytes_max: config.pending_bytes as u32,
             worker: tokio::spawn(worker.run(accepted)),
@@ -222,6 +234,11 @@ impl OutcomeBatcher {
 struct Worker {
     client: Client,
     config: BatcherConfig,
+    /// The room for pending events.
+    events: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    /// Ends the wait of the batches in flight.
+    hurry: CancellationToken,
     /// The next batch.
     waiting: Vec<Item>,
     /// When it is sent even if it is not full.
@@ -239,6 +256,9 @@ impl Worker {
         let mut open = true;
         loop {
             self.dispatch(open);
+            if self.is_held_up(open) {
+                std::mem::take(&mut self.hurry).cancel();
+            }
             self.answer_flushes();
             if !open && self.waiting.is_empty() && self.calls.is_empty() {
                 return;
@@ -279,6 +299,15 @@ impl Worker {
         }
     }
 
+    /// Whether the caller waits for results, or may soon have to.
+    fn is_held_up(&self, open: bool) -> bool {
+        !open
+            || !self.flushes.is_empty()
+            || self.waiting.len() >= self.config.batch_events
+            || self.events.available_permits() <= self.config.pending_events / 2
+            || self.bytes.available_permits() <= self.config.pending_bytes / 2
+    }
+
     /// Sends the waiting batch if it is full, due or flushed, within the limit of concurrent batches.
     fn dispatch(&mut self, open: bool) {
         let ready = !open
@@ -288,8 +317,9 @@ impl Worker {
         if self.waiting.is_empty() || !ready || self.calls.len() >= self.config.batches_in_flight {
             return;
         }
+        let hurry = (!self.is_held_up(open)).then(|| self.hurry.clone());
         let items = std::mem::take(&mut self.waiting);
-        let call = self.calls.spawn(report(self.client.clone(), items));
+        let call = self.calls.spawn(report(self.client.clone(), items, hurry));
         self.in_flight.push((call.id(), self.next_batch));
         self.next_batch += 1;
     }
@@ -303,10 +333,14 @@ impl Worker {
     }
 }
 
-/// One batch.
-async fn report(client: Client, items: Vec<Item>) {
+/// Reports one batch. With `hurry` it is patient.
+async fn report(client: Client, items: Vec<Item>, hurry: Option<CancellationToken>) {
     let events = items.iter().map(|item| item.event.clone()).collect();
-    let answers: Vec<Result<Reported, CallError>> = match client.report(events).await {
+    let reported = match &hurry {
+        Some(hurry) => client.report_patiently(events, hurry).await,
+        None => client.report(events).await,
+    };
+    let answers: Vec<Result<Reported, CallError>> = match reported {
         Ok(results) => results.into_iter().map(Ok).collect(),
         Err(error) => items.iter().map(|_| Err(error.clone())).collect(),
     };

@@ -35,6 +35,7 @@ impl Client {
     /// for the items that are still open.
     pub(super) async fn call_itemized<Item: Clone, Res: ItemResult, Req, Fut>(
         &self,
+        kind: Kind,
         items: &[Item],
         request: impl Fn(Vec<Item>) -> Req,
         send: impl Fn(Service, Request<Req>) -> Fut,
@@ -45,7 +46,7 @@ impl Client {
     {
         let mut results = vec![Res::unsent(); items.len()];
         let mut open: Vec<usize> = (0..items.len()).collect();
-        let mut attempts = Attempts::new(self, Kind::Write, self.deadlines.report);
+        let mut attempts = Attempts::new(self, kind, self.deadlines.report);
         loop {
             let request = request(open.iter().map(|i| items[*i].clone()).collect());
             match attempts.attempt(request, &send).await {

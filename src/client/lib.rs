@@ -115,6 +115,7 @@ pub use rank::RankRequest;
 pub use ranking::{RankedTrack, Ranking};
 pub use reversal::Reversed;
 pub use slate::Slate;
+pub use tokio_util::sync::CancellationToken;
 
 use self::{
     channel::{Head, Service},

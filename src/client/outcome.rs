@@ -1,11 +1,22 @@
 //! Report.
 
-use super::{Client, error::CallError, itemized::ItemResult};
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use super::{Client, channel::Service, error::CallError, itemized::ItemResult, retry::Kind};
 use andante_api::{
     EVENTS_MAX,
     v1::{self, OutcomeEvent, OutcomeStatus, outcome_service_client::OutcomeServiceClient},
 };
 use async_recursion::async_recursion as boxed;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+/// The timeout of the call that ends a wait. The wait ends sooner by itself.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of one event, after all attempts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,18 +78,69 @@ impl Client {
     /// the events' results say so.
     #[boxed]
     pub async fn report(&self, events: Vec<OutcomeEvent>) -> Result<Vec<Reported>, CallError> {
+        self.report_unless_hurried(&events, None).await
+    }
+
+    /// Like [`Client::report`], but the node may hold the events for up to half a second, so that they share log entries
+    /// with those of other callers. That saves most of the cluster's cost of a small report. Cancel `hurry` to end the wait.
+    ///
+    /// # Errors
+    /// See [`Client::report`].
+    #[boxed]
+    pub async fn report_patiently(
+        &self,
+        events: Vec<OutcomeEvent>,
+        hurry: &CancellationToken,
+    ) -> Result<Vec<Reported>, CallError> {
+        self.report_unless_hurried(&events, Some(hurry).filter(|hurry| !hurry.is_cancelled())).await
+    }
+
+    /// Only the first attempt of the last call is patient, and only with a `hurry` that is not cancelled yet.
+    async fn report_unless_hurried(
+        &self,
+        events: &[OutcomeEvent],
+        hurry: Option<&CancellationToken>,
+    ) -> Result<Vec<Reported>, CallError> {
         let mut results = Vec::with_capacity(events.len());
         for batch in events.chunks(EVENTS_MAX) {
-            let send = |service, request| async move {
-                let response = OutcomeServiceClient::new(service).report(request).await?;
-                Ok(response.map(|response| response.results))
+            let hurry = hurry.filter(|_| results.len() + batch.len() == events.len());
+            let is_first = AtomicBool::new(true);
+            let request = |events| {
+                let patient =
+                    is_first.swap(false, Ordering::Relaxed) && hurry.is_some_and(|hurry| !hurry.is_cancelled());
+                v1::ReportRequest { events, patient, flush: false }
             };
-            let reported: Vec<Reported> =
-                self.call_itemized(batch, |events| v1::ReportRequest { events }, send).await?;
-            results.extend(reported);
+            let kind = if hurry.is_some() { Kind::Patient } else { Kind::Write };
+            let send = |service, request| send(service, request, hurry);
+            results.extend(self.call_itemized::<_, Reported, _, _>(kind, batch, request, send).await?);
         }
         Ok(results)
     }
+}
+
+/// Makes one attempt. If `hurry` is cancelled while a patient one is under way, this tells the same node to stop waiting.
+async fn send(
+    service: Service,
+    request: Request<v1::ReportRequest>,
+    hurry: Option<&CancellationToken>,
+) -> Result<Response<Vec<v1::OutcomeResult>>, Status> {
+    let hurry = hurry.filter(|_| request.get_ref().patient);
+    let mut client = OutcomeServiceClient::new(service);
+    let mut same_node = client.clone();
+    let flush = async {
+        hurry?.cancelled().await;
+        let mut request = Request::new(v1::ReportRequest { flush: true, ..v1::ReportRequest::default() });
+        request.set_timeout(FLUSH_TIMEOUT);
+        // An older node refuses this call, but it does not hold reports either.
+        Box::pin(same_node.report(request)).await.ok()
+    };
+    let mut report = pin!(client.report(request));
+    let response = tokio::select! {
+        biased;
+        response = &mut report => response,
+        _ = flush => report.await,
+    };
+    Ok(response?.map(|response| response.results))
 }
 
 impl ItemResult for Reported {

@@ -65,11 +65,12 @@ struct Latency {
 pub(super) struct InFlight<'a> {
     endpoint: &'a Endpoint,
     begun_micros: u64,
+    is_load: bool,
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.endpoint.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.endpoint.in_flight.fetch_sub(self.is_load.into(), Ordering::Relaxed);
     }
 }
 
@@ -99,10 +100,10 @@ impl Endpoint {
         }
     }
 
-    /// Counts a call as in flight until the result is dropped.
-    pub(super) fn begin(&self) -> InFlight<'_> {
-        self.in_flight.fetch_add(1, Ordering::Relaxed);
-        InFlight { endpoint: self, begun_micros: self.clock.monotonic_micros() }
+    /// Begins a call. If it `is_load`, it counts as in flight until the result is dropped.
+    pub(super) fn begin(&self, is_load: bool) -> InFlight<'_> {
+        self.in_flight.fetch_add(is_load.into(), Ordering::Relaxed);
+        InFlight { endpoint: self, begun_micros: self.clock.monotonic_micros(), is_load }
     }
 
     /// Whether the node belonged to another cluster when it answered last.
@@ -448,13 +449,13 @@ mod tests {
     #[tokio::test]
     async fn a_slow_or_busy_node_gets_less() {
         let (pool, clock) = pool(2);
-        let call = pool.endpoints[0].begin();
+        let call = pool.endpoints[0].begin(true);
         clock.0.fetch_add(50_000, Ordering::Relaxed);
         call.end(None, false);
         assert_eq!(picks(&pool), ["node-1"], "50 ms are more than no latency");
         clock.0.fetch_add(120_000_000, Ordering::Relaxed);
         assert_eq!(picks(&pool).len(), 2, "but they decay");
-        let _busy: Vec<_> = (0..3).map(|_| pool.endpoints[1].begin()).collect();
+        let _busy: Vec<_> = (0..3).map(|_| pool.endpoints[1].begin(true)).collect();
         assert_eq!(picks(&pool), ["node-0"]);
     }
 
@@ -463,7 +464,7 @@ mod tests {
         let (pool, _) = pool(2);
         for calls in 1..=UNANSWERED_MAX {
             assert_eq!(pool.endpoints[0].health(0), Health::Ready, "before call {calls}");
-            pool.endpoints[0].begin().end(Some(Failure::Unknown(None)), true);
+            pool.endpoints[0].begin(true).end(Some(Failure::Unknown(None)), true);
         }
         assert_eq!(pool.endpoints[0].health(0), Health::Ejected);
     }

@@ -60,6 +60,8 @@ impl RankedTrack {
 #[derive(Debug, Clone, Default)]
 pub struct Ranking {
     tracks: Vec<RankedTrack>,
+    /// The places in `tracks` of those that have an offer, in ascending order.
+    lifted: Vec<usize>,
     /// The protected tracks, each with whether it is protected only against opt-ins.
     protected: HashMap<String, bool>,
     /// With offers, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
@@ -75,26 +77,36 @@ impl PartialEq for Ranking {
 impl Ranking {
     /// Applies offers to pairs of a track id and its relevance. Offers for other tracks are ignored.
     pub fn new<T: Into<String>>(candidates: impl IntoIterator<Item = (T, f64)>, offers: Vec<Offer>) -> Self {
-        let mut tracks: Vec<RankedTrack> = Vec::new();
-        let mut positions: HashMap<String, usize> = HashMap::new();
-        for (candidate, (track_id, relevance)) in candidates.into_iter().enumerate() {
-            let track_id: String = track_id.into();
-            let position = *positions.entry(track_id.clone()).or_insert(tracks.len());
-            match tracks.get_mut(position) {
-                Some(repeated) => repeated.relevance = repeated.relevance.max(relevance),
-                None => tracks.push(RankedTrack { candidate, track_id, relevance, offer: None, placement: None }),
-            }
+        let track = |(candidate, (track_id, relevance)): (usize, (T, f64))| RankedTrack {
+            candidate,
+            track_id: track_id.into(),
+            relevance,
+            offer: None,
+            placement: None,
+        };
+        Self::of_tracks(candidates.into_iter().enumerate().map(track).collect(), offers)
+    }
+
+    /// `tracks` are the candidates in their order, with repeats.
+    fn of_tracks(mut tracks: Vec<RankedTrack>, offers: Vec<Offer>) -> Self {
+        let mut positions: HashMap<&str, usize> = HashMap::with_capacity(tracks.len());
+        let firsts: Vec<usize> =
+            tracks.iter().map(|track| *positions.entry(&track.track_id).or_insert(track.candidate)).collect();
+        let offers: Vec<(usize, Offer)> =
+            offers.into_iter().filter_map(|offer| Some((*positions.get(&*offer.track_id)?, offer))).collect();
+        for (repeat, &first) in firsts.iter().enumerate().filter(|(position, first)| position != *first) {
+            tracks[first].relevance = tracks[first].relevance.max(tracks[repeat].relevance);
         }
         let mut protected = HashMap::new();
-        for offer in offers {
-            let Some(&position) = positions.get(&offer.track_id) else { continue };
+        for (position, offer) in offers {
             if offer.protects {
                 protected.insert(offer.track_id, offer.opt_in);
             } else {
                 tracks[position].offer = Some(offer);
             }
         }
-        let mut ranking = Self { tracks, protected, slates: Vec::new() };
+        tracks.retain(|track| firsts[track.candidate] == track.candidate);
+        let mut ranking = Self { tracks, protected, ..Self::default() };
         ranking.sort();
         ranking
     }
@@ -120,7 +132,7 @@ impl Ranking {
             let protection = |track: &RankedTrack| {
                 self.protected.get(&track.track_id).copied().filter(|_| organic.contains(&track.candidate))
             };
-            let mut without_opt_ins: Vec<&RankedTrack> = self.tracks.iter().collect();
+            let mut without_opt_ins: Vec<&RankedTrack> = self.contenders(size).collect();
             let value = |track: &RankedTrack| if track.is_opt_in() { track.relevance } else { track.lifted() };
             without_opt_ins.sort_by(|one, other| best_first(one, other, value));
             let first =
@@ -201,9 +213,10 @@ impl Ranking {
         self.sort();
     }
 
-    /// The tracks that must stay and the best of the others, up to `size` in all, in the order of play.
+    /// The tracks that must stay and the best of the others, up to `size` in all, in the order of play. Only a track with an
+    /// offer, or one of the slate without promotion, can stay.
     pub(super) fn slate_with(&self, size: usize, stays: impl Fn(&RankedTrack) -> bool) -> Vec<&RankedTrack> {
-        let members: Vec<&RankedTrack> = best_with(self.tracks.iter(), size, stays).collect();
+        let members: Vec<&RankedTrack> = best_with(self.contenders(size), size, stays).collect();
         let organic = self.organic(members.len());
         let in_organic = positions(organic.iter().copied());
         let in_slate = positions(members.iter().copied());
@@ -214,9 +227,17 @@ impl Ranking {
         organic.iter().filter_map(next).collect()
     }
 
+    /// The tracks that can be in a slate of this size with or without their lifts, best first. Those are the tracks with an
+    /// offer, and at least the first `size` of the others.
+    fn contenders(&self, size: usize) -> impl Iterator<Item = &RankedTrack> + Clone {
+        let first = size.saturating_add(self.lifted.len()).min(self.tracks.len());
+        let later = self.lifted.iter().filter(move |place| **place >= first);
+        self.tracks[..first].iter().chain(later.map(|place| &self.tracks[*place]))
+    }
+
     /// The slate of this size without promotion.
     fn organic(&self, size: usize) -> Vec<&RankedTrack> {
-        let mut tracks: Vec<&RankedTrack> = self.tracks.iter().collect();
+        let mut tracks: Vec<&RankedTrack> = self.contenders(size).collect();
         tracks.sort_by(|one, other| best_first(one, other, |track| track.relevance));
         tracks.truncate(size);
         tracks
@@ -228,10 +249,14 @@ impl Ranking {
         self.top(size).iter().filter(move |track| !organic.contains(&track.candidate))
     }
 
+    /// Sorts only the places, because a track is large. After the first time, nearly all of them are in order already.
     fn sort(&mut self) {
-        let is_prefix = self.tracks.iter().all(|track| track.offer.is_none());
-        self.slates = vec![OnceLock::new(); if is_prefix { 0 } else { self.tracks.len() }];
-        self.tracks.sort_unstable_by(|one, other| best_first(one, other, RankedTrack::lifted));
+        let mut order: Vec<usize> = (0..self.tracks.len()).collect();
+        order.sort_by(|one, other| best_first(&self.tracks[*one], &self.tracks[*other], RankedTrack::lifted));
+        let mut unsorted: Vec<Option<RankedTrack>> = std::mem::take(&mut self.tracks).into_iter().map(Some).collect();
+        self.tracks = order.into_iter().filter_map(|place| unsorted[place].take()).collect();
+        self.lifted = (0..self.tracks.len()).filter(|place| self.tracks[*place].offer.is_some()).collect();
+        self.slates = vec![OnceLock::new(); if self.lifted.is_empty() { 0 } else { self.tracks.len() }];
     }
 }
 
@@ -305,6 +330,30 @@ mod tests {
         {
             assert_eq!(ids(&ranking.offers_in(size)), in_slate, "{size}");
             assert_eq!(ids(&ranking.moved_into(size)), moved, "{size}");
+        }
+    }
+
+    #[test]
+    fn the_contenders_give_the_same_slates_as_all_tracks() {
+        let mut state = 1u64;
+        let mut below = |limit: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) % limit
+        };
+        for _ in 0..300 {
+            let relevance = |draw: u64| if draw == 0 { f64::NAN } else { (draw as f64 - 3.0) / 10.0 };
+            let candidates: Vec<_> = (0..below(60)).map(|_| (below(50).to_string(), relevance(below(20)))).collect();
+            let offers = (0..below(10)).map(|_| Offer {
+                protects: below(4) == 0,
+                opt_in: below(3) == 0,
+                ..offer(&below(50).to_string(), below(20) as f64 / 10.0)
+            });
+            let few = Ranking::new(candidates, offers.collect());
+            let all = Ranking { lifted: (0..few.tracks.len()).collect(), ..few.clone() };
+            for size in [0, 1, 3, 10, 100] {
+                let result = |of: &Ranking| format!("{:?}", (of.top(size), of.displaced(size), of.moved_into(size)));
+                assert_eq!(result(&few), result(&all));
+            }
         }
     }
 

@@ -42,12 +42,14 @@ pub(super) enum Kind {
     Once,
     /// An idempotent write: by its token and kind, by its request id, or because it sets absolute values.
     Write,
+    /// A patient report. It is such a write, but the node may hold it for a while.
+    Patient,
 }
 
 impl Kind {
     /// Whether a call without an answer may have changed something.
     pub(super) fn writes(self) -> bool {
-        matches!(self, Self::Placing | Self::Claiming | Self::Once | Self::Write)
+        matches!(self, Self::Placing | Self::Claiming | Self::Once | Self::Write | Self::Patient)
     }
 
     /// Whether a listener waits for the call. These calls are so frequent that their retries need a [`Budget`].
@@ -120,7 +122,7 @@ impl Failure {
             Self::Unknown(_) => match kind {
                 Kind::Placing => lost_placements,
                 Kind::Claiming | Kind::Once => false,
-                Kind::Scoring | Kind::Read | Kind::Write => true,
+                Kind::Scoring | Kind::Read | Kind::Write | Kind::Patient => true,
             },
             Self::Final => false,
         }

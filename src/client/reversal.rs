@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 
-use super::{Client, error::CallError, itemized::ItemResult, unsupported};
+use super::{Client, error::CallError, itemized::ItemResult, retry::Kind, unsupported};
 use andante_api::{
     EVENTS_MAX,
     v1::{self, ReversalStatus, outcome_service_client::OutcomeServiceClient},
@@ -78,7 +78,7 @@ impl Client {
                 let response = OutcomeServiceClient::new(service).reverse(request).await?;
                 Ok(response.map(|response| response.results))
             };
-            let reversed: Result<Vec<Reversed>, _> = self.call_itemized(batch, &request, send).await;
+            let reversed: Result<Vec<Reversed>, _> = self.call_itemized(Kind::Write, batch, &request, send).await;
             results.extend(reversed.map_err(|error| unsupported::explain_method(error, "reversals"))?);
         }
         Ok(results)

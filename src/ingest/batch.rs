@@ -43,6 +43,13 @@ pub(crate) struct Batch {
     pub(crate) record: Option<Record>,
 }
 
+impl Batch {
+    /// The number of its reports and reversals.
+    pub(crate) fn size(&self) -> usize {
+        self.ongoing.len() + self.last.len() + self.not_used.len() + self.reversals.len()
+    }
+}
+
 pub(crate) struct Batcher {
     queue: Sender<Batch>,
     pub(crate) monitor: Monitor,

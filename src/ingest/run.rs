@@ -1,8 +1,9 @@
 //! Joins the reader, the sender and the committer.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     fs::File,
+    mem::take,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -36,6 +37,9 @@ use crate::{
 /// The batches that are being sent, and those that may wait before and after that.
 const BATCHES_AT_ONCE: usize = 8;
 const BATCHES_WAITING: usize = 4;
+/// A live log yields small batches, and a node holds each one for a while. More of those may be under way.
+const SMALL_BATCHES_AT_ONCE: usize = 64;
+const SMALL_BATCH_ROWS: usize = 16;
 /// After a stop, a reader that passes no batch on for this long is waiting for input, and is left behind.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// How often a second process tries to lock the state.
@@ -143,7 +147,8 @@ fn reader(
     Ok(Box::new(move || scanner.run()))
 }
 
-/// Passes the batches on in their order, each with the results of its rows.
+/// Passes the batches on in their order, each with the results of its rows. The reports are patient while the sender keeps up
+/// with a log that goes on.
 async fn send_all(
     mut unsent: Receiver<Batch>,
     sender: &Arc<Sender>,
@@ -151,13 +156,29 @@ async fn send_all(
     stop: &CancellationToken,
 ) -> Result<(), IngestError> {
     let (mut order, mut sending, mut is_reading) = (Order::default(), FuturesOrdered::new(), true);
+    let mut hurry = CancellationToken::new();
+    // The places that the batches in `sending` take, of `SMALL_BATCHES_AT_ONCE`.
+    let mut places = VecDeque::new();
     while is_reading || !sending.is_empty() {
+        let has_room = places.iter().sum::<usize>() < SMALL_BATCHES_AT_ONCE;
+        if !(is_reading && has_room) {
+            take(&mut hurry).cancel();
+        }
         tokio::select! {
-            batch = next_batch(&mut unsent, stop), if is_reading && sending.len() < BATCHES_AT_ONCE => match batch {
-                Some(batch) => sending.push_back(AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order)))),
+            batch = next_batch(&mut unsent, stop), if is_reading && has_room => match batch {
+                Some(batch) => {
+                    let is_small = batch.size() + batch.rejects.len() <= SMALL_BATCH_ROWS;
+                    places.push_back(if is_small { 1 } else { SMALL_BATCHES_AT_ONCE / BATCHES_AT_ONCE });
+                    let own = hurry.child_token();
+                    if !unsent.is_empty() && !is_small {
+                        own.cancel();
+                    }
+                    sending.push_back(AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order, own))));
+                }
                 None => is_reading = false,
             },
             Some(sent) = sending.next() => {
+                places.pop_front();
                 let _has_failed = finished.send(sent.expect("a sender does not panic")?).await.is_err();
             }
             // The committer has failed, and reports its own error.

@@ -11,6 +11,7 @@ use std::{future::pending, mem::take, sync::Arc, time::Duration};
 use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeStatus, ReversalStatus};
 use andante_client::{CallError, Client, Reported, Reversed};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     IngestError, Monitor, Tally,
@@ -50,11 +51,13 @@ impl Gate {
 pub(crate) struct Order([Option<oneshot::Receiver<()>>; 2]);
 
 impl Sender {
-    /// Call it in the order of the batches. The future returns the batch with all its rows counted.
+    /// Call it in the order of the batches. The future returns the batch with all its rows counted. Its reports are patient
+    /// until `hurry` is cancelled.
     pub(crate) fn send(
         self: &Arc<Self>,
         mut batch: Batch,
         order: &mut Order,
+        hurry: CancellationToken,
     ) -> impl Future<Output = Result<Batch, IngestError>> + use<> {
         let [after_ongoing, after_last] = order.0.each_mut().map(|latest| {
             let (own, next) = oneshot::channel();
@@ -62,18 +65,23 @@ impl Sender {
         });
         let sender = Arc::clone(self);
         async move {
-            sender.report(take(&mut batch.ongoing), &mut batch).await?;
+            sender.report(take(&mut batch.ongoing), &mut batch, &hurry).await?;
             after_ongoing.pass().await;
-            sender.report(take(&mut batch.last), &mut batch).await?;
+            sender.report(take(&mut batch.last), &mut batch, &hurry).await?;
             after_last.pass().await;
-            sender.report(take(&mut batch.not_used), &mut batch).await?;
+            sender.report(take(&mut batch.not_used), &mut batch, &hurry).await?;
             sender.reverse(take(&mut batch.reversals), &mut batch).await?;
             batch.rejects.sort_by_key(|reject| reject.line.unwrap_or(u64::MAX));
             Ok(batch)
         }
     }
 
-    async fn report(&self, rows: Rows<OutcomeEvent>, batch: &mut Batch) -> Result<(), IngestError> {
+    async fn report(
+        &self,
+        rows: Rows<OutcomeEvent>,
+        batch: &mut Batch,
+        hurry: &CancellationToken,
+    ) -> Result<(), IngestError> {
         let settle = |line, event: OutcomeEvent, result: Reported| {
             let tally = tally(&event, &result);
             batch.counts.count(tally);
@@ -83,7 +91,7 @@ impl Sender {
             }
         };
         let why_open = |result: &Reported| result.open().then(|| result.detail.clone());
-        self.until_final(rows, |events| self.client.report(events), why_open, settle).await
+        self.until_final(rows, |events| self.client.report_patiently(events, hurry), why_open, settle).await
     }
 
     async fn reverse(&self, rows: Rows<Play>, batch: &mut Batch) -> Result<(), IngestError> {

@@ -224,9 +224,7 @@ impl Router {
         } else {
             Method::default()
         };
-        if terms.measured
-            && let Some(proposer) = self.proposer(shard.id)
-        {
+        if terms.measured {
             let claimed = Outcome {
                 campaign: cell.key,
                 incarnation: cell.incarnation,
@@ -245,7 +243,7 @@ impl Router {
                 issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
                 ..Outcome::default()
             };
-            proposer.post(vec![claimed], Instant::now() + POST_TIMEOUT);
+            self.collector.post(shard.id, claimed, Instant::now() + POST_TIMEOUT);
         }
         let origin = Origin {
             surface,

@@ -8,7 +8,8 @@
 //! - `runs` orders the cells that a request reads, and `slate` passes a request with a slate length to the auction.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
-//! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
+//! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard. Patient ones first
+//!   wait in the `collector`.
 //! - `reverse` credits billed plays, and `sampling` makes the records of the decision log.
 //! - `counting` feeds the counters for forecasts.
 //! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
@@ -20,6 +21,7 @@
 mod call;
 mod candidates;
 mod claim;
+mod collector;
 pub mod counters;
 mod counting;
 mod coverage;
@@ -52,23 +54,23 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use andante_actor::shard::{Proposer, Spacing};
 use andante_api::v1;
-use andante_base::{blocked::Blocked, feature, settings::SettingsInForce, work::Workload};
+use andante_base::{blocked::Blocked, feature, settings::SettingsInForce};
 use andante_campaign::{
     merge::chance,
     score::Intent,
     token::{TokenKeys, surface_hash},
 };
-use andante_cluster::ShardId;
 use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::call::ScoreCall;
 use self::{
+    collector::Collector,
     demand::Demand,
     score::{LocalScore, Surface, intent},
+    settle::Settler,
     sources::Sources,
     surfaces::Surfaces,
 };
@@ -95,8 +97,9 @@ pub struct Router {
     sources: Sources,
     /// Gives each start of each node its own random choices.
     seed_salt: u64,
-    /// The proposer of each shard's outcomes, with its task.
-    proposers: Vec<(Proposer, JoinHandle<()>)>,
+    settler: Arc<Settler>,
+    collector: Arc<Collector>,
+    collecting: JoinHandle<()>,
 }
 
 impl Router {
@@ -106,14 +109,11 @@ impl Router {
         counters: Arc<Counters>,
         keys: TokenKeys,
         settings: SettingsInForce,
-        workload: &Arc<Workload>,
     ) -> Arc<Self> {
-        let Topology { host, shards, clock, metrics, .. } = &*topology;
-        let now = Instant::now();
-        let start = |shard| {
-            Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
-        };
-        let proposers = shards.iter().cloned().map(start).collect();
+        let Topology { host, clock, metrics, .. } = &*topology;
+        let settler = Settler::start(topology.clone());
+        let collector = Collector::new(clock.clone());
+        let collecting = host.tasks().vital("collect_outcomes", collector.clone().run(settler.clone()));
         let identity = host.identity();
         let seed_salt = xxh3_64_with_seed(&identity.cluster_id, chance(identity.node_id, identity.boot_id));
         let router = Arc::new(Self {
@@ -130,14 +130,12 @@ impl Router {
             settings,
             demand: Demand::default(),
             sources: Sources::default(),
-            proposers,
+            settler,
+            collector,
+            collecting,
         });
         router.topology.host.set_answerer(settle::PeerAnswerer(Arc::downgrade(&router)));
         router
-    }
-
-    fn proposer(&self, shard: ShardId) -> Option<&Proposer> {
-        self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
     }
 
     /// The cluster's feature level. It never falls, so the directory is read only until it has reached this program's.
@@ -198,9 +196,16 @@ impl Router {
             || self.topology.catalog.stale_shards().iter().next().is_some()
     }
 
+    /// Ends the wait of the patient outcomes. Returns whether all of them have their results.
+    pub fn flush_outcomes(&self) -> bool {
+        self.collector.flush();
+        self.collector.is_idle()
+    }
+
     /// Stops settling. The results of outcomes in flight may stay unknown.
     pub fn stop(&self) {
-        self.proposers.iter().for_each(|(_, task)| task.abort());
+        self.collecting.abort();
+        self.settler.stop();
         self.surfaces.stop();
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::shard::{SettleResult, Settled};
+use andante_actor::shard::{SettleResult, Settled, patience};
 use andante_api::{
     STREAM_MAX_MS, placement_id,
     v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
@@ -15,7 +15,10 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_machine::mutant;
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{Either, join_all},
+};
 use tokio::time::Instant;
 
 use super::Router;
@@ -68,8 +71,16 @@ impl Router {
             }
         }
         drop(keys);
-        let settled = join_all(groups.into_iter().map(|(shard, group)| async move {
-            (group.positions, self.settle(shard, group.outcomes, deadline).await)
+        if request.flush {
+            self.collector.flush();
+        }
+        let waits = request.patient && !request.flush && level >= feature::PATIENCE && patience::can_wait(deadline);
+        let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
+            let settled = match waits {
+                true => Either::Left(self.collector.hold(shard, outcomes, deadline)),
+                false => Either::Right(self.settler.settle(shard, outcomes, false, deadline)),
+            };
+            settled.map(|settled| (positions, settled))
         }));
         for (positions, settled) in settled.await {
             match settled {

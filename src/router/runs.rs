@@ -48,26 +48,28 @@ impl<'a> Runs<'a> {
     }
 
     /// With several passes, only the longest run of each is loaded, because the others often repeat its cells.
-    fn preload(&self, pass: usize) {
+    fn preload(&self, pass: usize, is_read: impl Fn(usize, &Cell) -> bool) {
         let mut cells = Vec::with_capacity(self.bids.min(CACHED_CAMPAIGNS));
-        let runs = self.lists.iter().map(|(_, list)| &list[places(list.len(), pass, self.passes)]);
+        let mut add = |(candidate, run): (usize, &'a [Entry])| {
+            let read = run.iter().map(|entry| &*entry.cell).filter(|cell| is_read(candidate, cell));
+            cells.extend(read.take(CACHED_CAMPAIGNS - cells.len()));
+        };
+        let runs =
+            self.lists.iter().map(|(candidate, list)| (*candidate, &list[places(list.len(), pass, self.passes)]));
         if self.passes == 1 {
-            cells.extend(runs.flatten().take(CACHED_CAMPAIGNS).map(|entry| &*entry.cell));
-        } else {
-            cells.extend(runs.max_by_key(|run| run.len()).into_iter().flatten().map(|entry| &*entry.cell));
+            runs.for_each(add);
+        } else if let Some(longest) = runs.max_by_key(|(_, run)| run.len()) {
+            add(longest);
         }
         Cell::preload(&cells);
     }
-}
 
-impl<'a> Iterator for Runs<'a> {
-    type Item = Run<'a>;
-
-    fn next(&mut self) -> Option<Run<'a>> {
+    /// The next run. `is_read` says whether the request will read a cell for the candidate at a position.
+    pub(super) fn next(&mut self, is_read: impl Fn(usize, &Cell) -> bool) -> Option<Run<'a>> {
         let (pass, at) = self.next;
         let (candidate, list) = *self.lists.get(at).filter(|_| pass < self.passes)?;
         if at == 0 && self.needs_preload {
-            self.preload(pass);
+            self.preload(pass, is_read);
         }
         self.next = if at + 1 < self.lists.len() { (pass, at + 1) } else { (pass + 1, 0) };
         let places = places(list.len(), pass, self.passes);

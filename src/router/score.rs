@@ -9,7 +9,7 @@ use andante_actor::{
     cell::{Bid, OptInAccess, ScoreQuery, SlateTerms, track_key},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
-use andante_base::blocked::OwnerBlocks;
+use andante_base::{blocked::OwnerBlocks, feature};
 use andante_campaign::{
     guardrails::listener_room,
     merge::{Offer, chance},
@@ -105,10 +105,12 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
         let (query, is_dry_run) = (&self.query, self.request.dry_run);
-        let runs = Runs::of(&self.lists, self.needs_preload);
+        let mut runs = Runs::of(&self.lists, self.needs_preload);
         offers.reserve(runs.bids());
         self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
-        for Run { candidate: i, first_place, entries } in runs {
+        while let Some(Run { candidate: i, first_place, entries }) = runs.next(|candidate, cell| {
+            self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
+        }) {
             let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
             let excluded = self.why_excluded(i);
             let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
@@ -211,9 +213,13 @@ impl Router {
         let organic = slate::organic(request, &candidates.relevances);
         let source = slate::source(request, surface.hash);
         let limits = settings.limits(&request.surface, self.feature_level());
+        let explains = request.explain || self.decision_log.samples(listener);
         let (auction, unmeasured, opt_ins) = if organic.has_slate() {
             let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
-            (Some(Auction::new(&organic, ceiling, settings.protect_rivals)), None, opt_ins.into())
+            let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
+            let is_exact = explains || request.dry_run || intent(request) == Intent::Preview;
+            auction.passes_out_of_reach = !is_exact && self.feature_level() >= feature::OUT_OF_REACH;
+            (Some(auction), None, opt_ins.into())
         } else {
             (None, self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), OptInAccess::NoSlate)
         };
@@ -228,7 +234,6 @@ impl Router {
             seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
-        let explains = request.explain || self.decision_log.samples(listener);
         let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
         for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {

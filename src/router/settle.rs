@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use andante_actor::shard::{SettleResult, Settled};
+use andante_actor::shard::{Proposer, SettleResult, Settled};
 use andante_base::telemetry::{CallSpan, continue_trace};
 use andante_campaign::proto;
 use andante_cluster::{
@@ -20,23 +20,53 @@ use andante_cluster::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message;
-use tokio::time::{Duration, Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Duration, Instant},
+};
 use tonic::Code;
 
 use super::Router;
-use crate::peer::v1::{self, question, settle_response};
+use crate::{
+    peer::v1::{self, question, settle_response},
+    topology::Topology,
+};
 
 /// What traces call a request to settle: it travels over the link that the Raft groups share, not as a gRPC call.
 const SETTLE: &str = "andante.peer.v1.Question/Settle";
 /// Longest timeout of the API.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
-impl Router {
-    /// Applies outcomes of authenticated tokens of one shard, in order.
+/// Takes outcomes to the proposers of their leaders.
+pub(super) struct Settler {
+    topology: Arc<Topology>,
+    /// This node's proposer for each shard, with its task.
+    proposers: Vec<(Proposer, JoinHandle<()>)>,
+}
+
+impl Settler {
+    /// Starts the proposers of all shards.
+    pub(super) fn start(topology: Arc<Topology>) -> Arc<Self> {
+        let Topology { host, shards, clock, metrics, .. } = &*topology;
+        let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
+        let proposers = shards.iter().cloned().map(start).collect();
+        Arc::new(Self { topology, proposers })
+    }
+
+    pub(super) fn stop(&self) {
+        self.proposers.iter().for_each(|(_, task)| task.abort());
+    }
+
+    fn proposer(&self, shard: ShardId) -> Option<&Proposer> {
+        self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
+    }
+
+    /// Applies outcomes of authenticated tokens of one shard, in order. Patient ones may wait on the leader.
     pub(super) async fn settle(
         &self,
         shard: ShardId,
         outcomes: Vec<proto::Outcome>,
+        is_patient: bool,
         deadline: Instant,
     ) -> SettleResult {
         let Some(proposer) = self.proposer(shard) else {
@@ -45,11 +75,11 @@ impl Router {
         let mut leadership = self.topology.host.leadership(shard);
         let now = *leadership.borrow_and_update();
         let Leadership::Follower { leader: Some(leader) } = now else {
-            return proposer.settle(outcomes, deadline).await;
+            return proposer.settle(outcomes, is_patient, deadline).await;
         };
         let in_doubt = tokio::select! {
             biased;
-            result = self.settle_at(leader, shard, &outcomes, deadline) => match result {
+            result = self.settle_at(leader, shard, &outcomes, is_patient, deadline) => match result {
                 SettleResult::Applied { .. } => return result,
                 SettleResult::NotApplied(_) => false,
                 SettleResult::Unknown => true,
@@ -57,7 +87,8 @@ impl Router {
             // After a change of leadership the new leader may take the outcomes; the old one may never answer.
             _ = leadership.wait_for(|known| *known != now) => true,
         };
-        match (proposer.settle(outcomes, deadline).await, in_doubt) {
+        // The outcomes may have waited already.
+        match (proposer.settle(outcomes, false, deadline).await, in_doubt) {
             (SettleResult::Applied { settled, .. }, true) => SettleResult::Applied { settled, retried: true },
             (SettleResult::NotApplied(_), true) => SettleResult::Unknown,
             (result, _) => result,
@@ -69,6 +100,7 @@ impl Router {
         node: NodeId,
         shard: ShardId,
         outcomes: &[proto::Outcome],
+        patient: bool,
         deadline: Instant,
     ) -> SettleResult {
         let timeout_micros = deadline.saturating_duration_since(Instant::now()).as_micros() as u64;
@@ -77,7 +109,8 @@ impl Router {
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
-            let settle = v1::SettleRequest { shard: shard.0, outcomes: outcomes.to_vec(), timeout_micros, trace };
+            let settle =
+                v1::SettleRequest { shard: shard.0, outcomes: outcomes.to_vec(), timeout_micros, trace, patient };
             let question = v1::Question { question: Some(question::Question::Settle(settle)) };
             self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
         };
@@ -129,7 +162,7 @@ impl Answerer for PeerAnswerer {
             let result = match (router, v1::Question::decode(question).map(|asked| asked.question)) {
                 (None, _) => SettleResult::NotApplied("the node is stopping".into()),
                 (Some(router), Ok(Some(question::Question::Settle(settle)))) => {
-                    router.settle_for_peer(settle, now).await
+                    router.settler.settle_for_peer(settle, now).await
                 }
                 (Some(_), _) => {
                     tracing::warn!(from, "another node sent a request that this version does not know");
@@ -161,13 +194,13 @@ impl Answerer for PeerAnswerer {
     }
 }
 
-impl Router {
-    async fn settle_for_peer(self: Arc<Self>, settle: v1::SettleRequest, now: Instant) -> SettleResult {
+impl Settler {
+    async fn settle_for_peer(&self, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);
         let result = match self.proposer(ShardId(settle.shard)) {
             // If another node leads by now, the proposer forwards them.
-            Some(proposer) => proposer.settle(settle.outcomes, deadline).await,
+            Some(proposer) => proposer.settle(settle.outcomes, settle.patient, deadline).await,
             None => SettleResult::NotApplied("there is no such shard".into()),
         };
         finish(span, &result);

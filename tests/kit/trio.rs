@@ -316,5 +316,6 @@ fn reported(token: &[u8], kind: v1::OutcomeKind) -> v1::ReportRequest {
             last: false,
             new_listener: false,
         }],
+        ..Default::default()
     }
 }

@@ -41,7 +41,8 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
         event(&placement.token, OutcomeKind::Unspecified, 0),
         v1::OutcomeEvent { last: false, token: placement.token.clone(), kind: 77, stream_ms: 0, new_listener: false },
     ];
-    let answer = served.outcome().report(v1::ReportRequest { events }).await.unwrap().into_inner();
+    let answer =
+        served.outcome().report(v1::ReportRequest { events, ..Default::default() }).await.unwrap().into_inner();
     let statuses: Vec<OutcomeStatus> = answer.results.iter().map(v1::OutcomeResult::status).collect();
     assert_eq!(
         statuses,
@@ -70,9 +71,12 @@ async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     score.candidates[0].track_id.clear();
     assert_eq!(fields(served.score().score(score).await), ["listener_id", "candidates[0].track_id", "slots"]);
 
-    assert_eq!(fields(served.outcome().report(v1::ReportRequest { events: vec![] }).await), ["events"]);
+    assert_eq!(
+        fields(served.outcome().report(v1::ReportRequest { events: vec![], ..Default::default() }).await),
+        ["events"]
+    );
     let events = vec![v1::OutcomeEvent::default(); 1_001];
-    assert_eq!(fields(served.outcome().report(v1::ReportRequest { events }).await), ["events"]);
+    assert_eq!(fields(served.outcome().report(v1::ReportRequest { events, ..Default::default() }).await), ["events"]);
 
     type Change = fn(&mut v1::CampaignSpec);
     let table: &[(&str, Change)] = &[
@@ -226,7 +230,12 @@ async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
             stream_ms: 45_000,
             new_listener: false,
         };
-        let answer = served.outcome().report(v1::ReportRequest { events: vec![event] }).await.unwrap().into_inner();
+        let answer = served
+            .outcome()
+            .report(v1::ReportRequest { events: vec![event], ..Default::default() })
+            .await
+            .unwrap()
+            .into_inner();
         statuses.push(answer.results[0].status());
         let get = v1::GetCampaignRequest { name: "c1".into(), ..Default::default() };
         assert_eq!(why(served.campaign().get_campaign(get).await), (Code::NotFound, reason::NOT_FOUND.into()));
@@ -326,7 +335,7 @@ async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
         loop {
             let reports = (0..8).map(|_| {
                 let (mut client, events) = (served.outcome(), events.clone());
-                async move { client.report(v1::ReportRequest { events }).await }
+                async move { client.report(v1::ReportRequest { events, ..Default::default() }).await }
             });
             let refused = futures::future::join_all(reports).await.into_iter().find_map(Result::err);
             if let Some(status) = refused {

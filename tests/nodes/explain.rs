@@ -52,7 +52,7 @@ impl Case {
         let stream_ms = if kind == OutcomeKind::Stream { 60_000 } else { 1_000 };
         for v1::Placement { token, .. } in placements {
             let events = vec![v1::OutcomeEvent { token, kind: kind.into(), stream_ms, last, new_listener: false }];
-            router.report(&v1::ReportRequest { events }, trio.deadline()).await;
+            router.report(&v1::ReportRequest { events, ..Default::default() }, trio.deadline()).await;
         }
     }
 }

@@ -47,7 +47,7 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
                 last: true,
                 new_listener: false,
             }];
-            router.report(&v1::ReportRequest { events }, deadline()).await;
+            router.report(&v1::ReportRequest { events, ..Default::default() }, deadline()).await;
         }
         assert_ne!(reply.decisions[0].reason(), DecisionReason::HeldBack);
         (reply.decisions[1].reason() == DecisionReason::HeldBack, is_placed)

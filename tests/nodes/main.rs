@@ -19,6 +19,7 @@ mod node;
 mod offers;
 mod owners;
 mod partition;
+mod patience;
 mod register;
 mod reports;
 mod shares;

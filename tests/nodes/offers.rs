@@ -66,7 +66,7 @@ async fn finish(served: &Served, token: &[u8], kind: OutcomeKind, stream_ms: u64
         vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true, new_listener: false }];
     let result = served
         .outcome()
-        .report(patient(v1::ReportRequest { events }))
+        .report(patient(v1::ReportRequest { events, ..Default::default() }))
         .await
         .expect("reports")
         .into_inner()

@@ -224,7 +224,7 @@ async fn no_secret_appears_in_a_log() {
     let event =
         v1::OutcomeEvent { last: false, token: placement.token.clone(), kind, stream_ms: 45_000, new_listener: false };
     let damaged = v1::OutcomeEvent { token: placement.token[..40].to_vec(), ..event.clone() };
-    outcome.report(v1::ReportRequest { events: vec![event, damaged] }).await.expect("reports");
+    outcome.report(v1::ReportRequest { events: vec![event, damaged], ..Default::default() }).await.expect("reports");
 
     // One node is lost; the others go on.
     second.halt().await.expect("halts");

@@ -90,6 +90,29 @@ async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_candidate_out_of_reach_is_promoted_as_soon_as_the_boost_cap_allows_it() {
+    let served = with_campaigns(&["f"]).await;
+    let unexplained = v1::ScoreRequest { explain: false, ..request() };
+    for _ in 0..1_000 {
+        assert_eq!(offers(&score(&served, unexplained.clone()).await), "");
+    }
+    assert_eq!(reason(&score(&served, request()).await, "f"), DecisionReason::BoostCap);
+    let update = v1::UpdateCampaignRequest {
+        spec: Some(v1::CampaignSpec { name: "f".into(), boost_cap: 9.0, ..Default::default() }),
+        update_mask: Some(prost_types::FieldMask { paths: vec!["boost_cap".into()] }),
+        ..Default::default()
+    };
+    served.campaign().update_campaign(update).await.expect("updates");
+    let is_offered = async {
+        while offers(&score(&served, unexplained.clone()).await) != "f" {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, is_offered).await.expect("the higher cap counts");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_track_that_may_not_be_promoted_is_not_protected() {
     let served = with_campaigns(&["c", "d"]).await;
     assert_eq!(offers(&score(&served, request()).await), "Cd");

@@ -394,7 +394,11 @@ async fn report(served: &Served, token: &[u8]) -> OutcomeStatus {
         stream_ms: 45_000,
         new_listener: false,
     };
-    let answer = served.outcome().report(v1::ReportRequest { events: vec![event] }).await.expect("is answered");
+    let answer = served
+        .outcome()
+        .report(v1::ReportRequest { events: vec![event], ..Default::default() })
+        .await
+        .expect("is answered");
     answer.into_inner().results[0].status()
 }
 

@@ -101,6 +101,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let Some(classes) = classes else { return };
     let points = repository("src/client/tests/hold_outs.tsv");
     assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
+    assert_eq!(succeed(&mut classes.program("Batches")).as_deref(), Ok("passed"));
     assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
     let rankings = repository("src/client/tests/rankings.tsv");
     assert_eq!(succeed(classes.program("Slates").arg(rankings)).as_deref(), Ok("passed"));

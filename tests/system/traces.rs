@@ -167,7 +167,7 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
         let (score_trace, report_trace) = (traces.next()?, traces.next()?);
         let reply = runtime.block_on(scores.score(traced(&score_trace, score.clone()))).expect("a reply").into_inner();
         let events: Vec<_> = reply.placements.into_iter().map(|placement| stream(placement.token)).collect();
-        let report = (events.len() == 2).then_some(v1::ReportRequest { events })?;
+        let report = (events.len() == 2).then_some(v1::ReportRequest { events, ..Default::default() })?;
         let reported = runtime.block_on(outcomes.report(traced(&report_trace, report))).expect("a reply").into_inner();
         (terms(cluster.until_healthy()) == before).then(|| {
             assert!(reported.results.iter().all(|result| result.status() == v1::OutcomeStatus::Billed), "{reported:?}");

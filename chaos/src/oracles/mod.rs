@@ -222,6 +222,10 @@ pub enum ClientEvent<'a> {
     Reporting(&'a v1::OutcomeEvent),
     /// An outcome was reported.
     Reported {
+        /// Position of the node that received the report.
+        node: usize,
+        /// Whether that node was allowed to hold it.
+        is_patient: bool,
         /// The event.
         event: &'a v1::OutcomeEvent,
         /// The answer; `None`: there was none, or the outcome is unknown.

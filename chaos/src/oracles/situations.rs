@@ -2,18 +2,26 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::Arc,
 };
 
+use andante_api::v1;
 use andante_campaign::{
     book::Book,
     proto::{self, command::Kind as Command},
 };
 use andante_cluster::{NodeId, ShardId};
-use andante_server::{cell::HolderState, shard::Role};
+use andante_server::{
+    cell::HolderState,
+    shard::{Role, patience::WAIT_MAX_MS},
+};
 
-use super::{Applied, Found, NodeEvent, Oracle};
-use crate::{markers::Markers, world::World};
+use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
+use crate::{
+    markers::Markers,
+    world::{World, clock::epoch_ms},
+};
 
 /// Walking all cells costs something.
 const CHECK_EVERY_MS: u64 = 50;
@@ -27,12 +35,37 @@ pub(super) struct Situations {
     running: BTreeSet<usize>,
     /// Positions of nodes that have lost their disks and are not back yet.
     lost: BTreeSet<usize>,
+    /// When each node last crashed, and when each shard last got another leader.
+    crashed_ms: BTreeMap<usize, u64>,
+    led_since_ms: BTreeMap<ShardId, u64>,
+    /// The shard of each campaign that has had an outcome.
+    shards: BTreeMap<u64, ShardId>,
+    /// When each token expires, in UTC milliseconds.
+    expiries_ms: BTreeMap<TokenId, u64>,
+    now_ms: u64,
 }
 
 impl Situations {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
-        let (leaders, running, lost) = Default::default();
-        Self { markers, leaders, running, lost }
+        let (leaders, running, lost, crashed_ms, led_since_ms, shards, expiries_ms) = Default::default();
+        Self { markers, leaders, running, lost, crashed_ms, led_since_ms, shards, expiries_ms, now_ms: 0 }
+    }
+
+    /// Marks what has happened during a patient report to this node.
+    fn waited(&self, node: usize, token: TokenId, result: Option<&v1::OutcomeResult>, call: RangeInclusive<u64>) {
+        let wait = *call.start()..=call.start() + WAIT_MAX_MS / 2;
+        if result.is_none() && self.crashed_ms.get(&node).is_some_and(|at_ms| wait.contains(at_ms)) {
+            self.markers.hit("crash-while-report-waited");
+        }
+        let led_since_ms = self.shards.get(&token.campaign).and_then(|shard| self.led_since_ms.get(shard));
+        if led_since_ms.is_some_and(|at_ms| call.contains(at_ms)) {
+            self.markers.hit("leader-changed-while-report-waited");
+        }
+        let is_in_time = result.is_some_and(|result| result.status() == v1::OutcomeStatus::Billed && !result.late);
+        let expires_ms = self.expiries_ms.get(&token).map(|at_ms| at_ms.saturating_sub(epoch_ms()));
+        if is_in_time && expires_ms.is_some_and(|at_ms| call.contains(&at_ms)) {
+            self.markers.hit("token-expired-while-report-waited");
+        }
     }
 }
 
@@ -51,12 +84,28 @@ impl Oracle for Situations {
             return Ok(());
         };
         for (outcome, status) in settle.outcomes.iter().zip(&applied.reply.outcomes) {
+            self.shards.insert(outcome.campaign, applied.shard);
             let campaign = applied.book.campaign(outcome.campaign);
             let allowance = campaign.and_then(|campaign| campaign.open.get(&outcome.number));
             let later = allowance.is_some_and(|allowance| allowance.holder.node_id != *leader);
             if later && *status == proto::OutcomeStatus::Billed as i32 {
                 self.markers.hit("settled-on-later-leader");
             }
+        }
+        Ok(())
+    }
+
+    fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
+        match *event {
+            ClientEvent::Placed(ref placed) => {
+                self.expiries_ms.extend(placed.token().map(|token| (token, placed.placement.expires_ms)));
+            }
+            ClientEvent::Reported { node, is_patient: true, event, result, called_ms, returned_ms } => {
+                if let Some(token) = TokenId::read(&event.token) {
+                    self.waited(node, token, result, called_ms..=returned_ms);
+                }
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -77,7 +126,11 @@ impl Oracle for Situations {
                     self.markers.hit("disk-lost-and-rejoined");
                 }
             }
-            NodeEvent::Ended(_) | NodeEvent::Crashed(_) | NodeEvent::Removed => drop(self.running.remove(&node)),
+            NodeEvent::Crashed(_) => {
+                self.running.remove(&node);
+                self.crashed_ms.insert(node, self.now_ms);
+            }
+            NodeEvent::Ended(_) | NodeEvent::Removed => drop(self.running.remove(&node)),
             NodeEvent::DiskLost => drop(self.lost.insert(node)),
             NodeEvent::Copied(_) => {}
         }
@@ -85,6 +138,7 @@ impl Oracle for Situations {
     }
 
     fn tick(&mut self, world: &World) -> Found {
+        self.now_ms = world.now_ms();
         if !world.now_ms().is_multiple_of(CHECK_EVERY_MS) {
             return Ok(());
         }
@@ -98,9 +152,11 @@ impl Oracle for Situations {
                 if before != Some(node_id) {
                     world.witness.line(world.now_ms(), &format!("{} is led by node-{}", shard.id, position + 1));
                 }
-                if before.is_some_and(|before| before != node_id)
-                    && shard.book().campaigns().any(|campaign| !campaign.open.is_empty())
-                {
+                let has_changed = before.is_some_and(|before| before != node_id);
+                if has_changed {
+                    self.led_since_ms.insert(shard.id, self.now_ms);
+                }
+                if has_changed && shard.book().campaigns().any(|campaign| !campaign.open.is_empty()) {
                     self.markers.hit("leader-changed-with-open-allowances");
                 }
                 if shard.cells().iter().any(|cell| cell.state() == HolderState::Quarantined) {

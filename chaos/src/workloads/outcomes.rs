@@ -26,6 +26,8 @@ const KEPT_TRIES: u32 = 25;
 const KEPT_MS: u64 = 2_500;
 /// For one in this many tokens, the client first reports a changed copy.
 const CHANGED_ONE_IN: u64 = 40;
+/// Every second report is patient, and one in this many of the others ends the waits on its node.
+const FLUSH_ONE_IN: u64 = 20;
 /// A stream of this length bills in every campaign.
 const LONG_MS: u64 = 31_000;
 /// A stream of this length bills in no campaign.
@@ -158,8 +160,13 @@ pub(super) async fn report(client: &Client, event: &v1::OutcomeEvent) -> bool {
 
 /// One call that the witness does not receive. `None`: no answer.
 pub(super) async fn send(client: &Client, event: &v1::OutcomeEvent) -> Option<v1::OutcomeResult> {
-    let mut service = OutcomeServiceClient::new(client.channel(client.any_node()));
-    let request = v1::ReportRequest { events: vec![event.clone()] };
+    send_to(client, client.any_node(), event, false).await
+}
+
+async fn send_to(client: &Client, node: usize, event: &v1::OutcomeEvent, patient: bool) -> Option<v1::OutcomeResult> {
+    let mut service = OutcomeServiceClient::new(client.channel(node));
+    let flush = !patient && client.dice.one_in(FLUSH_ONE_IN);
+    let request = v1::ReportRequest { events: vec![event.clone()], patient, flush };
     let answer = client.call(DEADLINE, request, async |request| service.report(request).await).await;
     answer.ok().and_then(|reply| reply.results.into_iter().next())
 }
@@ -168,8 +175,10 @@ pub(super) async fn send(client: &Client, event: &v1::OutcomeEvent) -> Option<v1
 pub(super) async fn report_once(client: &Client, event: &v1::OutcomeEvent) -> Option<OutcomeStatus> {
     let called_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Reporting(event));
-    let result = send(client, event).await;
-    let reported = ClientEvent::Reported { event, result: result.as_ref(), called_ms, returned_ms: client.true_ms() };
+    let (node, is_patient) = (client.any_node(), client.dice.one_in(2));
+    let result = send_to(client, node, event, is_patient).await;
+    let returned_ms = client.true_ms();
+    let reported = ClientEvent::Reported { node, is_patient, event, result: result.as_ref(), called_ms, returned_ms };
     client.witness.client_event(&reported);
     let status = result.map(|result| result.status());
     if status == Some(OutcomeStatus::Billed) {

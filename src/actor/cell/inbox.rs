@@ -9,7 +9,7 @@ use andante_campaign::{
     book::CampaignState,
     controller::{Guidance, schedule::Moment, sharing::Report},
     proto::Shrink,
-    quality::Qualities,
+    quality::{Qualities, Quality, changes::QualityLog},
     score::Weights,
 };
 
@@ -19,6 +19,7 @@ pub(super) struct State {
     reports: Mutex<Vec<Report>>,
     guidance: Mutex<Guidance>,
     pending: PendingMessages,
+    qualities: Mutex<QualityLog>,
 }
 
 /// The leader's answer to a report. It shows the result of the actor's previous step, so a grant that the report asks
@@ -113,6 +114,16 @@ impl<'a> Inbox<'a> {
         }
     }
 
+    /// Remembers a change of the qualities for other nodes.
+    pub(super) fn record_qualities(self, before: &Qualities, after: &Qualities) {
+        self.state().qualities.lock().record(before, after);
+    }
+
+    /// The tracks whose qualities have changed since they had this digest, if the cell remembers them all.
+    pub fn qualities_since(self, digest: u64) -> Option<Vec<(u64, Quality)>> {
+        self.state().qualities.lock().since(digest, &self.0.view().qualities)
+    }
+
     /// Replaces what the cell tells and allows other nodes.
     pub(crate) fn publish_guidance(self, guidance: &Guidance) {
         self.state().guidance.lock().clone_from(guidance);
@@ -130,8 +141,11 @@ impl<'a> Inbox<'a> {
         std::mem::take(&mut *self.state().reports.lock())
     }
 
-    pub(super) fn reported_opportunities(self) -> u64 {
-        self.state().reports.lock().iter().map(|report| report.seen.opportunities).sum()
+    /// The opportunities in the queued reports, and those of them that were out of reach.
+    pub(super) fn reported_opportunities(self) -> [u64; 2] {
+        let reports = self.state().reports.lock();
+        let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum();
+        [sum(|report| report.seen.opportunities), sum(|report| report.seen.out_of_reach)]
     }
 
     pub(super) fn has_request_for_allowance(self) -> bool {

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
 //! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
+//! | [`Cell::is_out_of_reach`] | Pass a candidate that needs more than the boost cap. | the router |
 //! | [`Cell::conclude_opt_in`] | Count an opt-in's bid towards its artist's floor. | the router |
 //! | [`Cell::protects`], [`Cell::spare`] | Keep a track in its slate, and pay for that. | the router |
 //! | [`Cell::claim`] | Issue a token for a quote. | the router |
@@ -33,6 +34,7 @@ mod opt_in;
 mod pending_messages;
 mod preload;
 mod protection;
+mod reach;
 mod schedule;
 mod scoring;
 mod settings;
@@ -99,6 +101,7 @@ pub struct Cell {
     /// A [`HolderState`]. Only [`Tokens`] changes it.
     state: AtomicU8,
     funds: Funds,
+    reach: reach::Reach,
     /// Allocated when the campaign first has a frequency cap.
     frequency: OnceLock<Box<Mutex<FrequencyFilter>>>,
     /// Allocated with the first traffic or the first holder, because it is most of a cell's memory.
@@ -150,6 +153,7 @@ impl Cell {
             key,
             incarnation,
             shard,
+            reach: reach::Reach::new(view.weights.boost_cap),
             view: ArcSwap::from_pointee(view),
             state: AtomicU8::new(HolderState::Dormant as u8),
             funds: Funds::default(),
@@ -250,6 +254,7 @@ impl Cell {
     pub(crate) fn publish_weights(&self, weights: Weights) {
         if self.view.load().weights != weights {
             let before = self.view.rcu(|view| View { weights, ..View::clone(view) });
+            self.reach.set(self.view.load().weights.boost_cap);
             if before.weights.throttle != weights.throttle && self.was_used() {
                 self.traffic().reset_wins();
             }
@@ -262,6 +267,9 @@ impl Cell {
             let before = self.view.rcu(|view| View { qualities: qualities.clone(), ..View::clone(view) });
             let booking = before.settings.booking(self.key, self.incarnation);
             self.shard.memory.skips.lock().observe(booking, &before.qualities, &qualities, now_ms);
+            if self.shard.hosts_actors() {
+                self.inbox().record_qualities(&before.qualities, &qualities);
+            }
         }
     }
 

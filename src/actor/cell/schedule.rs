@@ -141,13 +141,13 @@ impl<'a> Schedule<'a> {
         self.state().interval_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Starts a step. Returns the traffic since the previous step and resets its counters. `reported` is the number of
-    /// opportunities that other nodes have reported for this step.
+    /// Starts a step. Returns the traffic since the previous step and resets its counters. `reported` is the
+    /// [weight](Schedule::weigh) of what other nodes have reported for this step.
     pub(crate) fn begin_step(self, monotonic_ms: u64, reported: u64) -> StepInput {
         self.begin_quiet(Quiet::default());
         self.state().is_requested.store(false, Ordering::Relaxed);
         let traffic = self.0.traffic().drain();
-        let (opportunities, flight_ms) = (traffic.opportunities + reported, self.0.view().settings.flight_ms());
+        let (opportunities, flight_ms) = (self.weigh(&traffic) + reported, self.0.view().settings.flight_ms());
         let cadence = self.cadence().after_step(self.0.shard.site(), monotonic_ms, opportunities, flight_ms);
         self.state().last_step_ms.store(cadence.last_step_ms, Ordering::Relaxed);
         self.state().interval_ms.store(cadence.interval_ms, Ordering::Relaxed);
@@ -181,12 +181,26 @@ impl<'a> Schedule<'a> {
 
     /// Whether there were opportunities since the previous step.
     pub fn has_new_traffic(self) -> bool {
-        self.0.was_used() && self.opportunities() > 0
+        self.0.was_used() && self.0.traffic().opportunities() + self.0.inbox().reported_opportunities()[0] > 0
     }
 
-    /// The opportunities since the previous step, including those that other nodes have reported.
+    /// The opportunities in this traffic that count towards a step.
+    pub(crate) fn weigh(self, traffic: &StepInput) -> u64 {
+        self.counted(traffic.opportunities, traffic.out_of_reach)
+    }
+
+    /// An opt-in has no budget to pace, so it learns nothing from the opportunities that are out of reach.
+    fn counted(self, opportunities: u64, out_of_reach: u64) -> u64 {
+        if out_of_reach > 0 && self.0.view().settings.goal == GoalKind::OptIn {
+            return opportunities.saturating_sub(out_of_reach);
+        }
+        opportunities
+    }
+
+    /// The opportunities that count towards the next step, including those that other nodes have reported.
     fn opportunities(self) -> u64 {
-        self.0.traffic().opportunities() + self.0.inbox().reported_opportunities()
+        let [reported, out_of_reach] = self.0.inbox().reported_opportunities();
+        self.counted(self.0.traffic().opportunities() + reported, self.0.traffic().out_of_reach() + out_of_reach)
     }
 
     fn cadence(self) -> Cadence {

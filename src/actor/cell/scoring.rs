@@ -147,6 +147,25 @@ impl View {
     pub(super) fn floor(&self, query: &ScoreQuery) -> f64 {
         self.weights.relevance_floor.max(self.settings.relative_floor * query.typical_relevance)
     }
+
+    /// Checks that a candidate on target reaches the floor.
+    #[inline]
+    pub(super) fn admit(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Admitted, DecisionReason> {
+        if relevance.is_nan() {
+            return Err(DecisionReason::InvalidRelevance);
+        }
+        if relevance < self.floor(query) {
+            return Err(DecisionReason::RelevanceFloor);
+        }
+        let quality = self.qualities.get(track);
+        if quality.is_held_back(query.skip_margin) {
+            // The few candidates that a disliked track keeps must be able to win, so that it can recover. All its
+            // campaigns share the draw, so that further campaigns do not give it more.
+            let is_held_back = query.random(0, track) >= self.weights.probe_chance;
+            return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
+        }
+        Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })
+    }
 }
 
 impl Cell {
@@ -187,19 +206,8 @@ impl Cell {
         is_dry_run: bool,
     ) -> Result<Admitted, DecisionReason> {
         self.wake_for(query, view, track, is_dry_run)?;
-        if relevance.is_nan() || relevance < view.floor(query) {
-            let reason =
-                if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
-            return Err(self.refuse(query, (Some(LostReason::RelevanceFloor), reason)));
-        }
-        let quality = view.qualities.get(track);
-        if quality.is_held_back(query.skip_margin) {
-            // The few candidates that a disliked track keeps must be able to win, so that it can recover. All its
-            // campaigns share the draw, so that further campaigns do not give it more.
-            let is_held_back = query.random(0, track) >= view.weights.probe_chance;
-            return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
-        }
-        Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })
+        view.admit(query, track, relevance)
+            .map_err(|reason| self.refuse(query, (Some(LostReason::RelevanceFloor), reason)))
     }
 
     /// Checks the targeting, and has the next tick look at what the cell counts for this request.
@@ -233,7 +241,8 @@ impl Cell {
             if !is_dry_run {
                 self.traffic().preview(if is_closed { 0.0 } else { value }, price_micros);
             }
-        } else if self.traffic().opportunity(value, is_closed, price_micros) == self.schedule().step_threshold() {
+        } else if self.traffic().opportunity(value, is_closed, price_micros).contains(&self.schedule().step_threshold())
+        {
             self.schedule().wake_now();
         }
     }

@@ -11,6 +11,7 @@ use andante_campaign::{
 #[derive(Debug, Default)]
 pub struct Traffic {
     opportunities: AtomicU64,
+    out_of_reach: AtomicU64,
     value_sum_bits: AtomicU64,
     price_sum_micros: AtomicU64,
     previews: AtomicU64,
@@ -42,14 +43,24 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 
 impl Traffic {
     /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
-    /// Returns how many there are since the previous step. If it `is_closed`, as for a track that is held back, it is
-    /// sampled with a value of 0, so that the pacer does not plan to buy it.
-    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> u64 {
+    /// Returns how many there are since the previous step, and how many of those were within reach. If it `is_closed`, as
+    /// for a track that is held back, it is sampled with a value of 0, so that the pacer does not plan to buy it.
+    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> [u64; 2] {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
-        self.sample(before, if is_closed { 0.0 } else { value }, price_micros);
+        let sampled = before.saturating_sub(self.out_of_reach());
+        self.sample(sampled, if is_closed { 0.0 } else { value }, price_micros);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
-        before + 1
+        [before + 1, sampled + 1]
+    }
+
+    /// Counts an opportunity that no boost can win, as if it had come `weight` times. Returns the number of all
+    /// opportunities before it.
+    pub(super) fn opportunity_out_of_reach(&self, weight: u32, value: f64, price_micros: u64) -> u64 {
+        add_f64(&self.value_sum_bits, f64::from(weight) * value);
+        self.price_sum_micros.fetch_add(u64::from(weight) * price_micros, Ordering::Relaxed);
+        self.out_of_reach.fetch_add(weight.into(), Ordering::Relaxed);
+        self.opportunities.fetch_add(weight.into(), Ordering::Relaxed)
     }
 
     /// Counts a candidate of a preview that would have been an opportunity. The samples of opportunities take priority.
@@ -123,6 +134,11 @@ impl Traffic {
         self.opportunities.load(Ordering::Relaxed)
     }
 
+    /// Those of them that were out of reach.
+    pub(super) fn out_of_reach(&self) -> u64 {
+        self.out_of_reach.load(Ordering::Relaxed)
+    }
+
     /// Counts a token that was taken. Returns how many there are since the previous step.
     pub fn taken(&self, price_micros: u64) -> u64 {
         self.taken_micros.fetch_add(price_micros, Ordering::Relaxed);
@@ -150,6 +166,7 @@ impl Traffic {
         let take = |counter: &AtomicU64| counter.swap(0, Ordering::Relaxed);
         StepInput {
             opportunities: take(&self.opportunities),
+            out_of_reach: take(&self.out_of_reach),
             value_sum: f64::from_bits(take(&self.value_sum_bits)),
             ratios: self.ratios.each_ref().map(|ratio| f32::from_bits(ratio.load(Ordering::Relaxed))),
             price_sum_micros: take(&self.price_sum_micros) as f64,
@@ -176,13 +193,14 @@ mod tests {
     fn draining_reads_everything_once() {
         let traffic = Traffic::default();
         traffic.opportunity(1.5, false, 2);
-        traffic.opportunity(0.25, true, 2);
+        traffic.opportunity_out_of_reach(4, 0.5, 2);
+        assert_eq!(traffic.opportunity(0.25, true, 2), [6, 2]);
         traffic.taken(7);
         traffic.lost(LostReason::NoSlot);
         let counts = traffic.drain();
-        assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (2, 1.75, 4.0));
+        assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (6, 3.75, 12.0));
         assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::NoSlot]), (1, 7, 1));
-        assert_eq!(counts.ratios[..2], [0.75, 0.0]);
+        assert_eq!(counts.samples(), [0.75, 0.0]);
         assert_eq!(StepInput { ratios: [0.0; SAMPLES], ..traffic.drain() }, StepInput::default());
     }
 }

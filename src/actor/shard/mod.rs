@@ -3,11 +3,12 @@
 //! The [`BookMachine`] applies the log and updates the cells. Actors and readers share the [`Shard`]. The [`Proposer`]
 //! batches outcomes into log entries, which needs no actor.
 
+mod batch;
 mod digests;
 mod machine;
+pub mod patience;
 mod proposer;
 mod role;
-mod spacing;
 mod stranded;
 mod upcoming;
 
@@ -23,16 +24,14 @@ use andante_cluster::{ShardId, env::Opaque};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
-pub(crate) use self::{digests::Digests, upcoming::Upcoming};
 pub use self::{
+    batch::{Batch, Job, SettleResult, Settled},
     machine::{BookMachine, BookObserver},
+    proposer::Proposer,
     role::Role,
     stranded::Stranded,
 };
-pub use self::{
-    proposer::{Proposer, SettleResult, Settled},
-    spacing::Spacing,
-};
+pub(crate) use self::{digests::Digests, upcoming::Upcoming};
 use crate::{
     cell::{Cell, CellSettings, HolderState, LocalShard, NodeMemory},
     weeks::MarketWeeks,

@@ -12339,13 +12339,13 @@ pub struct OptInRecord {
     /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// Its ISRC, as the register had it when the period's last month ended. During that month, it is the present one.
+    /// The track's ISRC in the register at the end of the period's last month. Until that month ends, this is the current ISRC.
     #[prost(string, tag = "2")]
     pub isrc: ::prost::alloc::string::String,
-    /// Its title at the same time.
+    /// The track's title in the register at that time.
     #[prost(string, tag = "3")]
     pub title: ::prost::alloc::string::String,
-    /// Its artist at the same time, or else as it was opted in.
+    /// The track's artist in the register at that time. If the register had none, this is the artist that the opt-in named.
     #[prost(string, tag = "4")]
     pub artist: ::prost::alloc::string::String,
     /// The owner who opted it in.
@@ -13174,9 +13174,21 @@ pub mod opt_in_service_server {
 /// The request of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {
-    /// Required. 1 to 1,000 events.
+    /// Required, unless `flush` is set. 1 to 1,000 events.
     #[prost(message, repeated, tag = "1")]
     pub events: ::prost::alloc::vec::Vec<OutcomeEvent>,
+    /// Lets the events wait for those of other callers, so that they share log entries. This saves most of the cluster's
+    /// cost of a small report. Set it whenever no listener is waiting for the reply.
+    ///
+    /// The wait is usually up to a quarter of a second, and never more than half a second. It makes no event late, and the
+    /// reply still comes after the events are durable. The events do not wait if the call's deadline is less than a second
+    /// away, or until the cluster uses feature level 6.
+    #[prost(bool, tag = "2")]
+    pub patient: bool,
+    /// Ends the wait of all patient reports that this node holds. The events of this call do not wait either. Nodes before
+    /// version 0.6.0 ignore this field, and refuse a call without events.
+    #[prost(bool, tag = "3")]
+    pub flush: bool,
 }
 /// One thing that happened to one placement.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]

@@ -160,11 +160,6 @@ impl Workload {
         self.load.note_score();
     }
 
-    /// Whether the node has scored within the last second.
-    pub fn scores_arrive(&self) -> bool {
-        self.load.scores_arrive()
-    }
-
     /// A flag that is set while the node refuses the scores that have waited too long.
     pub fn overload_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.load.is_overloaded)

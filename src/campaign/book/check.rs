@@ -209,9 +209,9 @@ impl CampaignState {
                 u128::from(counters.granted) == accounted.iter().map(|n| u128::from(*n)).sum(),
                 "each token granted is accounted for",
             ),
-            (self.open.len() <= OPEN_ALLOWANCES_MAX, "the open allowances are within their limit"),
+            (self.open.len() <= OPEN_ALLOWANCES_OF_MANY_MAX, "the open allowances are within their limit"),
             (
-                self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX,
+                self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_OF_MANY_MAX,
                 "the closed allowances are within their limit",
             ),
             (self.requests.len() <= REQUESTS_REMEMBERED, "the remembered requests are within their limit"),

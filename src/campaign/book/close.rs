@@ -17,6 +17,7 @@ impl Book {
         let forgotten = self.removed.expire(now_ms, close.purge_after_ms, &mut self.archive);
         self.unlist_unused(forgotten);
         self.renew_carriers();
+        self.archive.encode_idle(now_ms);
 
         let mut closed = 0;
         while closed < CLOSINGS_PER_COMMAND_MAX

@@ -163,7 +163,7 @@ impl Expiring for DeletedCampaign {
         requests.len() <= REQUESTS_REMEMBERED
             && requests.iter().all(|request| (1..=REQUEST_ID_BYTES_MAX).contains(&request.id.len()))
             && *at_ms <= TIME_MAX_MS
-            && self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX
+            && self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_OF_MANY_MAX
             && self.closed.iter().all(|(number, allowance)| {
                 *number == allowance.number
                     && number < next_allowance

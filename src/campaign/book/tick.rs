@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::{
     book::{
-        Book, Due, Effect,
+        Book, CampaignState, Due, Effect,
         allowance::{Allowance, Terms, Times},
         apply::refused,
         day::HOUR_MS,
@@ -19,6 +19,13 @@ use crate::{
 
 /// One checkpoint adds at most this many displaced tracks, so that no command can overflow the count.
 const DISPLACED_AT_ONCE_MAX: u64 = 1 << 30;
+
+impl CampaignState {
+    /// The tokens of all its open allowances.
+    pub(crate) fn open_tokens(&self) -> u64 {
+        self.open.values().map(|allowance| u64::from(allowance.n)).sum()
+    }
+}
 
 impl Book {
     pub(super) fn tick(&mut self, tick: &Tick) -> Reply {
@@ -85,7 +92,9 @@ impl Book {
         if grant.n == 0 || issue_until_ms <= now_ms || grant.number == u32::MAX {
             return Err(GrantStatus::Invalid);
         }
-        if state.open.len() >= OPEN_ALLOWANCES_MAX || state.closed.len() >= CLOSED_ALLOWANCES_MAX {
+        let open_max = if tick.allows_many_holders { OPEN_ALLOWANCES_OF_MANY_MAX } else { OPEN_ALLOWANCES_MAX };
+        let tokens_max = OPEN_TOKENS_MAX.saturating_sub(state.open_tokens()).min(ALLOWANCE_TOKENS_MAX.into());
+        if state.open.len() >= open_max || state.closed.len() >= CLOSED_ALLOWANCES_MAX || tokens_max == 0 {
             return Err(GrantStatus::TooManyOpen);
         }
         let spec = &state.spec;
@@ -100,7 +109,7 @@ impl Book {
         }
 
         let late_reserve = self.late.reserve(spec, if tick.keeps_terms { state.created_ms } else { 0 });
-        let n = (free_micros / price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
+        let n = (free_micros / price_micros).min(tokens_max).min(grant.n.into()) as u32;
         let n = self.change_ledger(at, |ledger| ledger.grant(n, price_micros));
         let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };
         let allowance = Allowance::new(grant.number, n, terms, holder, times);

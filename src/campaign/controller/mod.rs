@@ -35,7 +35,7 @@ use crate::{
     score::{Throttle, Weights},
     traffic::{HOUR_MS, Shape},
 };
-use grants::{Current, Grantable, grant, money};
+use grants::{Current, GrantLimits, Grantable, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Report, Sharing};
 
@@ -74,7 +74,7 @@ const MIDNIGHT_SPREAD_MS: u64 = 120_000;
 /// Shortest time between two updates of the [`PacingStatus`].
 const STATUS_EVERY_MS: u64 = 1_000;
 
-/// The time of a step, in UTC milliseconds.
+/// The time of a step in UTC milliseconds, and what else may change between two steps.
 #[derive(Clone, Copy, Debug)]
 pub struct StepTime {
     /// The leader's clock.
@@ -84,6 +84,8 @@ pub struct StepTime {
     /// The day of the later of the two, or the first day of a flight that has not begun. It is `None` for a campaign
     /// that has neither a daily cap nor a time zone.
     pub today: Option<Today>,
+    /// The most allowances that the book keeps open for one campaign. It rises with the cluster's feature level.
+    pub open_max: usize,
 }
 
 /// The allowance in the leader's cell.
@@ -408,7 +410,7 @@ impl Controller {
             time.today,
             own.as_ref(),
             book_now_ms,
-            self.life_max_ms,
+            self.limits(time),
         ));
         self.grants_in_flight = !grants.is_empty();
         grants
@@ -428,10 +430,21 @@ impl Controller {
             return None;
         }
         let from_ms = if starts_soon { start_ms } else { book_now_ms };
-        let grant =
-            grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, time.today, from_ms, self.life_max_ms)?;
+        let grant = grant(
+            &self.pacer,
+            self.holder,
+            self.sharing.own_share(),
+            campaign,
+            time.today,
+            from_ms,
+            self.limits(time),
+        )?;
         let is_standby = !need.has_demand && !starts_soon;
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
+    }
+
+    fn limits(&self, time: StepTime) -> GrantLimits {
+        GrantLimits { life_max_ms: self.life_max_ms, open_max: time.open_max }
     }
 
     /// Until when the leader expects to hear of the next opportunity.
@@ -539,11 +552,11 @@ pub fn take_over(
     today: Option<Today>,
     mut pacer: Pacer,
     holder: Holder,
-    life_max_ms: u64,
+    limits: GrantLimits,
 ) -> (Weights, Option<Grant>) {
     let traffic = StepInput { now_ms, ..StepInput::default() };
     let weights = pacer.step(&money(campaign, today, std::iter::empty(), LatePlays::default(), traffic));
-    (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
+    (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, limits))
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@
 //! A node whose request fails is *refused*, and stops asking. The leader judges it again with each of its reports, and
 //! lifts the refusal once a request would succeed.
 
-use super::grants::Current;
+use super::grants::{Current, GrantLimits};
 use crate::{
     book::CampaignState,
     day::Today,
     goal::Goal,
-    limits::OPEN_ALLOWANCES_MAX,
+    limits::{ALLOWANCE_TOKENS_MAX, OPEN_ALLOWANCES_MAX},
     pacing::{Pacer, StepInput},
     proto::{Grant, Holder},
 };
@@ -25,8 +25,13 @@ const TOKENS_MIN: u64 = 4;
 const HEADROOM: f64 = 2.0;
 /// One grant takes at most `free / (FREE_DIVISOR * holders)` tokens. Half of the free money thus stays with the leader.
 const FREE_DIVISOR: u64 = 2;
-/// Other nodes get no grant once this many allowances are open. The remaining ones are for the leader.
-const OPEN_MAX: usize = OPEN_ALLOWANCES_MAX * 3 / 4;
+/// Other nodes get no grant once this many allowances are open for each holder. An allowance stays open for its life and
+/// one hold time, and the next one is granted before that life ends.
+const OPEN_PER_HOLDER: usize = 3;
+/// Few holders may together have this many open. Any number of them have at most the tokens of as many full allowances.
+const OPEN_MIN: usize = OPEN_ALLOWANCES_MAX - OPEN_FOR_LEADER;
+/// This part of the book's limit is kept for the leader.
+const OPEN_FOR_LEADER: usize = 16;
 /// All holders together get at most this many allowances within one hold time, which is how long each stays open.
 const LIVES_PER_HOLD: u64 = 16;
 /// The leader's share is at least this large, because it serves the holders that run out.
@@ -173,7 +178,7 @@ impl Sharing {
         today: Option<Today>,
         own: Option<&Grant>,
         now_ms: u64,
-        life_max_ms: u64,
+        limits: GrantLimits,
     ) -> Vec<Grant> {
         // Forget holders that have no allowance and have had almost no traffic for a long time.
         self.others.retain(|other| other.asks || other.current.is_some() || other.demand > 0.5);
@@ -184,6 +189,7 @@ impl Sharing {
             super::grants::Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
         let holders = self.nodes() as u64;
+        let open_max = (OPEN_PER_HOLDER * self.nodes()).max(OPEN_MIN).min(limits.open_max - OPEN_FOR_LEADER);
         for other in &mut self.others {
             let (has_reported, asks) = (std::mem::take(&mut other.has_reported), std::mem::take(&mut other.asks));
             if !(has_reported && (asks || other.is_refused)) {
@@ -195,13 +201,16 @@ impl Sharing {
             }
             let share = other.demand / all.max(1.0);
             let life_min_ms = campaign.spec.hold_ms * holders / LIVES_PER_HOLD;
-            let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
+            let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(limits.life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
             let is_late = campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
+            let granted = grants.iter().map(|grant: &Grant| u64::from(grant.n.min(ALLOWANCE_TOKENS_MAX)));
+            let open_tokens = || campaign.open_tokens() + granted.sum::<u64>();
             other.is_refused = n < TOKENS_MIN
                 || is_late
-                || campaign.open.len() + grants.len() >= OPEN_MAX
+                || campaign.open.len() + grants.len() >= open_max
+                || open_tokens() >= OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX)
                 || !campaign.is_eligible(now_ms)
                 || !pacer.is_divisible(holders as usize);
             if other.is_refused || !asks {
@@ -243,6 +252,7 @@ mod tests {
     };
 
     const DAY_MS: u64 = 86_400_000;
+    const LIMITS: GrantLimits = GrantLimits { life_max_ms: ALLOWANCE_LIFE_MAX_MS, open_max: OPEN_ALLOWANCES_MAX };
 
     fn holder(node_id: u64) -> Holder {
         Holder { node_id, boot_id: 1, cell_epoch: 1 }
@@ -289,21 +299,21 @@ mod tests {
         assert_eq!(sharing.own_share(), 1.0, "the others have nothing yet");
         let now_ms = DAY_MS / 2;
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
         let n: Vec<u32> = grants.iter().map(|grant| grant.n).collect();
         assert_eq!(grants.iter().map(|grant| grant.number).collect::<Vec<_>>(), [1, 2]);
         assert!(n[0] > n[1] && n[1] > 100 && n.iter().sum::<u32>() <= 500_000, "{n:?}");
-        let again = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let again = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
         assert!(again.is_empty(), "nobody has asked again");
 
         // A holder that has not yet received its allowance does not get a second one.
         book.apply(&Command { kind: Some(command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() })) });
         let state = book.campaigns().next().expect("it is there");
         sharing.learn(saw(0), &[report(2, 0)]);
-        assert!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).is_empty());
+        assert!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).is_empty());
         let current = Some(Current { number: 1, issued: 3 });
         sharing.learn(saw(0), &[Report { current, newest: (1, 1), ..report(2, 0) }]);
-        assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).len(), 1);
+        assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).len(), 1);
         assert!((sharing.own_share() - 0.5).abs() < 1e-9, "node 2 has its own");
     }
 
@@ -314,7 +324,7 @@ mod tests {
             let mut sharing = Sharing::default();
             sharing.learn(saw(10), &[report(2, 1_000)]);
             let state = book.campaigns().next().expect("it was created");
-            let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+            let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
             assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
             assert_eq!(sharing.refused(), [2]);
         }
@@ -332,7 +342,7 @@ mod tests {
             let (book, pacer) = campaign(deliveries);
             sharing.learn(saw(10), &[Report { runs_out, ..report(2, 10) }]);
             let state = book.campaigns().next().expect("it was created");
-            let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, ALLOWANCE_LIFE_MAX_MS);
+            let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, LIMITS);
             assert_eq!((grants.len(), sharing.refused()), expected, "{deliveries} {runs_out}");
         }
     }
@@ -353,7 +363,7 @@ mod tests {
         let (mut sharing, now_ms) = (Sharing::default(), DAY_MS / 2);
         sharing.learn(saw(10), &[report(2, 20)]);
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
         sharing.learn(saw(0), &[Report { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
         let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
         let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };

@@ -63,7 +63,7 @@ impl Stage {
     }
 
     fn step(&mut self, now_ms: u64, seen: &Observation) -> Decision {
-        let time = StepTime { now_ms, shard_time_ms: self.book.shard_time_ms(), today: None };
+        let time = StepTime { shard_time_ms: self.book.shard_time_ms(), ..at(now_ms) };
         self.controller.step(time, self.book.campaigns().next().expect("it stays"), seen)
     }
 
@@ -82,7 +82,7 @@ impl Stage {
 }
 
 fn at(now_ms: u64) -> StepTime {
-    StepTime { now_ms, shard_time_ms: 0, today: None }
+    StepTime { now_ms, shard_time_ms: 0, today: None, open_max: crate::limits::OPEN_ALLOWANCES_MAX }
 }
 
 fn traffic(opportunities: u64) -> StepInput {
@@ -395,7 +395,7 @@ proptest! {
             let followers = (2..).map(|node_id| Holder { node_id, ..FOLLOWER });
             let reports = followers.zip(round.requests).map(|(holder, seen)| request(holder, seen));
             let seen = Observation { reports: reports.collect(), ..empty_cell(round.opportunities) };
-            let time = StepTime { now_ms, shard_time_ms: stage.book.shard_time_ms(), today: None };
+            let time = StepTime { shard_time_ms: stage.book.shard_time_ms(), ..at(now_ms) };
             let twin = stage.controller.clone().step(time, stage.campaign(), &seen);
             let decision = stage.step(now_ms, &seen);
             prop_assert_eq!(&decision, &twin);

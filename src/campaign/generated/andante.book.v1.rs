@@ -818,6 +818,9 @@ pub struct Tick {
     /// level 6.
     #[prost(bool, tag = "8")]
     pub follows_late_reports: bool,
+    /// Whether a campaign may have 256 open allowances instead of 64. Feature level 6.
+    #[prost(bool, tag = "9")]
+    pub allows_many_holders: bool,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -11,7 +11,9 @@ pub struct StepInput {
     /// Candidates evaluated that the campaign was eligible for: in flight, on target, at or above the floor.
     /// Previews do not count.
     pub opportunities: u64,
-    /// Sum of their values.
+    /// Those of them that no boost could have won. This count is an estimate, and `ratios` has no sample of them.
+    pub out_of_reach: u64,
+    /// Sum of the values of all opportunities.
     pub value_sum: f64,
     /// Sum of their prices in micros.
     pub price_sum_micros: f64,
@@ -78,9 +80,14 @@ impl StepInput {
         self.opportunities > 0 || self.takes > 0 || self.claimed > 0
     }
 
+    /// The opportunities that `ratios` stands for.
+    pub fn within_reach(&self) -> u64 {
+        self.opportunities.saturating_sub(self.out_of_reach)
+    }
+
     /// The valid part of `ratios`.
     pub fn samples(&self) -> &[f32] {
-        let sampled = if self.opportunities > 0 { self.opportunities } else { self.previews };
+        let sampled = if self.opportunities > 0 { self.within_reach() } else { self.previews };
         &self.ratios[..sampled.min(SAMPLES as u64) as usize]
     }
 
@@ -90,13 +97,14 @@ impl StepInput {
         let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
         let (mine, theirs) = match (self.opportunities, other.opportunities) {
             (0, 0) => (self.previews, other.previews),
-            opportunities => opportunities,
+            _ => (self.within_reach(), other.within_reach()),
         };
         let samples = known(mine + theirs);
         let kept = (samples as u64 * mine).checked_div(mine + theirs).unwrap_or(0) as usize;
         let kept = kept.max(samples - known(theirs)).min(known(mine));
         self.ratios[kept..samples].copy_from_slice(&other.ratios[..samples - kept]);
         self.opportunities += other.opportunities;
+        self.out_of_reach += other.out_of_reach;
         self.previews += other.previews;
         self.offered += other.offered;
         self.claimed += other.claimed;

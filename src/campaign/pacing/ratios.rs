@@ -52,14 +52,12 @@ pub(super) struct Ratios {
 }
 
 impl Ratios {
-    /// Counts opportunities of this mean price; `ratios` are samples of their value per micro.
+    /// Counts opportunities of this mean price; `ratios` are samples of their value per micro. An opportunity that is not
+    /// sampled must enter the mean with a price of 0.
     ///
     /// Returns whether it has discarded all earlier opportunities. That happens when far too few pass the threshold, as
     /// after some requests with unusually high relevance. Their memory would otherwise stop delivery for a long time.
     pub(super) fn observe(&mut self, ratios: &[f32], count: f64, price_micros: f64) -> bool {
-        if ratios.is_empty() {
-            return false;
-        }
         // An opportunity without value never passes, so it belongs in no bin.
         let valued = || ratios.iter().filter(|ratio| **ratio > 0.0).map(|ratio| f64::from(ratio.min(f32::MAX)));
         for ratio in valued() {

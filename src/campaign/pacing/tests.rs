@@ -326,6 +326,21 @@ fn tracks_that_are_held_back_get_a_twentieth_of_the_planned_placements() {
     assert!((0.045..0.06).contains(&probes_per_s), "{probes_per_s}");
 }
 
+#[test]
+fn opportunities_out_of_reach_lead_to_the_threshold_that_samples_without_value_would() {
+    let threshold = |is_sampled: bool| {
+        let mut pacer = pacer();
+        for second in 0..600 {
+            let value = |at: usize| (1 + (second as usize + at) % 4) as f32 / 1_000.0;
+            let ratios = std::array::from_fn(|at| if is_sampled && at >= SAMPLES / 4 { 0.0 } else { value(at) });
+            pacer.step(&StepInput { ratios, out_of_reach: if is_sampled { 0 } else { 300 }, ..idle(second, 400) });
+        }
+        pacer.mu()
+    };
+    let (sampled, counted) = (threshold(true), threshold(false));
+    assert!((counted / sampled - 1.0).abs() < 0.01 && counted > MU_BOUNDS.0, "{sampled} {counted}");
+}
+
 fn step() -> impl Strategy<Value = StepInput> {
     let counts = (0..1_000_000u64, 0..2_000u64, 0.0..1e6f64, 0..1u64 << 53, 0..2_000u64, 0..1u64 << 53);
     let money = (0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53);
@@ -337,6 +352,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         throttled: r.3,
         now_ms: START_MS + c.0 * 100,
         opportunities: c.1,
+        out_of_reach: r.4.min(c.1),
         value_sum: c.2,
         price_sum_micros: c.3 as f64,
         takes: c.4,

@@ -236,6 +236,27 @@ fn a_shard_holds_at_most_100_000_campaigns() {
 }
 
 #[test]
+fn many_holders_get_more_open_allowances_but_no_more_open_tokens() {
+    for (allows_many_holders, n, open, last_n) in [
+        (false, 1, OPEN_ALLOWANCES_MAX, 1),
+        (true, 1, OPEN_ALLOWANCES_OF_MANY_MAX, 1),
+        (true, 40_000, 105, OPEN_TOKENS_MAX as u32 - 104 * 40_000),
+    ] {
+        let mut book = Book::new();
+        create(&mut book, "", spec("c", 1 << 40, 1));
+        let (campaign, incarnation) = book.campaigns().map(|state| (state.key, state.incarnation)).next().unwrap();
+        let first = Grant { campaign, incarnation, n, holder: Some(Holder::default()), ..Grant::default() };
+        let grants = (1..=300).map(|number| Grant { number, issue_until_ms: NOW_MS + 1, ..first }).collect();
+        let tick = Tick { now_ms: NOW_MS, grants, allows_many_holders, ..Tick::default() };
+        let replies = apply(&mut book, command::Kind::Tick(tick)).grants;
+        assert_eq!(replies[open - 1].allowance.as_ref().unwrap().n, last_n);
+        assert_eq!(replies[open].status(), GrantStatus::TooManyOpen);
+        book.check().unwrap();
+        assert_eq!(Book::restore(book.snapshot()).unwrap().digest(), book.digest());
+    }
+}
+
+#[test]
 fn after_a_long_outage_each_command_does_a_bounded_part() {
     let mut book = Book::new();
     let campaigns = CLOSINGS_PER_COMMAND_MAX / OPEN_ALLOWANCES_MAX + 1;

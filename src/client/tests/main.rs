@@ -429,6 +429,38 @@ async fn a_flush_sends_what_waits_and_returns_when_it_is_settled() {
 }
 
 #[tokio::test]
+async fn a_batch_is_patient_only_once_and_only_while_nobody_waits_for_it() {
+    let node = Scripted::start().await;
+    let config = BatcherConfig { max_age: Duration::ZERO, ..batches(3) };
+    let batcher = OutcomeBatcher::new(client(&[&node]), config);
+    node.report(Ok(vec![result(OutcomeStatus::Unavailable)]));
+    assert!(batcher.send(event(1)).await.unwrap().await.unwrap().acknowledged());
+    let full = [2, 3, 4].map(|token| batcher.try_send(event(token)).unwrap());
+    futures::future::join_all(full).await;
+    let flushed = batcher.try_send(event(5)).unwrap();
+    batcher.flush().await;
+    assert!(flushed.await.unwrap().acknowledged());
+    let small = OutcomeBatcher::new(client(&[&node]), BatcherConfig { pending_events: 2, ..config });
+    assert!(small.send(event(6)).await.unwrap().await.unwrap().acknowledged());
+    assert_eq!(node.seen(|seen| (seen.patience.clone(), seen.flushes)), (vec![true, false, false, false, false], 0));
+}
+
+#[tokio::test]
+async fn a_flush_ends_the_wait_of_a_patient_batch_and_survives_an_older_node() {
+    let node = Scripted::start().await;
+    node.hold_reports(true);
+    let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { max_age: Duration::ZERO, ..batches(3) });
+    let receipt = batcher.send(event(1)).await.unwrap();
+    node.until(|seen| seen.patience == [true]).await;
+    tokio::join!(batcher.flush(), async {
+        node.until(|seen| seen.flushes == 1).await;
+        node.hold_reports(false);
+    });
+    let reported = receipt.await.unwrap();
+    assert_eq!((reported.status, reported.tries), (OutcomeStatus::Billed, 1));
+}
+
+#[tokio::test]
 async fn closing_reports_everything_even_without_receipts() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { batches_in_flight: 2, ..batches(10) });

@@ -28,6 +28,9 @@ pub(crate) struct Seen {
     pub(crate) infos: usize,
     /// The events of each Report.
     pub(crate) reports: Vec<Vec<v1::OutcomeEvent>>,
+    /// Whether each of those was patient, and the number of calls that only ended a wait.
+    pub(crate) patience: Vec<bool>,
+    pub(crate) flushes: usize,
     pub(crate) reversals: Vec<v1::ReverseRequest>,
     /// `grpc-timeout` of each call.
     pub(crate) timeouts: Vec<String>,
@@ -199,8 +202,15 @@ impl score::ScoreService for Handlers {
 #[tonic::async_trait]
 impl outcome::OutcomeService for Handlers {
     async fn report(&self, request: Request<v1::ReportRequest>) -> Result<Response<v1::ReportResponse>, Status> {
-        let events = request.get_ref().events.clone();
-        self.note(&request, |seen| seen.reports.push(events.clone()));
+        let v1::ReportRequest { events, patient, flush } = request.get_ref().clone();
+        if flush {
+            self.note(&request, |seen| seen.flushes += 1);
+            return Err(Status::invalid_argument("an older node needs events"));
+        }
+        self.note(&request, |seen| {
+            seen.reports.push(events.clone());
+            seen.patience.push(patient);
+        });
         let mut held = self.held.subscribe();
         drop(held.wait_for(|held| !held).await);
         let next = self.state.lock().unwrap().reports.pop_front();

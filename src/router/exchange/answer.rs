@@ -19,7 +19,9 @@ pub(super) fn answer(topology: &Topology, node: Holder, mut report: v1::CellRepo
         cell.sample_off_target(off_target, at.now_ms);
     }
     let (shrinks, qualities_digest) = (std::mem::take(&mut report.shrinks), report.qualities_digest);
+    let accepts_changes = report.accepts_changed_qualities;
     let report = wire::report_from_wire(node, report);
     let answer = cell.inbox().receive(report, shrinks, shard.book().campaign(cell.key), at);
-    wire::answer_to_wire(answer, qualities_digest)
+    let changes = || cell.inbox().qualities_since(qualities_digest).filter(|_| accepts_changes);
+    wire::answer_to_wire(answer, qualities_digest, changes)
 }

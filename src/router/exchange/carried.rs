@@ -37,7 +37,8 @@ impl Carried {
     pub(crate) fn apply(self, response: Option<&mut v1::TakeResponse>) {
         let mut answers = response.into_iter().flat_map(|response| std::mem::take(&mut response.answers));
         for (cell, report) in self.0 {
-            cell.follower().apply_carried(&report, answers.next().and_then(wire::answer_from_wire));
+            let answer = answers.next().and_then(|answer| wire::answer_from_wire(answer, &cell.view().qualities));
+            cell.follower().apply_carried(&report, answer);
         }
     }
 

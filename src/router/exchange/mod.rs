@@ -263,7 +263,8 @@ impl Exchange {
     }
 
     fn apply(&self, Sent { cell, report, shrinks }: Sent, answer: v1::CellAnswer) {
-        let Some(answer) = wire::answer_from_wire(answer) else { return cell.tokens().add_shrinks(shrinks) };
+        let answer = wire::answer_from_wire(answer, &cell.view().qualities);
+        let Some(answer) = answer else { return cell.tokens().add_shrinks(shrinks) };
         cell.follower().apply(&report, answer);
         self.wake_at_expiry(&cell);
     }

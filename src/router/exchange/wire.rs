@@ -6,6 +6,7 @@ use andante_campaign::{
     explain::{Losses, LostReason},
     pacing::{SAMPLES, StepInput},
     proto::{Holder, Shrink},
+    quality::{Qualities, Quality},
 };
 
 use crate::{
@@ -58,6 +59,7 @@ fn report_to_wire(
         floor_due: seen.floor_due as f32,
         spared: seen.spared,
         displaced: seen.displaced,
+        out_of_reach: seen.out_of_reach,
         ..Default::default()
     };
     losses(&mut counts).into_iter().for_each(|(reason, count)| *count = seen.lost[reason]);
@@ -78,6 +80,7 @@ fn report_to_wire(
             OffTarget::NoSlate | OffTarget::NoLimit => vec![off_target.code() as u8],
         }),
         qualities_digest: 0,
+        accepts_changed_qualities: true,
     }
 }
 
@@ -117,14 +120,20 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
             floor_due: number_or(counts.floor_due.into()),
             spared: counts.spared,
             displaced: counts.displaced,
+            out_of_reach: counts.out_of_reach.min(counts.opportunities),
             lost,
             ..StepInput::default()
         },
     }
 }
 
-/// The answer for a cell whose qualities have this digest.
-pub(super) fn answer_to_wire(answer: LeaderAnswer, qualities_digest: u64) -> v1::CellAnswer {
+/// The answer for a cell whose qualities have this digest. `changes` returns the tracks that have changed since then, if the
+/// answer may have only those.
+pub(super) fn answer_to_wire(
+    answer: LeaderAnswer,
+    qualities_digest: u64,
+    changes: impl FnOnce() -> Option<Vec<(u64, Quality)>>,
+) -> v1::CellAnswer {
     // The protocol calls the campaign's actor its owner.
     let owner = match answer.actor {
         HolderState::Running | HolderState::Dormant => Owner::Alive,
@@ -137,11 +146,14 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer, qualities_digest: u64) -> v1:
     let weights = Some(listing::to_wire(&answer.weights));
     let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
     let qualities = answer.qualities.filter(|qualities| qualities.digest() != qualities_digest);
+    let changes = qualities.as_ref().and_then(|_| changes());
+    let tracks = changes.as_deref().or(qualities.as_ref().map(Qualities::tracks));
     v1::CellAnswer {
         owner: owner.into(),
         weights,
         same_qualities: qualities.is_none(),
-        qualities: qualities.as_ref().map(listing::qualities_to_wire).unwrap_or_default(),
+        only_changed_qualities: changes.is_some(),
+        qualities: tracks.map(listing::qualities_to_wire).unwrap_or_default(),
         quiet_ms: answer.quiet_ms,
         refused: answer.is_refused,
         has_tokens,
@@ -151,8 +163,9 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer, qualities_digest: u64) -> v1:
     }
 }
 
-/// Returns `None` if the called node no longer leads the campaign's shard, or the campaign was removed.
-pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
+/// The answer for a cell that has the `known` qualities. Returns `None` if the called node no longer leads the campaign's
+/// shard, or the campaign was removed.
+pub(super) fn answer_from_wire(answer: v1::CellAnswer, known: &Qualities) -> Option<LeaderAnswer> {
     let actor = match answer.owner() {
         Owner::Unspecified => return None,
         Owner::Alive => HolderState::Running,
@@ -165,7 +178,12 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
     let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
-    let qualities = (!answer.same_qualities).then(|| listing::qualities_from_wire(answer.qualities));
+    let tracks = listing::qualities_from_wire(answer.qualities);
+    let qualities = match (answer.same_qualities, answer.only_changed_qualities) {
+        (true, _) => None,
+        (false, true) => Some(known.changed(tracks)),
+        (false, false) => Some(tracks.collect()),
+    };
     Some(LeaderAnswer {
         actor,
         weights,
@@ -181,9 +199,32 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
 
 #[cfg(test)]
 mod tests {
-    use andante_campaign::quality::{Qualities, Quality};
-
     use super::*;
+
+    fn answer(qualities: &Qualities) -> LeaderAnswer {
+        LeaderAnswer {
+            actor: HolderState::Running,
+            weights: listing::from_wire(v1::Weights::default()),
+            qualities: Some(qualities.clone()),
+            quiet_ms: 9,
+            is_refused: true,
+            has_tokens: true,
+            nothing_free: false,
+            capped_until_ms: 0,
+            granted: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn changed_tracks_travel_alone_even_if_they_have_become_neutral() {
+        let poor = Quality { factor: 0.5, ..Quality::NEUTRAL };
+        let cell: Qualities = (0..300).map(|track| (track, poor)).collect();
+        let changes = vec![(7, Quality::NEUTRAL), (300, poor)];
+        let leader = cell.changed(changes.iter().copied());
+        let wire = answer_to_wire(answer(&leader), cell.digest(), || Some(changes));
+        assert_eq!(wire.qualities.len(), 2);
+        assert_eq!(answer_from_wire(wire, &cell).expect("the actor runs").qualities, Some(leader));
+    }
 
     #[test]
     fn qualities_travel_only_to_a_cell_that_has_other_ones() {
@@ -196,20 +237,9 @@ mod tests {
             (of(0.5), neutral.clone(), true),
             (neutral, of(0.5), true),
         ] {
-            let answer = LeaderAnswer {
-                actor: HolderState::Running,
-                weights: listing::from_wire(v1::Weights::default()),
-                qualities: Some(leader.clone()),
-                quiet_ms: 9,
-                is_refused: true,
-                has_tokens: true,
-                nothing_free: false,
-                capped_until_ms: 0,
-                granted: Vec::new(),
-            };
-            let wire = answer_to_wire(answer, cell.digest());
+            let wire = answer_to_wire(answer(&leader), cell.digest(), || None);
             assert!(travels || wire.qualities.is_empty());
-            let arrived = answer_from_wire(wire).expect("the actor runs");
+            let arrived = answer_from_wire(wire, &cell).expect("the actor runs");
             assert_eq!((arrived.quiet_ms, arrived.is_refused), (9, true));
             assert_eq!(arrived.qualities.as_ref().map(Qualities::digest), travels.then(|| leader.digest()));
             assert_eq!(arrived.qualities.unwrap_or(cell), leader);
@@ -219,7 +249,7 @@ mod tests {
     #[test]
     fn a_leader_of_level_4_refuses_no_cell_and_always_sends_the_qualities() {
         let wire = v1::CellAnswer { owner: Owner::Alive.into(), ..v1::CellAnswer::default() };
-        let answer = answer_from_wire(wire).expect("the actor runs");
+        let answer = answer_from_wire(wire, &Qualities::default()).expect("the actor runs");
         assert_eq!((answer.quiet_ms, answer.is_refused, answer.qualities), (0, false, Some(Qualities::default())));
     }
 
@@ -238,7 +268,8 @@ mod tests {
             newest: (4, 7),
             runs_out: true,
             seen: StepInput {
-                opportunities: 2,
+                opportunities: 9,
+                out_of_reach: 7,
                 value_sum: 1.5,
                 price_sum_micros: 8.0,
                 ratios,

@@ -1,12 +1,7 @@
 //! The form in which a node sends campaigns to a node that has no replica of their shard.
 
 use andante_actor::cell::{Cell, CellSettings, View};
-use andante_campaign::{
-    goal::GoalKind,
-    guardrails::FrequencyLimit,
-    quality::{Qualities, Quality},
-    score,
-};
+use andante_campaign::{goal::GoalKind, guardrails::FrequencyLimit, quality::Quality, score};
 
 use crate::peer::v1::{ListedCampaign, Throttle, TrackQuality, Weights};
 
@@ -36,7 +31,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         exhausted: cell.funds().is_exhausted(),
         weights: Some(to_wire(&cell.view().weights)),
         relative_floor: settings.relative_floor,
-        qualities: qualities_to_wire(&cell.view().qualities),
+        qualities: qualities_to_wire(cell.view().qualities.tracks()),
     }
 }
 
@@ -66,7 +61,7 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         active: campaign.active,
     };
     let weights = from_wire(campaign.weights.unwrap_or_default());
-    View { settings: settings.into(), weights, qualities: qualities_from_wire(campaign.qualities) }
+    View { settings: settings.into(), weights, qualities: qualities_from_wire(campaign.qualities).collect() }
 }
 
 /// Weights, as nodes send them.
@@ -113,21 +108,21 @@ pub(crate) fn from_wire(weights: Weights) -> score::Weights {
     }
 }
 
-/// The qualities of a campaign's tracks, as nodes send them.
-pub(crate) fn qualities_to_wire(qualities: &Qualities) -> Vec<TrackQuality> {
+/// The qualities of tracks, as nodes send them.
+pub(crate) fn qualities_to_wire(tracks: &[(u64, Quality)]) -> Vec<TrackQuality> {
     let to_wire = |&(track, Quality { factor, excess_skips, is_inherited })| TrackQuality {
         track,
         factor,
         excess_skips,
         inherited: is_inherited,
     };
-    qualities.tracks().iter().map(to_wire).collect()
+    tracks.iter().map(to_wire).collect()
 }
 
-/// The qualities of a campaign's tracks from another node.
-pub(crate) fn qualities_from_wire(qualities: Vec<TrackQuality>) -> Qualities {
+/// The qualities of tracks from another node.
+pub(crate) fn qualities_from_wire(qualities: Vec<TrackQuality>) -> impl Iterator<Item = (u64, Quality)> {
     let from_wire = |TrackQuality { track, factor, excess_skips, inherited }| {
         (track, Quality { factor, excess_skips, is_inherited: inherited })
     };
-    qualities.into_iter().take(LIST_MAX).map(from_wire).collect()
+    qualities.into_iter().take(LIST_MAX).map(from_wire)
 }

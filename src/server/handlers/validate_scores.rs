@@ -138,7 +138,7 @@ pub(crate) fn report(request: &v1::ReportRequest) -> Result<(), Vec<FieldViolati
     let mut bad = Violations::default();
     let count = request.events.len();
     bad.check(
-        (1..=EVENTS_MAX).contains(&count),
+        (1..=EVENTS_MAX).contains(&count) || count == 0 && request.flush,
         || "events".into(),
         || format!("must have 1 to {EVENTS_MAX} entries, but has {count}"),
     );
@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_report_has_one_to_a_thousand_events() {
-        let of = |n| v1::ReportRequest { events: vec![v1::OutcomeEvent::default(); n] };
+        assert!(report(&v1::ReportRequest { flush: true, ..Default::default() }).is_ok());
+        let of = |n| v1::ReportRequest { events: vec![v1::OutcomeEvent::default(); n], ..Default::default() };
         assert_eq!(fields(report(&of(0))), ["events"]);
         assert_eq!(fields(report(&of(1))), [""; 0]);
         assert_eq!(fields(report(&of(1_000))), [""; 0]);

@@ -67,7 +67,13 @@ impl Node {
                 );
             }
         });
-        let drained = async { tokio::join!(join_all(drained), self.exchange.give_back()) };
+        // The posts for lift have no caller whose request would keep the node running.
+        let posted = timeout_at(deadline, async {
+            while !self.router.flush_outcomes() {
+                sleep(CHECK_EVERY).await;
+            }
+        });
+        let drained = async { tokio::join!(join_all(drained), self.exchange.give_back(), posted) };
         if self.unless_cut_off(drained).await.is_none() {
             tracing::warn!(
                 "most nodes are unreachable; the money of unissued tokens returns when their allowances close"

@@ -118,6 +118,7 @@ impl Cluster {
         let keys: Vec<u64> = campaigns.map(create).collect::<Result<_, _>>()?;
         let node = |position| {
             let shard = LocalShard::new(ShardId(0), settings.tick_ms);
+            shard.set_level(FEATURE_LEVEL);
             if position == LEADER {
                 shard.lead();
             } else {
@@ -329,6 +330,7 @@ impl Cluster {
             now_ms,
             freezes_terms: true,
             follows_late_reports: true,
+            allows_many_holders: true,
             ahead_ms: GRANT_AHEAD_MS,
             ..Tick::default()
         };
@@ -375,10 +377,9 @@ impl Cluster {
         let (campaign, shard_time_ms) = (self.book.campaign(key).expect("campaigns stay"), self.book.shard_time_ms());
         let actor = self.actors[position].get_or_insert_with(|| {
             self.epoch += 1;
-            let (time, holder) = (
-                StepTime { now_ms: at.now_ms, shard_time_ms, today: calendar::today(&self.book, campaign, at.now_ms) },
-                holder(LEADER, self.epoch),
-            );
+            let today = calendar::today(&self.book, campaign, at.now_ms);
+            let time = StepTime { now_ms: at.now_ms, shard_time_ms, today, open_max: cell.shard.open_allowances_max() };
+            let holder = holder(LEADER, self.epoch);
             let pacer = restore_pacer(campaign, self.week.clone());
             let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);
             Executor::start(cell.clone(), controller, None)

@@ -240,6 +240,7 @@ impl<'a> Market<'a> {
         let limits = self.limits();
         let meter = &mut self.sources.entry(draft.source).or_default().meter;
         let mut auction = Auction::new(&organic, meter.ceiling(limits), self.options.protects_rivals);
+        auction.passes_out_of_reach = true;
         draft.query.opt_ins = meter.opt_in_terms().into();
         let awarded = self.hold(&mut auction, draft, &organic, &relevances);
         let by_position = |offer: &Offer| Offer { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };

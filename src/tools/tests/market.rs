@@ -131,6 +131,27 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
 }
 
 #[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
+    // The traffic lasts for six allowances of each node. One late request extends the flight, because only the leader has
+    // tokens in a flight's last hours.
+    const REQUESTS: u64 = 40_000;
+    const TRAFFIC_MS: u64 = 6 * 60 * MINUTE_MS;
+    let mut text = String::new();
+    for at_ms in (0..REQUESTS).map(|request| request * TRAFFIC_MS / REQUESTS).chain([2 * TRAFFIC_MS]) {
+        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": ["t"], "relevances": [1]}}"#).unwrap();
+    }
+    let mut recording = Recording::read(&text).unwrap();
+    let large = campaign("c", vec!["t".into()], 10 * REQUESTS, [START_MS, START_MS + 2 * TRAFFIC_MS]);
+    assert_eq!(recording.add_campaigns(vec![(1, large)], START_MS), Ok(Vec::new()));
+    let options = Options { nodes: 40, reports: Reports::Mixed, optimum_slates: 0, ..Options::default() };
+    let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
+    let calls = report.exchange.unwrap().calls_for_tokens;
+    println!("{calls} of {} placements needed the leader", report.placements);
+    assert!(report.placements >= REQUESTS / 2 && 50 * calls <= report.placements, "{calls} of {}", report.placements);
+}
+
+#[test]
 fn small_budgets_are_delivered_in_a_day_that_is_played_in_ten_minutes() {
     let report = small_market([10, 30], Options { flight_ms: 10 * MINUTE_MS, speed: 144, ..Options::default() });
     assert!(report.utilisation[2] >= 0.95, "{:?}", report.utilisation);

@@ -169,7 +169,7 @@ impl Side {
         mix: &Mix,
         requests: Arc<[Bytes]>,
     ) -> anyhow::Result<Self> {
-        let cluster = turns::cluster(program, nodes);
+        let cluster = turns::cluster(program, nodes, 16);
         cluster.until_balanced();
         let specs = mix.specs(SystemClock::default().now_ms() + FLIGHT_MS).into_iter().enumerate().map(|(at, spec)| {
             // A hold time of 0 selects the default.
@@ -264,7 +264,7 @@ impl Caller {
             let (kind, stream_ms) = if is_stream { (OutcomeKind::Stream, 180_000) } else { (OutcomeKind::Skip, 5_000) };
             OutcomeEvent { token: placement.token, kind: kind.into(), stream_ms, last: true, new_listener: false }
         });
-        let report = ReportRequest { events: events.collect() };
+        let report = ReportRequest { events: events.collect(), ..Default::default() };
         if !report.events.is_empty() {
             call(channel, REPORT, report.encode_to_vec().into()).await?;
         }

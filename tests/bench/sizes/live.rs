@@ -61,6 +61,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     let held = search.iter().filter(|trial| trial.holds(P99_MAX));
     let highest = held.max_by(|one, other| one.rate_per_s.total_cmp(&other.rate_per_s));
     let highest = highest.ok_or_else(|| anyhow::anyhow!("the cluster kept up with no rate"))?;
+    let light = load.measure(highest.rate_per_s / 5.0, &|_| {}).await?;
 
     let latency = |of: fn(&Trial) -> u64| ms(median(rounds.iter().map(|trial| of(trial) as f64)) as u64);
     let cpu_micros = |trial: &Trial| trial.cpu_micros_per_request.unwrap_or(f64::NAN);
@@ -81,5 +82,6 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         ("billings at that rate", format!("{:.0}/s", highest.billed as f64 / args.seconds as f64)),
         ("CPU time of a request at that rate", format!("{:.0} us", cpu_micros(highest))),
         ("placements of a request at that rate", format!("{:.2}", placements(highest))),
+        ("cores used at a fifth of that rate", format!("{:.2}", cpu_micros(&light) * light.rate_per_s / 1e6)),
     ])
 }

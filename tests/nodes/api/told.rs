@@ -161,7 +161,7 @@ async fn the_final_ledger_of_a_deleted_campaign_can_be_read() {
         stream_ms: 45_000,
         new_listener: false,
     };
-    served.outcome().report(v1::ReportRequest { events: vec![event] }).await.expect("settles");
+    served.outcome().report(v1::ReportRequest { events: vec![event], ..Default::default() }).await.expect("settles");
 
     let missing = read(false).await.expect_err("it is gone");
     assert!(missing.message().contains("`andante campaign get c1 --deleted`"), "{missing}");

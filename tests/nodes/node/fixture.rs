@@ -239,5 +239,5 @@ pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest 
         stream_ms: *stream_ms,
         new_listener: false,
     };
-    v1::ReportRequest { events: events.iter().map(event).collect() }
+    v1::ReportRequest { events: events.iter().map(event).collect(), ..Default::default() }
 }

@@ -20,7 +20,9 @@ const ADVISORY: [&str; 10] = [
 #[tokio::test]
 async fn the_end_of_any_vital_task_stops_the_node_and_is_named() {
     let names = Fixture::start().await.node.host().tasks().names();
-    for name in ["access_tokens", "bars", "blocked_tracks", "flush_records", "propose_outcomes", "ticks"] {
+    for name in
+        ["access_tokens", "bars", "blocked_tracks", "collect_outcomes", "flush_records", "propose_outcomes", "ticks"]
+    {
         assert!(names.contains(&name), "{name} is not supervised");
     }
     for name in names.into_iter().filter(|name| !ADVISORY.contains(name)) {

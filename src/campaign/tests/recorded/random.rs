@@ -299,6 +299,7 @@ impl Draw {
             Tick { now_ms, freezes_terms: self.level >= 3, ahead_ms: self.since(3, 20_000), ..Tick::default() };
         tick.keeps_terms = self.level >= 5;
         tick.follows_late_reports = self.level >= 6;
+        tick.allows_many_holders = self.level >= 6;
         for _ in 0..2 {
             let (name, n, life_ms) =
                 (self.pick(&NAMES), self.pick(&[1, 2, 5, 9]), self.pick(&[5_000, 60_000, HOUR_MS]));

@@ -974,6 +974,9 @@ pub struct CellReport {
     /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
     #[prost(fixed64, tag = "12")]
     pub qualities_digest: u64,
+    /// True if the cell understands an answer with `only_changed_qualities`.
+    #[prost(bool, tag = "13")]
+    pub accepts_changed_qualities: bool,
 }
 /// Traffic of a campaign on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1053,6 +1056,9 @@ pub struct Seen {
     /// How often paid campaigns have displaced an opt-in's tracks. An older leader ignores it.
     #[prost(uint64, tag = "25")]
     pub displaced: u64,
+    /// The opportunities that no boost could have won, and of which `ratios` has no sample. Feature level 6.
+    #[prost(uint64, tag = "26")]
+    pub out_of_reach: u64,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1115,6 +1121,9 @@ pub struct CellAnswer {
     /// True if the node gets no allowance for now. A later answer tells when that has changed. Feature level 5.
     #[prost(bool, tag = "10")]
     pub refused: bool,
+    /// True if `qualities` has only the tracks that differ from those of the report's digest.
+    #[prost(bool, tag = "11")]
+    pub only_changed_qualities: bool,
 }
 /// An allowance that was applied for a holder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1232,6 +1241,9 @@ pub struct SettleRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// True if the outcomes may wait for the leader's next entry of patient reports. An older leader ignores it.
+    #[prost(bool, tag = "5")]
+    pub patient: bool,
 }
 /// The result.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
