@@ -18,6 +18,7 @@ mod encoded;
 mod etcd;
 mod feed;
 mod figures;
+mod flows;
 mod growth;
 mod nodes;
 mod noisy;
@@ -61,6 +62,11 @@ enum With {
     Slots,
     /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
     Settles,
+    /// The same in batches, with 800 and with 2,400 wide campaigns in one shard. It runs only if it is named.
+    Histories,
+    /// The whole flow at steady rates on the second of `--programs` with that on the first. It also prints the entries, the
+    /// syncs and the disk bytes of a billing. It runs only if it is named.
+    Flows,
     /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
     Crowded,
     /// On each of `--programs`, a small owner's report beside 200,000 other campaigns with that beside 2,000.
@@ -84,7 +90,16 @@ impl With {
     }
 
     fn must_be_named(self) -> bool {
-        matches!(self, Self::Crowded | Self::SmallOwner | Self::Budgets | Self::Noisy | Self::Overload)
+        matches!(
+            self,
+            Self::Histories
+                | Self::Flows
+                | Self::Crowded
+                | Self::SmallOwner
+                | Self::Budgets
+                | Self::Noisy
+                | Self::Overload
+        )
     }
 }
 
@@ -107,6 +122,9 @@ struct Args {
     /// Requests that are under way at any time.
     #[arg(long, default_value_t = 64)]
     clients: usize,
+    /// The situations of `flows`. By default it runs all of them.
+    #[arg(long, value_delimiter = ',', value_parser = flows::names())]
+    flows: Vec<String>,
     /// The campaigns of the label in `noisy`.
     #[arg(long, default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(20..))]
     label_campaigns: u64,
@@ -153,7 +171,8 @@ fn main() -> anyhow::Result<()> {
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
         "this comparison needs --programs"
     );
-    let is_pair = |with: &&With| matches!(with, With::Offers | With::Slots | With::Settles);
+    let is_pair =
+        |with: &&With| matches!(with, With::Offers | With::Slots | With::Settles | With::Histories | With::Flows);
     anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -167,6 +186,11 @@ fn main() -> anyhow::Result<()> {
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
+            With::Histories => runtime.block_on(settles::histories(&args))?,
+            With::Flows => {
+                summaries.extend(one_thread.block_on(flows::compare(&args))?);
+                continue;
+            }
             With::Crowded => one_thread.block_on(growth::crowded(&args))?,
             With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
             With::Budgets => one_thread.block_on(budgets::compare(&args)).map(|()| Vec::new())?,

@@ -23,8 +23,12 @@ use super::{
     turns::{self, TURN},
 };
 
-/// Campaigns; each gives a token per score request.
-const CAMPAIGNS: usize = 480;
+/// The campaigns in a score request. Each gives one token.
+const CANDIDATES: usize = 400;
+const MARKETS: [&str; 30] = [
+    "DE", "US", "GB", "BR", "SE", "FR", "ES", "IT", "NL", "MX", "CA", "AU", "JP", "IN", "ID", "PL", "TR", "AR", "CL",
+    "CO", "NO", "DK", "FI", "PH", "BE", "AT", "CH", "IE", "NZ", "PT",
+];
 const HOUR_MS: u64 = 3_600_000;
 
 /// The outcomes in one call, each with more outcomes a second than a node settles in such calls.
@@ -36,10 +40,31 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
     beside(args, "settles", &[Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?]).await
 }
 
+/// One shard of each of two programs, with wide campaigns. The round of warm-up fills their histories.
+pub(crate) async fn histories(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for campaigns in [800, 2_400] {
+        let nodes = [1, 0].map(|program| turns::cluster(&args.programs[program], 1, 1));
+        let shape = Shape { campaigns, tracks: 50, markets: MARKETS.len() };
+        let sides = [Settled::with(&nodes[0], shape).await?, Settled::with(&nodes[1], shape).await?];
+        rows.extend(in_batches(args, &format!("{campaigns} wide campaigns"), &sides, &BATCHES[1..]).await?);
+    }
+    Ok(rows)
+}
+
 /// The first cluster beside the second one. `what` begins the name of each row.
 pub(crate) async fn beside(args: &Args, what: &str, sides: &[Settled; 2]) -> anyhow::Result<Vec<Row>> {
+    in_batches(args, what, sides, &BATCHES).await
+}
+
+async fn in_batches(
+    args: &Args,
+    what: &str,
+    sides: &[Settled; 2],
+    batches: &[(usize, usize)],
+) -> anyhow::Result<Vec<Row>> {
     let (mut rows, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
-    for (batch, per_s_max) in BATCHES {
+    for &(batch, per_s_max) in batches {
         let mut row = Row::new(format!("{what}, {batch} in each call"));
         // A side is busy for half of a round, and for one more turn at its end.
         let tokens = per_s_max * args.seconds as usize / 2 + TURN as usize * batch;
@@ -60,20 +85,33 @@ pub(crate) async fn beside(args: &Args, what: &str, sides: &[Settled; 2]) -> any
     Ok(rows)
 }
 
+/// How many campaigns there are, and over how many tracks and markets the plays of each are spread.
+#[derive(Clone, Copy)]
+struct Shape {
+    campaigns: usize,
+    tracks: usize,
+    markets: usize,
+}
+
 /// A cluster with campaigns whose pacing never binds.
 pub(crate) struct Settled {
+    shape: Shape,
     channels: Vec<Channel>,
     pids: Vec<u32>,
 }
 
 impl Settled {
     pub(crate) async fn new(cluster: &Cluster) -> anyhow::Result<Self> {
+        Self::with(cluster, Shape { campaigns: CANDIDATES, tracks: 1, markets: 1 }).await
+    }
+
+    async fn with(cluster: &Cluster, shape: Shape) -> anyhow::Result<Self> {
         let channels = connect(&cluster.addresses())?;
         let now_ms = SystemClock::default().now_ms();
         let spec = move |i: usize| CampaignSpec {
             name: format!("compare-{i}"),
             owner: "compare".into(),
-            track_ids: vec![track(i)],
+            track_ids: (0..shape.tracks).map(|number| track(i, number)).collect(),
             start_ms: now_ms - HOUR_MS,
             end_ms: now_ms + 24 * HOUR_MS,
             budget_micros: (1 << 53) - 1,
@@ -82,11 +120,11 @@ impl Settled {
             ..CampaignSpec::default()
         };
         let campaigns =
-            (0..CAMPAIGNS).map(move |i| ImportCampaignsRequest { spec: Some(spec(i)), ..Default::default() });
+            (0..shape.campaigns).map(move |i| ImportCampaignsRequest { spec: Some(spec(i)), ..Default::default() });
         let mut client = CampaignServiceClient::new(channels[0].clone());
         let imported = client.import_campaigns(tokio_stream::iter(campaigns)).await?.into_inner();
         ensure!(imported.failed == 0, "{:?}", imported.failures.first());
-        Ok(Self { channels, pids: cluster.members.iter().filter_map(|member| member.pid()).collect() })
+        Ok(Self { shape, channels, pids: cluster.members.iter().filter_map(|member| member.pid()).collect() })
     }
 
     /// Measures settles per second, with `batch` events in each call.
@@ -125,7 +163,7 @@ impl Settled {
                     last: false,
                     new_listener: false,
                 });
-                let mut request = Request::new(ReportRequest { events: events.collect() });
+                let mut request = Request::new(ReportRequest { events: events.collect(), ..Default::default() });
                 request.set_timeout(DEADLINE);
                 let results = client.report(request).await?.into_inner().results;
                 // A duplicate was billed by the first try of a call that the node had to repeat.
@@ -146,14 +184,17 @@ impl Settled {
     async fn fetch(&self, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
         let (tokens, enough) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
         let (channels, shared) = (self.channels.clone(), (tokens.clone(), enough.clone()));
+        let Shape { campaigns, tracks, markets } = self.shape;
         let fetching = closed_loop(channels.len(), u64::MAX, enough, move |client, number| {
             let (mut client, (tokens, enough)) = (ScoreServiceClient::new(channels[client].clone()), shared.clone());
+            let (turn, first) = (number as usize * CANDIDATES / campaigns, number as usize * CANDIDATES % campaigns);
+            let candidate = |i| Candidate { track_id: track(i, turn % tracks), relevance: 1.0 };
             let mut request = Request::new(ScoreRequest {
                 listener_id: format!("listener-{number}"),
                 surface: "radio".into(),
-                market: "DE".into(),
-                candidates: (0..CAMPAIGNS).map(|i| Candidate { track_id: track(i), relevance: 1.0 }).collect(),
-                slots: CAMPAIGNS as u32,
+                market: MARKETS[turn % markets].into(),
+                candidates: (first..first + CANDIDATES).map(candidate).collect(),
+                slots: CANDIDATES as u32,
                 ..ScoreRequest::default()
             });
             request.set_timeout(DEADLINE);
@@ -172,6 +213,6 @@ impl Settled {
     }
 }
 
-fn track(i: usize) -> String {
-    format!("track-{i}")
+fn track(campaign: usize, number: usize) -> String {
+    format!("track-{campaign}-{number}")
 }

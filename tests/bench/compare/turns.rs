@@ -21,15 +21,20 @@ pub(crate) const TURN: u64 = 512;
 
 /// Starts one node of a program.
 pub(crate) fn node(program: &Path) -> Cluster {
-    cluster(program, 1)
+    cluster(program, 1, 16)
 }
 
 /// Starts a cluster of a program.
-pub(crate) fn cluster(program: &Path, nodes: usize) -> Cluster {
+pub(crate) fn cluster(program: &Path, nodes: usize, shards: u32) -> Cluster {
     // A node refuses scores as overloaded when its queue takes half of the deadline that it expects.
     let deadline = format!("settings.score_deadline_ms={}", DEADLINE.as_millis());
     // The load does not repeat a call that meets a closing connection.
-    Cluster::start(Setup::new(program, nodes, 16).with_args(&["--set", &deadline, "--set", "max_connection_age_ms=0"]))
+    Cluster::start(Setup::new(program, nodes, shards).with_args(&[
+        "--set",
+        &deadline,
+        "--set",
+        "max_connection_age_ms=0",
+    ]))
 }
 
 /// Each side has its processes, and a function that sends the request with a number. A side's rate is the one that it
