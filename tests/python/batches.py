@@ -3,7 +3,6 @@
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import grpc
 from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, results
@@ -153,8 +152,10 @@ class Patience(Blocking):
 
     def test_a_client_whose_report_has_no_such_parameter_is_not_patient(self):
         client, requests = self.serve(echo)
-        wrapper = SimpleNamespace(report=lambda events, deadline_s: client.report(events, deadline_s))
-        self.batcher(wrapper).send(event(1)).result(DEADLINE_S)
+        inner = getattr(client, "inner", client)
+        original = inner.report
+        inner.report = lambda events, deadline_s: original(events, deadline_s)
+        self.batcher(client).send(event(1)).result(DEADLINE_S)
         self.assertEqual([request.patient for request in requests], [False])
 
     def test_flush_and_close_end_the_wait_once_and_ignore_a_refusal(self):
