@@ -17,7 +17,12 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills, windows::Windows};
-use crate::{markers::Markers, plan::Plan, workloads::feed::READERS, world::World};
+use crate::{
+    markers::Markers,
+    plan::Plan,
+    workloads::feed::READERS,
+    world::{World, client::Stage},
+};
 
 /// A backlog is stored and dropped in records of less than this size.
 const RECORD_BYTES: u64 = 4_096;
@@ -36,6 +41,9 @@ struct Event {
 #[derive(Default)]
 struct ShardFeed {
     next_position: u64,
+    /// The readers must have all rows before this position. The cluster closes months in the background, so it may add rows
+    /// of accounts during or after their last read.
+    owed_until: u64,
     /// The next position when the backlog was last full. No later row may be lost.
     full_until: u64,
     events: BTreeMap<(Kind, TokenId), Event>,
@@ -48,8 +56,8 @@ struct ShardFeed {
 impl ShardFeed {
     /// Checks that a reader has received everything since its creation, except for what its gaps cover.
     fn check_whole(&self, (index, start): (u64, u64), received: &Received) -> Found {
-        if received.covered != (start..self.next_position) {
-            return Err(format!("it has read {:?} instead of {start}..{}", received.covered, self.next_position));
+        if received.covered.start != start || !(self.owed_until..=self.next_position).contains(&received.covered.end) {
+            return Err(format!("it has read {:?} instead of {start}..{}", received.covered, self.owed_until));
         }
         let mut events =
             self.events.iter().filter(|(key, event)| event.index > index && !received.events.contains(key));
@@ -113,6 +121,8 @@ impl Received {
 pub(super) struct Feed {
     markers: Arc<Markers>,
     has_readers: bool,
+    /// Whether the readers are about to make their last read, or have made it.
+    is_finished: bool,
     windows: Windows,
     shards: BTreeMap<ShardId, ShardFeed>,
     received: BTreeMap<(ShardId, &'static str), Received>,
@@ -124,7 +134,7 @@ impl Feed {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
         let (windows, shards, received) = Default::default();
         let has_readers = plan.load.feed_limit_bytes > 0;
-        Self { markers, has_readers, windows, shards, received, is_majority_lost: false }
+        Self { markers, has_readers, is_finished: false, windows, shards, received, is_majority_lost: false }
     }
 
     fn read(&mut self, id: (ShardId, &'static str), asked: Option<u64>, message: &v1::ReadFeedResponse) -> Found {
@@ -226,6 +236,9 @@ impl Oracle for Feed {
         let (shard, backlog) = (self.shards.entry(applied.shard).or_default(), applied.book.backlog());
         let (index, positions) = (applied.index, shard.next_position..backlog.next_position);
         shard.next_position = positions.end;
+        if !(positions.is_empty() || self.is_finished && matches!(applied.command.kind, Some(Command::Account(_)))) {
+            shard.owed_until = positions.end;
+        }
         if backlog.bytes + RECORD_BYTES >= backlog.limit_bytes {
             shard.full_until = positions.end;
         }
@@ -259,6 +272,11 @@ impl Oracle for Feed {
         self.read((shard, reader), asked, message).map_err(|what| format!("{shard}, reader {reader}: {what}"))
     }
 
+    fn tick(&mut self, world: &World) -> Found {
+        self.is_finished = world.stage.now() == Stage::Finished;
+        Ok(())
+    }
+
     fn majority_lost(&mut self) -> bool {
         self.is_majority_lost = true;
         true
@@ -272,15 +290,17 @@ impl Oracle for Feed {
         let replicas: BTreeMap<_, _> = world.replicas().into_iter().map(|(_, replica)| (replica.id, replica)).collect();
         for (id, replica) in replicas {
             let (book, shard) = (replica.book(), &self.shards[&id]);
+            let mut is_all_read = true;
             for reader in READERS.map(|habits| habits.name) {
                 let (Some(created), Some(received)) = (shard.created.get(reader), self.received.get(&(id, reader)))
                 else {
                     return Err(format!("{id}: the reader {reader} was not created or has received no message"));
                 };
+                is_all_read &= received.covered.end == shard.next_position;
                 let checked = shard.check_whole(*created, received).and_then(|()| self.check_ledgers(&book, received));
                 checked.map_err(|what| format!("{id}, reader {reader}: {what}"))?;
             }
-            if book.backlog().bytes > 0 {
+            if is_all_read && book.backlog().bytes > 0 {
                 return Err(format!("{id} keeps rows that all readers have acknowledged"));
             }
         }
