@@ -144,7 +144,8 @@ fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
     let mut recording = Recording::read(&text).unwrap();
     let large = campaign("c", vec!["t".into()], 10 * REQUESTS, [START_MS, START_MS + 2 * TRAFFIC_MS]);
     assert_eq!(recording.add_campaigns(vec![(1, large)], START_MS), Ok(Vec::new()));
-    let options = Options { nodes: 40, reports: Reports::Mixed, optimum_slates: 0, ..Options::default() };
+    // Reports that come just in time keep each allowance open for nearly its whole hold time.
+    let options = Options { nodes: 40, report_after_ms: Some(44 * MINUTE_MS), optimum_slates: 0, ..Options::default() };
     let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
     let calls = report.exchange.unwrap().calls_for_tokens;
     println!("{calls} of {} placements needed the leader", report.placements);
