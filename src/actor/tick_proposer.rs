@@ -321,8 +321,8 @@ impl TickProposer {
     /// Proposes a closing if one is due, the grace is over, the clock is trusted and the cluster's settings are
     /// confirmed. The command carries the settings: all replicas close by the same ones.
     ///
-    /// A closing lags behind the clock by the longest wait of a patient report. A report that has arrived in time is
-    /// therefore applied in time.
+    /// The leader closes each allowance later by the longest time that a node holds a patient report. A report that
+    /// arrives just before its token expires therefore still bills.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
         let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
         // Read before the settings, because a change of settings is marked after it.

@@ -131,7 +131,7 @@ async fn send(
         hurry?.cancelled().await;
         let mut request = Request::new(v1::ReportRequest { flush: true, ..v1::ReportRequest::default() });
         request.set_timeout(FLUSH_TIMEOUT);
-        // An older node refuses this call, but it does not hold reports either.
+        // A node before version 0.6.0 refuses the flush. That error is harmless, because such a node holds no reports.
         Box::pin(same_node.report(request)).await.ok()
     };
     let mut report = pin!(client.report(request));

@@ -26,7 +26,7 @@ const UNSETTLED_MAX: usize = 262_144;
 pub(super) struct Collector {
     clock: Arc<NodeClock>,
     state: Mutex<State>,
-    /// Notified when the time of the departure has changed.
+    /// Wakes the sending task when the held outcomes get a new time to be sent.
     rescheduled: Notify,
 }
 

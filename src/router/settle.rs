@@ -40,7 +40,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// Takes outcomes to the proposers of their leaders.
 pub(super) struct Settler {
     topology: Arc<Topology>,
-    /// This node's proposer for each shard, with its task.
+    /// The proposers of this node in the order of the shards, each with the task that writes its entries.
     proposers: Vec<(Proposer, JoinHandle<()>)>,
 }
 

@@ -43,7 +43,7 @@ pub(super) struct FlushSignals {
     pub(super) dirty: Notify,
     /// There are enough of them for a pass.
     pub(super) enough: Notify,
-    /// The work since the last pass began. See [`REPLAY_BYTES_MAX`].
+    /// The bytes of commands that were applied since the last flush began. A flush is due at [`REPLAY_BYTES_MAX`].
     work_bytes: AtomicU64,
     /// Flush them now.
     pub(super) now: Notify,

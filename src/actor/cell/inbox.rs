@@ -141,7 +141,7 @@ impl<'a> Inbox<'a> {
         std::mem::take(&mut *self.state().reports.lock())
     }
 
-    /// The opportunities in the queued reports, and those of them that were out of reach.
+    /// Counts the opportunities in the queued reports. The second number counts only those that needed more than the boost cap.
     pub(super) fn reported_opportunities(self) -> [u64; 2] {
         let reports = self.state().reports.lock();
         let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum();

@@ -35,7 +35,8 @@ pub const FINAL_LEDGERS_KEPT: usize = 10_000;
 pub const ALLOWANCE_TOKENS_MAX: u32 = 65_536;
 /// Open allowances per campaign; the next grant waits for a closing.
 pub const OPEN_ALLOWANCES_MAX: usize = 64;
-/// The same limit from feature level 6 on. Each of 64 nodes can have three allowances open, and the leader has the rest.
+/// The most open allowances of a campaign from feature level 6 on. That leaves room for three on each of 64 nodes, and for
+/// further ones on the leader.
 pub const OPEN_ALLOWANCES_OF_MANY_MAX: usize = 256;
 /// Tokens in all open allowances of a campaign. Their bitmaps must fit into one message of a backup.
 pub const OPEN_TOKENS_MAX: u64 = OPEN_ALLOWANCES_MAX as u64 * ALLOWANCE_TOKENS_MAX as u64;

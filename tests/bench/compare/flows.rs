@@ -160,7 +160,7 @@ struct Round {
     p99_micros: f64,
 }
 
-/// What a cluster and its rankers have counted. A replicated entry counts once.
+/// The totals of a cluster and its rankers. A log entry counts once, although every replica writes it.
 #[derive(Clone, Copy)]
 struct Counts {
     requests: f64,

@@ -13,7 +13,8 @@ use std::{
 use super::CampaignId;
 use crate::book::{history::recent::Recent, key_hash::KeyState};
 
-/// The memory of one shard's decoded histories. One takes 2 KB with five tracks, and 20 KB with 50 tracks and 30 markets.
+/// The most memory that one shard's decoded histories may take. A campaign's history takes 2 KB with five tracks, and 20 KB
+/// with 50 tracks and 30 markets.
 const BYTES_MAX: usize = 128 << 20;
 /// A history is idle after this time without an outcome.
 const IDLE_MS: u64 = 600_000;
