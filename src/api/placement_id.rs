@@ -10,7 +10,6 @@
 //! | 3 | 6 to 23, 32 to 53, 1 | 83 |
 
 const PREFIX: char = 'p';
-const DIGITS: &[u8; 16] = b"0123456789abcdef";
 /// The numbers of bytes that an id can have.
 const LENGTHS: [usize; 3] = [18, 33, 41];
 
@@ -23,24 +22,25 @@ pub fn of_token(token: &[u8]) -> Option<String> {
         (3, 64) => [&token[6..24], &token[32..54], &token[1..2]],
         _ => return None,
     };
-    let mut id = String::with_capacity(1 + 2 * LENGTHS[2]);
-    id.push(PREFIX);
-    parts.into_iter().for_each(|part| append_digits(&mut id, part));
+    let (mut bytes, mut length) = ([0; LENGTHS[2]], 0);
+    for part in parts {
+        bytes[length..][..part.len()].copy_from_slice(part);
+        length += part.len();
+    }
+    let mut id = String::with_capacity(1 + 2 * length);
+    append(&mut id, &bytes[..length]);
     Some(id)
 }
 
 /// Appends the id with these bytes to a text.
 pub fn append(text: &mut String, bytes: &[u8]) {
+    let digit = |bits: u8| bits + if bits < 10 { b'0' } else { b'a' - 10 };
     text.push(PREFIX);
-    append_digits(text, bytes);
-}
-
-fn append_digits(text: &mut String, bytes: &[u8]) {
-    // The mask lets the compiler see that every digit is one byte of UTF-8.
-    let digit = |bits: u8| char::from(DIGITS[usize::from(bits & 0xf)] & 0x7f);
-    for byte in bytes {
-        text.push(digit(byte >> 4));
-        text.push(digit(*byte));
+    // Every placement and every outcome gets an id. The compiler converts many bytes of a buffer at once.
+    for bytes in bytes.chunks(LENGTHS[2]) {
+        let mut pairs = [[0; 2]; LENGTHS[2]];
+        pairs.iter_mut().zip(bytes).for_each(|(pair, byte)| *pair = [digit(byte >> 4), digit(byte & 0xf)]);
+        text.push_str(str::from_utf8(pairs[..bytes.len()].as_flattened()).expect("digits are ASCII"));
     }
 }
 

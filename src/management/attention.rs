@@ -40,7 +40,8 @@ use super::{
 
 /// The pause between two looks at which shards this node leads.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The time between two rounds grows with the cluster's campaigns, to 110 s for 100,000.
+/// The time between two rounds grows with the cluster's campaigns, to 110 s for 100,000. After a booking, the first part
+/// is left out.
 const ROUND_EVERY: Duration = Duration::from_secs(10);
 const ROUND_EVERY_PER_CAMPAIGN: Duration = Duration::from_millis(1);
 /// A changed campaign is projected in the next round, and the others at this interval. Each time, all nodes are asked.
@@ -195,7 +196,9 @@ impl Diagnoses {
         let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
         let metrics = &self.topology.metrics;
         metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-        let (mut led, mut due, mut projected) = (Vec::new(), Instant::now(), Projected::default());
+        let (mut led, mut projected) = (Vec::new(), Projected::default());
+        // The end of the latest round, and the cluster's campaigns at its beginning.
+        let mut latest: Option<(Instant, usize)> = None;
         loop {
             sleep(PAUSE).await;
             let (topology, is_on) = (&self.topology, self.shards.feature_level() >= feature::ATTENTION);
@@ -205,13 +208,17 @@ impl Diagnoses {
             if ids != led {
                 self.campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
                 metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-                (led, due, projected) = (ids, Instant::now(), Projected::default());
+                (led, latest, projected) = (ids, None, Projected::default());
             }
-            if Instant::now() >= due && !shards.is_empty() {
+            let count = topology.catalog.campaigns();
+            let is_due = latest.is_none_or(|(ended, before)| {
+                let rest = if count > before { Duration::ZERO } else { ROUND_EVERY };
+                ended.elapsed() >= rest + ROUND_EVERY_PER_CAMPAIGN * u32::try_from(before).unwrap_or(u32::MAX)
+            });
+            if is_due && !shards.is_empty() {
                 job.run(pin!(self.flag(shards, &mut projected))).await;
                 metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-                let count = u32::try_from(topology.catalog.campaigns()).unwrap_or(u32::MAX);
-                due = Instant::now() + ROUND_EVERY + ROUND_EVERY_PER_CAMPAIGN * count;
+                latest = Some((Instant::now(), count));
             }
         }
     }

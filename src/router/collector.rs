@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_actor::shard::{Batch, Job, SettleResult, patience};
+use andante_actor::shard::{
+    Batch, Job, SettleResult,
+    patience::{self, Urgency},
+};
 use andante_base::clock::NodeClock;
 use andante_campaign::proto::Outcome;
 use andante_cluster::{ShardId, env::queue_capacity};
@@ -43,13 +46,13 @@ struct Held {
     outcomes: usize,
     departure: Instant,
     /// Whether they may also wait on their leaders.
-    is_patient: bool,
+    urgency: Urgency,
 }
 
 impl Held {
     fn hurry(&mut self) {
         self.departure = Instant::now();
-        self.is_patient = false;
+        self.urgency = Urgency::Immediate;
     }
 }
 
@@ -70,11 +73,11 @@ impl Collector {
         let held = state.held.get_or_insert_with(|| {
             self.rescheduled.notify_one();
             let departure = patience::next_departure(self.clock.now_ms());
-            Held { jobs: BTreeMap::new(), outcomes: 0, departure, is_patient: true }
+            Held { jobs: BTreeMap::new(), outcomes: 0, departure, urgency: Urgency::Patient }
         });
         held.outcomes += job.size();
         held.jobs.entry(shard).or_default().push(job);
-        if held.is_patient && held.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
+        if held.urgency == Urgency::Patient && held.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
             held.hurry();
             self.rescheduled.notify_one();
         }
@@ -112,7 +115,7 @@ impl Collector {
                 biased;
                 () = sleep_until(departure.unwrap_or_else(Instant::now)), if departure.is_some() => {
                     let batches = self.depart();
-                    sending.extend(batches.into_iter().map(|(shard, batch, is_patient)| send(&settler, shard, batch, is_patient)));
+                    sending.extend(batches.into_iter().map(|(shard, batch, urgency)| send(&settler, shard, batch, urgency)));
                 }
                 Some(outcomes) = sending.next() => self.state.lock().in_flight -= outcomes,
                 () = self.rescheduled.notified() => {}
@@ -120,15 +123,15 @@ impl Collector {
         }
     }
 
-    /// Takes the held outcomes, as batches with their shards and their patience.
-    fn depart(&self) -> Vec<(ShardId, Batch, bool)> {
+    /// Takes the held outcomes, as batches with their shards and their urgency.
+    fn depart(&self) -> Vec<(ShardId, Batch, Urgency)> {
         let mut state = self.state.lock();
-        let Some(Held { jobs, is_patient, .. }) = state.held.take() else { return Vec::new() };
+        let Some(Held { jobs, urgency, .. }) = state.held.take() else { return Vec::new() };
         let mut batches = Vec::new();
         for (shard, jobs) in jobs {
             for batch in Batch::divide(jobs) {
                 state.in_flight += batch.size();
-                batches.push((shard, batch, is_patient));
+                batches.push((shard, batch, urgency));
             }
         }
         batches
@@ -136,10 +139,10 @@ impl Collector {
 }
 
 /// Settles a batch, and returns the number of its outcomes.
-async fn send(settler: &Settler, shard: ShardId, batch: Batch, is_patient: bool) -> usize {
+async fn send(settler: &Settler, shard: ShardId, batch: Batch, urgency: Urgency) -> usize {
     let size = batch.size();
     if let Some(deadline) = batch.deadline() {
-        let result = settler.settle(shard, batch.outcomes(), is_patient, deadline).await;
+        let result = settler.settle(shard, batch.outcomes(), urgency, deadline).await;
         batch.reply(result);
     }
     size
@@ -170,7 +173,7 @@ mod tests {
             let departure = collector.state.lock().held.as_ref().unwrap().departure;
             assert_eq!(departure > Instant::now(), waits, "{count} {flushes}");
             let batches = collector.depart();
-            assert!(batches.iter().all(|(_, _, is_patient)| *is_patient == waits));
+            assert!(batches.iter().all(|(_, _, urgency)| (*urgency == Urgency::Patient) == waits));
             assert_eq!(batches.iter().map(|(_, batch, _)| batch.size()).sum::<usize>(), count);
         }
         collector.state.lock().in_flight = UNSETTLED_MAX;

@@ -33,6 +33,8 @@ const FORM: u64 = 1 << 32;
 const BLOCK_BYTES_MAX: u64 = 64 << 20;
 /// The file is written at this interval, and once more as seldom for each such number of rows.
 const SAVE_EVERY: (Duration, usize) = (Duration::from_secs(60), 20_000);
+/// An overloaded node counts this many times fewer requests, each with as much more weight.
+const OVERLOAD_THINNING: f32 = 8.0;
 /// The tracks that are read under one hold of the lock.
 const TRACKS_AT_ONCE: usize = 64;
 
@@ -108,13 +110,14 @@ impl Counters {
 
     /// Counts a request for offers or slots, if it is sampled.
     #[inline]
-    pub fn count(&self, request: &Request) {
+    pub fn count(&self, request: &Request, is_overloaded: bool) {
         if self.rows_max == 0 {
             return;
         }
         self.requests.fetch_add(1, Relaxed);
-        if let Some(weight) =
-            request_weight(request.tracks.len(), f32::from_bits(self.thinning.load(Relaxed)), request.seed)
+        let thinning =
+            f32::from_bits(self.thinning.load(Relaxed)) * if is_overloaded { OVERLOAD_THINNING } else { 1.0 };
+        if let Some(weight) = request_weight(request.tracks.len(), thinning, request.seed)
             && let Some(mut counts) = self.counts.try_lock()
         {
             counts.count(request, weight, self.requests.swap(0, Relaxed));

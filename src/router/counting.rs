@@ -16,7 +16,7 @@ impl Router {
         let counters = &self.counters;
         counters.note(surface.number, Fate::Offered, offers);
         counters.note(surface.number, Fate::PlacedInSlot, placements);
-        counters.count(&Request {
+        let counted = Request {
             now_ms: query.now_ms,
             seed: query.seed,
             listener: query.listener,
@@ -30,7 +30,8 @@ impl Router {
             organic,
             skipped,
             room,
-        });
+        };
+        counters.count(&counted, self.workload.is_overloaded());
     }
 
     /// Counts the outcome of a placement on the surface with this number, if it decides whether the placement bills.

@@ -55,7 +55,7 @@ use std::sync::{
 };
 
 use andante_api::v1;
-use andante_base::{blocked::Blocked, feature, settings::SettingsInForce};
+use andante_base::{blocked::Blocked, feature, settings::SettingsInForce, work::Workload};
 use andante_campaign::{
     merge::chance,
     score::Intent,
@@ -93,6 +93,7 @@ pub struct Router {
     level: AtomicU32,
     surfaces: Surfaces,
     settings: SettingsInForce,
+    workload: Arc<Workload>,
     demand: Demand,
     sources: Sources,
     /// Gives each start of each node its own random choices.
@@ -109,9 +110,10 @@ impl Router {
         counters: Arc<Counters>,
         keys: TokenKeys,
         settings: SettingsInForce,
+        workload: Arc<Workload>,
     ) -> Arc<Self> {
         let Topology { host, clock, metrics, .. } = &*topology;
-        let settler = Settler::start(topology.clone());
+        let settler = Settler::start(topology.clone(), &workload);
         let collector = Collector::new(clock.clone());
         let collecting = host.tasks().vital("collect_outcomes", collector.clone().run(settler.clone()));
         let identity = host.identity();
@@ -128,6 +130,7 @@ impl Router {
             surfaces: Surfaces::start(host.clone(), clock.clone()),
             topology,
             settings,
+            workload,
             demand: Demand::default(),
             sources: Sources::default(),
             settler,

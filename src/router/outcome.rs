@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::shard::{SettleResult, Settled, patience};
+use andante_actor::shard::{
+    SettleResult, Settled,
+    patience::{self, Urgency},
+};
 use andante_api::{
     STREAM_MAX_MS, placement_id,
     v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
@@ -75,10 +78,11 @@ impl Router {
             self.collector.flush();
         }
         let waits = request.patient && !request.flush && level >= feature::PATIENCE && patience::can_wait(deadline);
+        let urgency = if request.flush { Urgency::Immediate } else { Urgency::Unstated };
         let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
             let settled = match waits {
                 true => Either::Left(self.collector.hold(shard, outcomes, deadline)),
-                false => Either::Right(self.settler.settle(shard, outcomes, false, deadline)),
+                false => Either::Right(self.settler.settle(shard, outcomes, urgency, deadline)),
             };
             settled.map(|settled| (positions, settled))
         }));

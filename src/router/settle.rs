@@ -9,8 +9,11 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use andante_actor::shard::{Proposer, SettleResult, Settled};
-use andante_base::telemetry::{CallSpan, continue_trace};
+use andante_actor::shard::{Proposer, SettleResult, Settled, Spacing, patience::Urgency};
+use andante_base::{
+    telemetry::{CallSpan, continue_trace},
+    work::Workload,
+};
 use andante_campaign::proto;
 use andante_cluster::{
     NodeId, ShardId,
@@ -46,9 +49,12 @@ pub(super) struct Settler {
 
 impl Settler {
     /// Starts the proposers of all shards.
-    pub(super) fn start(topology: Arc<Topology>) -> Arc<Self> {
+    pub(super) fn start(topology: Arc<Topology>, workload: &Arc<Workload>) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
-        let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
+        let now = Instant::now();
+        let start = |shard| {
+            Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
+        };
         let proposers = shards.iter().cloned().map(start).collect();
         Arc::new(Self { topology, proposers })
     }
@@ -66,7 +72,7 @@ impl Settler {
         &self,
         shard: ShardId,
         outcomes: Vec<proto::Outcome>,
-        is_patient: bool,
+        urgency: Urgency,
         deadline: Instant,
     ) -> SettleResult {
         let Some(proposer) = self.proposer(shard) else {
@@ -75,11 +81,11 @@ impl Settler {
         let mut leadership = self.topology.host.leadership(shard);
         let now = *leadership.borrow_and_update();
         let Leadership::Follower { leader: Some(leader) } = now else {
-            return proposer.settle(outcomes, is_patient, deadline).await;
+            return proposer.settle(outcomes, urgency, deadline).await;
         };
         let in_doubt = tokio::select! {
             biased;
-            result = self.settle_at(leader, shard, &outcomes, is_patient, deadline) => match result {
+            result = self.settle_at(leader, shard, &outcomes, urgency, deadline) => match result {
                 SettleResult::Applied { .. } => return result,
                 SettleResult::NotApplied(_) => false,
                 SettleResult::Unknown => true,
@@ -88,7 +94,7 @@ impl Settler {
             _ = leadership.wait_for(|known| *known != now) => true,
         };
         // The outcomes may have waited already.
-        match (proposer.settle(outcomes, false, deadline).await, in_doubt) {
+        match (proposer.settle(outcomes, Urgency::Immediate, deadline).await, in_doubt) {
             (SettleResult::Applied { settled, .. }, true) => SettleResult::Applied { settled, retried: true },
             (SettleResult::NotApplied(_), true) => SettleResult::Unknown,
             (result, _) => result,
@@ -100,7 +106,7 @@ impl Settler {
         node: NodeId,
         shard: ShardId,
         outcomes: &[proto::Outcome],
-        patient: bool,
+        urgency: Urgency,
         deadline: Instant,
     ) -> SettleResult {
         let timeout_micros = deadline.saturating_duration_since(Instant::now()).as_micros() as u64;
@@ -109,8 +115,15 @@ impl Settler {
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
-            let settle =
-                v1::SettleRequest { shard: shard.0, outcomes: outcomes.to_vec(), timeout_micros, trace, patient };
+            let (patient, immediate) = (urgency == Urgency::Patient, urgency == Urgency::Immediate);
+            let settle = v1::SettleRequest {
+                shard: shard.0,
+                outcomes: outcomes.to_vec(),
+                timeout_micros,
+                trace,
+                patient,
+                immediate,
+            };
             let question = v1::Question { question: Some(question::Question::Settle(settle)) };
             self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
         };
@@ -198,9 +211,14 @@ impl Settler {
     async fn settle_for_peer(&self, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);
+        let urgency = match (settle.immediate, settle.patient) {
+            (true, _) => Urgency::Immediate,
+            (false, true) => Urgency::Patient,
+            (false, false) => Urgency::Unstated,
+        };
         let result = match self.proposer(ShardId(settle.shard)) {
             // If another node leads by now, the proposer forwards them.
-            Some(proposer) => proposer.settle(settle.outcomes, settle.patient, deadline).await,
+            Some(proposer) => proposer.settle(settle.outcomes, urgency, deadline).await,
             None => SettleResult::NotApplied("there is no such shard".into()),
         };
         finish(span, &result);

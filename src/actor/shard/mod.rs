@@ -9,6 +9,7 @@ mod machine;
 pub mod patience;
 mod proposer;
 mod role;
+mod spacing;
 mod stranded;
 mod upcoming;
 
@@ -29,6 +30,7 @@ pub use self::{
     machine::{BookMachine, BookObserver},
     proposer::Proposer,
     role::Role,
+    spacing::Spacing,
     stranded::Stranded,
 };
 pub(crate) use self::{digests::Digests, upcoming::Upcoming};

@@ -15,6 +15,17 @@ const ARRIVAL_MS: u64 = 25;
 /// Both waits together are never longer.
 pub const WAIT_MAX_MS: u64 = 2 * PERIOD_MS;
 
+/// How soon outcomes need their entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// They wait for the end of a period.
+    Patient,
+    /// Their caller has not said, so [`Spacing`](super::Spacing) decides.
+    Unstated,
+    /// Their caller flushes, or they have waited already.
+    Immediate,
+}
+
 /// Whether a report with this deadline has the time to wait. It must leave as much for its entry.
 pub fn can_wait(deadline: Instant) -> bool {
     // The node keeps a part of a call's timeout for the reply, so a timeout of one second leaves a little less.

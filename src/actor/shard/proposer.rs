@@ -1,8 +1,8 @@
 //! Batches a shard's outcomes into log entries.
 //!
 //! While one entry is being applied, the next one collects new outcomes: under load an entry carries hundreds of them,
-//! without load an outcome does not wait. Only patient outcomes wait longer, as [`patience`] describes, and any other
-//! outcome takes them along.
+//! without load an outcome does not wait. Patient outcomes wait longer, as [`patience`] describes, and any other
+//! outcome takes them along. [`Spacing`] enlarges the entries of callers that do not say whether they are patient.
 //!
 //! Batches are made on the node that leads the shard (the router forwards
 //! outcomes to it). If the leader changes, the batch goes to the new one. Settling is idempotent, so a batch whose
@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use andante_base::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames};
+use andante_base::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames, work::Workload};
 use andante_campaign::proto;
 use andante_cluster::{
     ShardId,
@@ -25,7 +25,10 @@ use tokio::{
     time::{Duration, Instant, sleep_until},
 };
 
-use super::{Batch, Job, SettleResult, Settled, Shard, patience};
+use super::{
+    Batch, Job, SettleResult, Settled, Shard, Spacing,
+    patience::{self, Urgency},
+};
 
 /// Jobs waiting per shard; more are refused at once.
 const QUEUE_JOBS: usize = 4_096;
@@ -54,6 +57,7 @@ const REPLY_RESERVE: Duration = Duration::from_millis(1);
 /// A job in the queue.
 struct Queued {
     job: Job,
+    urgency: Urgency,
     /// Until when it may wait for further jobs, if it is patient.
     patient_until: Option<Instant>,
 }
@@ -72,18 +76,23 @@ impl Proposer {
         shard: Arc<Shard>,
         clock: Arc<NodeClock>,
         metrics: Arc<Metrics>,
+        workload: Arc<Workload>,
+        spacing: Spacing,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
         let target = Target { host, shard, clock: clock.clone(), metrics, surfaces: CachedNames::default() };
-        (Self { queue, clock }, target.host.clone().tasks().vital("propose_outcomes", run(target, jobs)))
+        (
+            Self { queue, clock },
+            target.host.clone().tasks().vital("propose_outcomes", run(target, workload, spacing, jobs)),
+        )
     }
 
     /// Applies outcomes of authenticated tokens, in order. If an entry is still in flight at the deadline, its result
     /// is unknown.
-    pub async fn settle(&self, outcomes: Vec<proto::Outcome>, is_patient: bool, deadline: Instant) -> SettleResult {
+    pub async fn settle(&self, outcomes: Vec<proto::Outcome>, urgency: Urgency, deadline: Instant) -> SettleResult {
         let (job, result) = Job::new(outcomes, deadline);
-        let patient_until = is_patient.then(|| patience::next_entry(self.clock.now_ms()));
-        match self.queue.try_send(Queued { job, patient_until }) {
+        let patient_until = (urgency == Urgency::Patient).then(|| patience::next_entry(self.clock.now_ms()));
+        match self.queue.try_send(Queued { job, urgency, patient_until }) {
             Ok(()) => result.await,
             Err(mpsc::error::TrySendError::Full(_)) => SettleResult::NotApplied("too many outcomes queued".into()),
             Err(mpsc::error::TrySendError::Closed(_)) => SettleResult::NotApplied("the node is stopping".into()),
@@ -129,29 +138,32 @@ struct Waiting {
     outcomes: usize,
     /// The number of jobs that are not patient.
     urgent: usize,
+    has_immediate: bool,
     /// When the first of the patient ones must leave.
     patient_until: Option<Instant>,
 }
 
 impl Waiting {
-    fn add(&mut self, Queued { job, patient_until }: Queued) {
+    fn add(&mut self, Queued { job, urgency, patient_until }: Queued) {
         self.outcomes += job.size();
         self.jobs.push(job);
-        self.urgent += usize::from(patient_until.is_none());
+        self.urgent += usize::from(urgency != Urgency::Patient);
+        self.has_immediate |= urgency == Urgency::Immediate;
         self.patient_until = self.patient_until.into_iter().chain(patient_until).min();
     }
 
-    /// When their entry is due, or `None` if there is no job.
-    fn due(&self, gathering: &Gathering, now: Instant) -> Option<Instant> {
+    /// When their entry is due, or `None` if there is no job. `spaced` is the end of the current gap.
+    fn due(&self, gathering: &Gathering, spaced: Instant, now: Instant) -> Option<Instant> {
         if self.urgent > 0 {
-            return Some(if gathering.is_over(self.urgent) { now } else { gathering.until });
+            let gathered = if gathering.is_over(self.urgent) { now } else { gathering.until };
+            return Some(if self.has_immediate { gathered } else { gathered.max(spaced) });
         }
         let is_full = self.outcomes >= ENOUGH_OUTCOMES || self.jobs.len() >= BATCH_JOBS;
         self.patient_until.map(|until| if is_full { now } else { until })
     }
 }
 
-async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
+async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut queue: mpsc::Receiver<Queued>) {
     let mut in_flight = FuturesUnordered::new();
     let mut waiting = Waiting::default();
     let mut received = Vec::new();
@@ -163,9 +175,10 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
     while open || !in_flight.is_empty() || !waiting.jobs.is_empty() {
         let has_room = in_flight.len() < in_flight_max;
         let now = Instant::now();
-        let due = waiting.due(&gathering, now).filter(|_| has_room);
+        let due = waiting.due(&gathering, spacing.until(), now).filter(|_| has_room);
         if due.is_some_and(|due| now >= due || !open) {
             stuck_at = now + STUCK_AFTER;
+            spacing.proposed(now, workload.scores_arrive());
             let Waiting { jobs, urgent, .. } = std::mem::take(&mut waiting);
             in_flight.extend(Batch::divide(jobs).into_iter().map(|batch| propose(&target, batch, urgent)));
             continue;
@@ -174,7 +187,13 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
         tokio::select! {
             count = queue.recv_many(&mut received, free), if open && free > 0 => {
                 open = count > 0;
-                received.drain(..).for_each(|queued| waiting.add(queued));
+                let now = Instant::now();
+                for queued in received.drain(..) {
+                    if queued.urgency == Urgency::Unstated {
+                        spacing.arrived(now, queued.job.size(), queued.job.deadline());
+                    }
+                    waiting.add(queued);
+                }
             }
             Some((answered, took)) = in_flight.next(), if !in_flight.is_empty() => {
                 if in_flight.is_empty() {
@@ -261,20 +280,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patient_jobs_wait_until_an_urgent_one_comes_or_their_entry_is_full() {
+    async fn an_entry_is_due_when_its_most_urgent_job_is_or_when_it_is_full() {
+        use Urgency::{Immediate, Patient, Unstated};
         let now = Instant::now();
         let after = |ms| now + Duration::from_millis(ms);
-        let due = |jobs: &[(usize, Option<u64>)]| {
+        let due = |jobs: &[(usize, Urgency, Option<u64>)]| {
             let mut waiting = Waiting::default();
-            for (size, patient_ms) in jobs {
-                let (job, _result) = Job::new(vec![proto::Outcome::default(); *size], after(1_000));
-                waiting.add(Queued { job, patient_until: patient_ms.map(after) });
+            for &(size, urgency, patient_ms) in jobs {
+                let (job, _result) = Job::new(vec![proto::Outcome::default(); size], after(1_000));
+                waiting.add(Queued { job, urgency, patient_until: patient_ms.map(after) });
             }
-            waiting.due(&Gathering { jobs: 1, until: now }, now)
+            waiting.due(&Gathering { jobs: 1, until: now }, after(7), now)
         };
+        let patient = (1, Patient, Some(20));
         assert_eq!(due(&[]), None);
-        assert_eq!(due(&[(1, Some(20)), (1, Some(270))]), Some(after(20)));
-        assert_eq!(due(&[(1, Some(20)), (1, None)]), Some(now));
-        assert_eq!(due(&[(1, Some(20)), (ENOUGH_OUTCOMES - 1, Some(20))]), Some(now));
+        assert_eq!(due(&[patient, (1, Patient, Some(270))]), Some(after(20)));
+        assert_eq!(due(&[patient, (1, Unstated, None)]), Some(after(7)));
+        assert_eq!(due(&[patient, (1, Unstated, None), (1, Immediate, None)]), Some(now));
+        assert_eq!(due(&[patient, (ENOUGH_OUTCOMES - 1, Patient, Some(20))]), Some(now));
     }
 }

@@ -13181,7 +13181,7 @@ pub struct ReportRequest {
     /// cost of a small report. Set it whenever no listener is waiting for the reply.
     ///
     /// The wait is usually up to a quarter of a second, and never more than half a second. It makes no event late, and the
-    /// reply still comes after the events are durable. The events do not wait if the call's deadline is less than a second
+    /// reply still comes after the events are durable. The events do not wait if the call's deadline is less than 0.9 seconds
     /// away, or until the cluster uses feature level 6.
     #[prost(bool, tag = "2")]
     pub patient: bool,

@@ -160,7 +160,18 @@ impl Workload {
         self.load.note_score();
     }
 
-    /// A flag that is set while the node refuses the scores that have waited too long.
+    /// Whether there was a score within the last second.
+    pub fn scores_arrive(&self) -> bool {
+        self.load.scores_arrive()
+    }
+
+    /// Whether the node refuses the scores that have waited too long.
+    #[inline]
+    pub fn is_overloaded(&self) -> bool {
+        self.load.is_overloaded.load(Ordering::Relaxed)
+    }
+
+    /// The flag behind [`Workload::is_overloaded`].
     pub fn overload_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.load.is_overloaded)
     }

@@ -274,6 +274,12 @@ impl Archive {
         self.periods.range((from, (0, 0))..).next().copied()
     }
 
+    /// A campaign's recent history, unless reading it would have to decode it.
+    #[inline]
+    pub(super) fn decoded_recent(&self, id: CampaignId) -> Option<&Recent> {
+        self.decoded.get(id).map(|recent| &**recent)
+    }
+
     /// Returns a campaign's recent history for a change, or `None` if it has none.
     #[inline]
     pub(super) fn recent_mut(&mut self, id: CampaignId) -> Option<&mut Recent> {

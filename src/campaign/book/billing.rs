@@ -13,6 +13,7 @@ mod decide;
 mod facts;
 mod find;
 mod measure;
+mod preload;
 mod record;
 
 use std::{cmp, collections::BTreeMap};
@@ -62,9 +63,12 @@ impl Book {
             self.keep_labels();
         }
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
-        for outcome in &settle.outcomes {
-            let status = self.settle_outcome(outcome, &rules, &mut reply.billed_micros);
-            reply.outcomes.push(status.into());
+        for outcomes in settle.outcomes.chunks(preload::OUTCOMES_AT_ONCE) {
+            self.preload(outcomes);
+            for outcome in outcomes {
+                let status = self.settle_outcome(outcome, &rules, &mut reply.billed_micros);
+                reply.outcomes.push(status.into());
+            }
         }
         reply
     }

@@ -219,6 +219,11 @@ impl Slot {
         self.whole.get().expect("a campaign stays unpacked until the command ends")
     }
 
+    /// The campaign, unless reading it would have to decode it.
+    pub(super) fn if_unpacked(&self) -> Option<&CampaignState> {
+        self.whole.get().map(|state| &**state)
+    }
+
     pub(super) fn stored(&self) -> StoredCampaign {
         StoredCampaign(match self.whole.get() {
             Some(state) => Form::Whole(state.clone()),

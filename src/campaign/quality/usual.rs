@@ -3,10 +3,10 @@
 //! A track is compared only with other tracks. Otherwise a disliked track with much traffic would make its own skips
 //! look usual. A node learns from the outcomes that its replicas apply, and stores nothing.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use crate::{
-    book::{Played, plays::Change},
+    book::{Played, key_hash::KeyState, plays::Change},
     proto::Outcome,
 };
 
@@ -30,7 +30,8 @@ struct Surface {
     /// The track and the counts of each outcome, oldest first.
     latest: VecDeque<(u64, Counts)>,
     all: Counts,
-    tracks: BTreeMap<u64, Counts>,
+    /// It is never iterated, because its order is not deterministic.
+    tracks: HashMap<u64, Counts, KeyState>,
     /// When this surface was last played, as a count of the plays on all surfaces.
     last_play: u64,
 }

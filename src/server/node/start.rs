@@ -99,7 +99,7 @@ impl Node {
         recorder.begin(&info).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
-        let router = Router::start(topology.clone(), counters, keys, cluster_settings.clone());
+        let router = Router::start(topology.clone(), counters, keys, cluster_settings.clone(), workload.clone());
         let management = Management::new(
             topology.clone(),
             &router,

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hint::black_box,
     sync::Arc,
 };
 
@@ -78,6 +79,15 @@ impl Pending {
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.rows.max(self.listeners) >= PENDING_MAX
+    }
+
+    /// Brings what an outcome of this track usually changes into the processor's cache.
+    #[inline]
+    pub(crate) fn preload(&self, track: u64) {
+        if let Some(day) = self.days.last() {
+            black_box(day.listeners.last().copied());
+            day.rows.preload(RowKey::new(Dimension::Track, track));
+        }
     }
 
     #[inline]

@@ -1,6 +1,9 @@
 //! The rows of a history: their keys, their counts and their encoding.
 
-use std::ops::{AddAssign, Range, Sub};
+use std::{
+    hint::black_box,
+    ops::{AddAssign, Range, Sub},
+};
 
 use crate::proto::Counters;
 
@@ -167,6 +170,13 @@ pub(crate) struct Rows {
 impl Rows {
     /// The memory of one row.
     pub(crate) const ROW_BYTES: usize = size_of::<RowKey>() + size_of::<Tally>();
+
+    /// Brings the last row up to this key into the processor's cache.
+    #[inline]
+    pub(crate) fn preload(&self, key: RowKey) {
+        let at = self.keys.partition_point(|other| *other <= key).saturating_sub(1);
+        black_box(self.tallies.get(at).map(|tally| tally.micros ^ tally.saves ^ tally.displaced));
+    }
 
     /// Adds to a row if it exists, and returns whether it does.
     #[inline]

@@ -1244,6 +1244,9 @@ pub struct SettleRequest {
     /// True if the outcomes may wait for the leader's next entry of patient reports. An older leader ignores it.
     #[prost(bool, tag = "5")]
     pub patient: bool,
+    /// True if the outcomes must not wait for those of other callers. An older leader ignores it.
+    #[prost(bool, tag = "6")]
+    pub immediate: bool,
 }
 /// The result.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
