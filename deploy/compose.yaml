@@ -30,8 +30,8 @@ x-environment: &environment
   ANDANTE_INSECURE: "true"
 
 services:
-  # With an empty volume, this node forms the cluster unless another node already belongs to one. After it has lost its
-  # volume, never start it without the others.
+  # With an empty volume, this node forms the cluster unless another node already belongs to one. It looks into their
+  # volumes for that, because they may not be running.
   node-1:
     <<: *node
     environment:
@@ -39,8 +39,9 @@ services:
       ANDANTE_ADVERTISE: "node-1:7402"
       ANDANTE_JOIN: "node-2:7402,node-3:7402"
       ANDANTE_FORM_IF_ALONE: "true"
+      ANDANTE_OTHER_DATA_DIRS: "/others/2,/others/3"
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
-    volumes: ["node-1:/data"]
+    volumes: ["node-1:/data", "node-2:/others/2:ro", "node-3:/others/3:ro"]
 
   node-2:
     <<: *node

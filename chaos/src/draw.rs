@@ -18,7 +18,9 @@ const OFFERS: &[f64] = &[0.3, 0.5, 0.5, 1.0];
 const MISTAKES_ONE_IN: u64 = 3;
 /// One plan in this many has an occasional fault.
 const OCCASIONAL_ONE_IN: u64 = 4;
-/// Time before a mistake in which no other fault is left: the cluster has recovered by then.
+/// Of the plans that can have a lasting fault, one in this many has one.
+const LASTING_ONE_IN: u64 = 2;
+/// Time before a mistake or a lasting fault in which no other fault is left: the cluster has recovered by then.
 const CALM_MS: u64 = 12_000;
 /// Faults by which the latest data of nodes is lost.
 const LOSE_DISKS: &[&str] = &["disk-lost", "old-copy", "lost-volume", "majority-lost"];
@@ -87,6 +89,9 @@ impl Plan {
                 !NOT_WITH_MISTAKES.contains(&&*other.fault) && other.at_ms + other.for_ms + CALM_MS <= mistake.at_ms
             });
             plan.schedule.push(mistake);
+        } else if let Some((fault, shape)) = lasting(&plan).filter(|_| !loses_disk) {
+            plan.faults_ms += CALM_MS + shape.for_ms;
+            plan.schedule.push(last(fault, shape, plan.faults_ms));
         }
         plan
     }
@@ -109,6 +114,14 @@ impl Plan {
         plan.schedule = vec![last(fault, shape, plan.faults_ms)];
         Some(plan)
     }
+}
+
+/// In some plans, a lasting fault. Its checks need a cluster that keeps its nodes.
+fn lasting(plan: &Plan) -> Option<(&'static dyn Fault, Shape)> {
+    let dice = Dice::new(plan.seed, "lasting fault");
+    let is_whole = !(plan.beyond || plan.load.operations && plan.load.forgets_nodes);
+    let fault = *dice.pick(faults::LASTING);
+    Some((fault, fault.draw(plan, &dice)?)).filter(|_| is_whole && dice.one_in(LASTING_ONE_IN))
 }
 
 /// In some plans, one or two occasional faults at random times.
@@ -273,7 +286,7 @@ mod tests {
             assert!(others.all(|other| other.at_ms + other.for_ms + CALM_MS <= mistake.at_ms), "{plan:?}");
         }
         assert_eq!(seen.len(), faults::MISTAKES.len(), "{seen:?}");
-        for fault in faults::MISTAKES {
+        for fault in faults::MISTAKES.iter().chain(faults::LASTING) {
             let plan = Plan::with_only(7, fault.name()).expect("a plan");
             plan.settings.validate().expect("valid settings");
             assert_eq!((plan.schedule.len(), &*plan.schedule[0].fault), (1, fault.name()));

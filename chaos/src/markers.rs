@@ -85,6 +85,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("move-taken-back", "a move of a replica was reverted before its end"),
     ("lost-replica-rebuilt", "a replica of a node that stayed away was rebuilt elsewhere"),
     ("zone-outage-survived", "all shards and the directory served while the machines of one zone were down"),
+    ("slow-stop-allowed", "a node stopped with the consent of `can-stop` while disks or links stayed slow"),
+    ("slow-stop-refused", "a node stopped against the advice of `can-stop` while disks or links stayed slow"),
     ("zones-spread-again", "every shard had a replica in each zone again after a zone had returned"),
     ("balancer-moved", "the cluster began a rebalance because of a lasting imbalance"),
     ("node-drained", "an operation moved everything away from a node"),

@@ -4,6 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
+use super::memory;
+
 /// The only source of time. Waiting is done with `tokio::time`.
 pub trait Clock: Send + Sync + 'static {
     /// Wall clock, UTC milliseconds. May step in both directions.
@@ -17,6 +19,10 @@ pub trait Clock: Send + Sync + 'static {
     /// The resident memory of this process, or 0 if it is not known. Like CPU time, it is not simulated.
     fn memory_bytes(&self) -> u64 {
         0
+    }
+    /// The memory limit of the container or the service in which this process runs.
+    fn memory_limit_bytes(&self) -> Option<u64> {
+        None
     }
 }
 
@@ -53,11 +59,12 @@ impl Clock for SystemClock {
         micros(ClockId::ProcessCPUTime)
     }
 
-    /// Only Linux has this file.
     fn memory_bytes(&self) -> u64 {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-        resident.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+        memory::resident_bytes()
+    }
+
+    fn memory_limit_bytes(&self) -> Option<u64> {
+        memory::limit_bytes()
     }
 }
 

@@ -8,6 +8,7 @@ mod backoff;
 mod blocking;
 mod clock;
 mod crash_point;
+mod memory;
 mod network;
 mod opaque;
 mod queues;

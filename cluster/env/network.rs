@@ -1,15 +1,22 @@
 //! Connections.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::{SocketAddr, ToSocketAddrs as _},
+};
 
 use async_trait::async_trait;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
+    net::{TcpListener, TcpSocket, TcpStream},
+    sync::Semaphore,
+    task::spawn_blocking,
 };
 
 /// A TCP segment of this size fits into the smallest packet that IPv6 allows, and through all usual tunnels.
 const SMALL_SEGMENT_BYTES: u32 = 1_200;
+/// The names that are being resolved. Each takes a thread that cannot be interrupted, and the disks need those threads too.
+static LOOKUPS: Semaphore = Semaphore::const_new(64);
 
 /// A connection.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -35,6 +42,13 @@ pub trait Network: Send + Sync + 'static {
     async fn connect_with_small_packets(&self, addr: &str) -> io::Result<Box<dyn Io>> {
         self.connect(addr).await
     }
+
+    /// The addresses of `host:port`. The list is empty if this network does not tell them.
+    async fn resolve(&self, addr: &str) -> io::Result<Vec<SocketAddr>> {
+        let _ = addr;
+        Ok(Vec::new())
+    }
+
     /// Listens on an address.
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>>;
 }
@@ -46,14 +60,14 @@ pub struct TcpNetwork;
 #[async_trait]
 impl Network for TcpNetwork {
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Io>> {
-        let stream = TcpStream::connect(addr).await?;
+        let stream = TcpStream::connect(&self.resolve(addr).await?[..]).await?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }
 
     async fn connect_with_small_packets(&self, addr: &str) -> io::Result<Box<dyn Io>> {
         let mut error = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-        for address in lookup_host(addr).await? {
+        for address in self.resolve(addr).await? {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             // Some systems refuse this option before the connection exists. Ordinary packets may still get through.
             drop(socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES));
@@ -66,6 +80,18 @@ impl Network for TcpNetwork {
             }
         }
         Err(error)
+    }
+
+    async fn resolve(&self, addr: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = addr.parse() {
+            return Ok(vec![address]);
+        }
+        let (turn, name) = (LOOKUPS.acquire().await.map_err(io::Error::other)?, addr.to_owned());
+        let look_up = move || {
+            let _turn = turn;
+            name.to_socket_addrs().map(Iterator::collect)
+        };
+        spawn_blocking(look_up).await?
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>> {

@@ -3,7 +3,8 @@
 # names.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-# Add backup.yaml to make backups on a schedule, feed.yaml to export the feed, and ingest.yaml to bill a play log.
+# Add backup.yaml to make backups on a schedule, feed.yaml to export the feed, ingest.yaml to bill a play log, and
+# serve.yaml for serve-only nodes under an autoscaler.
 resources: [andante.yaml]
 images:
   - { name: andante, newName: andante, newTag: latest }

@@ -816,3 +816,21 @@ tests:
               summary: "The feed has dropped 120 rows that the reader kafka had not acknowledged"
               runbook: deploy/alerts.md#andantefeedrowsdropped
       - { alertname: AndanteFeedRowsDropped, eval_time: 80m, exp_alerts: [] }
+
+  - name: a node runs short of everything
+    interval: 1m
+    input_series:
+      - { series: 'andante_unfit_bool{job="andante",instance="node-1:7401"}', values: '1x20' }
+      - { series: 'andante_process_resident_memory_bytes{job="andante",instance="node-1:7401"}', values: '800x20' }
+      - { series: 'andante_memory_limit_bytes{job="andante",instance="node-1:7401"}', values: '1000x20' }
+      - { series: 'andante_dropped_log_lines_total{job="andante",instance="node-1:7401"}', values: '0+5x20' }
+      # The second node has no limit.
+      - { series: 'andante_process_resident_memory_bytes{job="andante",instance="node-2:7401"}', values: '800x20' }
+      - { series: 'andante_memory_limit_bytes{job="andante",instance="node-2:7401"}', values: '0x20' }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",instance!=""})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="AndanteNodeUnfit"}', value: 1 }
+          - { labels: '{alertname="AndanteMemoryLow"}', value: 1 }
+          - { labels: '{alertname="AndanteLogLinesDropped"}', value: 1 }

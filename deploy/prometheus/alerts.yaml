@@ -56,9 +56,10 @@ groups:
 
       - alert: AndanteShardsLeaderless
         # The catalog metric has one series for each shard, which gives the number of shards. A node that is down cannot
-        # report what it leads, so the alerts above cover that case.
+        # report what it leads, so the alerts above cover that case. Serve-only nodes have another job, and lead nothing.
         expr: |
           count by (job) (group by (job, shard) (andante_catalog_lag_entries)) - sum by (job) (andante_leading_shards) > 0
+          and on (job) up{job="andante"}
           unless on (job) up{job="andante"} == 0
           unless on (job) max by (job) (andante_known_nodes) > count by (job) (up{job="andante"})
         for: 1m
@@ -371,6 +372,30 @@ groups:
         annotations:
           summary: "A disk sync takes {{ $value }} microseconds on {{ $labels.instance }}, which slows down all writes"
           runbook: deploy/alerts.md#andantediskslow
+
+      - alert: AndanteNodeUnfit
+        expr: andante_unfit_bool == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} leads nothing, because of its disk, its link or its data"
+          runbook: deploy/alerts.md#andantenodeunfit
+
+      - alert: AndanteMemoryLow
+        # Nodes refuse new campaigns from 85 % on.
+        expr: andante_process_resident_memory_bytes / (andante_memory_limit_bytes > 0) > 0.75
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+          runbook: deploy/alerts.md#andantememorylow
+
+      - alert: AndanteLogLinesDropped
+        expr: increase(andante_dropped_log_lines_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} drops log lines, because their reader is too slow"
+          runbook: deploy/alerts.md#andanteloglinesdropped
 
       - alert: AndanteStateStoreHangs
         expr: andante_records_waiting_seconds > 30

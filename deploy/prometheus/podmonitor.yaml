@@ -8,7 +8,7 @@ metadata:
 spec:
   selector:
     matchExpressions:
-      - { key: app.kubernetes.io/name, operator: In, values: [andante, andante-ingest] }
+      - { key: app.kubernetes.io/name, operator: In, values: [andante, andante-serve, andante-ingest] }
   # The value of this label becomes the job's name. The alerts expect these names.
   jobLabel: app.kubernetes.io/name
   podMetricsEndpoints:

@@ -330,8 +330,13 @@ impl TickProposer {
         let settings = self.cluster_settings.get();
         let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, .. } = settings;
         if dirty {
-            let due_ms = self.shard.book().next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
-            self.close_due_ms = due_ms.unwrap_or(u64::MAX).saturating_add(WAIT_MAX_MS);
+            let book = self.shard.book();
+            let due_ms = book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
+            // Only closings move shard time, which the digests follow. A shard that delivers gets one in each period.
+            let digest_ms =
+                (book.totals().open_micros > 0).then(|| self.shard.digests.next_period_ms(book.shard_time_ms()));
+            self.close_due_ms =
+                due_ms.into_iter().chain(digest_ms).min().unwrap_or(u64::MAX).saturating_add(WAIT_MAX_MS);
         }
         let leads_for_ms = self.clock.monotonic_ms().saturating_sub(self.leads_since_ms);
         let quiet = self.role != Role::Leading || leads_for_ms < close_grace_ms && !mutant!(GraceSkipped);

@@ -61,7 +61,7 @@ reasons! {
     OWNER_LIMIT: FailedPrecondition;
     /// The shard that this name maps to has reached its limit of campaigns. Delete campaigns that you no longer need.
     SHARD_FULL: FailedPrecondition;
-    /// The node has reached its limit of campaigns, or its disk is nearly full. Delete campaigns that you no longer
+    /// The node has reached its limit of campaigns, or its disk or memory is nearly full. Delete campaigns that you no longer
     /// need, or ask an operator to add capacity.
     NODE_FULL: FailedPrecondition;
     /// The cluster does not support this command or this compression. If the metadata has `feature_level`, finish

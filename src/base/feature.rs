@@ -85,8 +85,8 @@
 //!   - The accounts of owners, and the feed's rows about them and about rights ([`ACCOUNTS`]). The directory's records of
 //!     single owners no longer change, and it has more room for suspensions and tokens with the role `seller`.
 //!
-//!   Outside the log, patient reports wait ([`PATIENCE`]), and cells sample the candidates that they cannot win
-//!   ([`OUT_OF_REACH`]).
+//!   Outside the log, patient reports wait ([`PATIENCE`]), cells sample the candidates that they cannot win
+//!   ([`OUT_OF_REACH`]), and serve-only nodes let the others count for forecasts ([`FORWARDED_COUNTS`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -253,6 +253,9 @@ pub const MANY_HOLDERS: u32 = 6;
 
 /// From this level on every leader delays its closings by the longest wait of a patient report.
 pub const PATIENCE: u32 = 6;
+
+/// From this level on a serve-only node sends its samples for forecasts to the other nodes, which count them.
+pub const FORWARDED_COUNTS: u32 = 6;
 
 /// From this level on every leader understands opportunities that are counted apart from the sample of their values.
 pub const OUT_OF_REACH: u32 = 6;

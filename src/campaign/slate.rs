@@ -73,6 +73,11 @@ impl Organic {
         Self { rule, slate: ranks, last, candidates: relevances.len() }
     }
 
+    /// The rule by which it was ranked.
+    pub fn rule(&self) -> SlateRule {
+        self.rule
+    }
+
     /// Whether the request says where its slate ends.
     pub fn has_slate(&self) -> bool {
         self.rule.length > 0 || self.rule.cutoff > 0.0

@@ -34,5 +34,6 @@ pub(crate) mod score;
 pub(crate) mod server;
 pub(crate) mod spec_args;
 mod status;
+mod strangers;
 pub(crate) mod track;
 mod upgrade;

@@ -2,6 +2,7 @@
 
 use std::{
     pin::{Pin, pin},
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,7 +13,9 @@ use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired, metad
 use super::{
     Client,
     channel::Service,
+    discovery::Heard,
     error::{CallError, Unreached},
+    home::TwoClusters,
     pool::{Endpoint, InFlight, Tried},
     retry::{Failure, Kind, RETRY, causes},
 };
@@ -141,14 +144,14 @@ impl<'a> Attempts<'a> {
         Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
         // Everything else about an attempt is in functions that are compiled only once.
-        let (endpoint, limit) = self.begin(limit).await;
+        let (endpoint, limit) = self.begin(limit).await?;
         let mut request = Request::new(request);
         request.set_timeout(limit);
         let mut answer = None;
         let call = endpoint.begin(self.kind != Kind::Patient);
         let sent = send(endpoint.service.clone(), request);
         self.finish(
-            endpoint,
+            &endpoint,
             call,
             limit,
             pin!(async {
@@ -162,19 +165,23 @@ impl<'a> Attempts<'a> {
     }
 
     /// Picks the node of the next attempt, and returns it with the attempt's time limit.
-    async fn begin(&mut self, limit: Duration) -> (&'a Endpoint, Duration) {
-        // A new client does not know yet which nodes are frozen or cut off.
-        if *self.client.shared.first_answers.borrow() > 0 {
-            let mut awaited = self.client.shared.first_answers.clone();
-            let _late = timeout_at(Instant::now() + limit / SHARE_OF_AN_ATTEMPT, awaited.wait_for(|nodes| *nodes == 0))
-                .await
-                .is_err();
+    async fn begin(&mut self, limit: Duration) -> Result<(Arc<Endpoint>, Duration), (Failure, Status)> {
+        // A new client does not know yet which nodes are frozen, cut off or in another cluster.
+        let (heard, needed) =
+            (&self.client.shared.nodes.heard, if self.kind.serves_listener() { Heard::One } else { Heard::Enough });
+        if *heard.borrow() < needed {
+            let until = Instant::now() + limit / SHARE_OF_AN_ATTEMPT;
+            let _late = timeout_at(until, heard.subscribe().wait_for(|heard| *heard >= needed)).await.is_err();
+        }
+        if needed == Heard::Enough {
+            let refusal = |why: TwoClusters| (Failure::Final, Status::failed_precondition(why.to_string()));
+            self.client.shared.head.home.choose().map_err(refusal)?;
         }
         let limit = limit.min(self.time_left());
-        let endpoint = self.client.shared.pool.pick(&mut self.tried);
+        let endpoint = self.client.shared.nodes.pool.pick(&mut self.tried);
         self.count += 1;
         self.token_changes = self.client.shared.head.token.changes();
-        (endpoint, limit)
+        Ok((endpoint, limit))
     }
 
     /// Waits for the answer, and records how the attempt has ended.
@@ -246,13 +253,13 @@ impl<'a> Attempts<'a> {
         {
             return if self.wait(Duration::ZERO).await { Ok(()) } else { Err(self.error(status)) };
         }
-        if failure == Failure::Final || (failure == Failure::Full && !shared.pool.has_another(self.tried)) {
+        if failure == Failure::Final || (failure == Failure::Full && !shared.nodes.pool.has_another(self.tried)) {
             return Err(CallError::Refused(status));
         }
         if !failure.allows_retry(self.kind, shared.score_retries.lost_placements) {
             return Err(self.error(status));
         }
-        if !self.reached && self.tried.count() == shared.pool.endpoints.len() {
+        if !self.reached && shared.nodes.pool.is_exhausted(self.tried) {
             if self.unusable == self.count {
                 // Somebody has to change the configuration: time changes nothing.
                 let status = Status::unavailable(format!("no address can be used: {}", self.unreached));
@@ -264,7 +271,7 @@ impl<'a> Attempts<'a> {
         }
         let wait = match failure {
             Failure::NotSent | Failure::Unusable | Failure::Draining | Failure::Full
-                if shared.pool.has_another(self.tried) =>
+                if shared.nodes.pool.has_another(self.tried) =>
             {
                 Duration::ZERO
             }
@@ -291,7 +298,7 @@ impl<'a> Attempts<'a> {
 
     /// The wait before the next attempt, with jitter.
     pub(super) fn backoff(&self, waits: Backoff) -> Duration {
-        waits.jittered_after(self.count - 1, self.client.shared.pool.rng.u64())
+        waits.jittered_after(self.count - 1, self.client.shared.nodes.pool.rng.u64())
     }
 
     /// The call's error if there is no further attempt.

@@ -1,6 +1,6 @@
 //! One node's connection: opened at the first call, and again after it is lost.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use andante_env::{Io, Network};
 use hyper_util::rt::TokioIo;
@@ -52,10 +52,11 @@ impl Interceptor for Head {
     }
 }
 
-/// A channel to `address` over `network`. It connects at the first call.
+/// A channel to `address` over `network`, or to only one of the IP addresses of its name. It connects at the first call.
 pub(super) fn open(
     network: &Arc<dyn Network>,
     address: &Address,
+    only: Option<SocketAddr>,
     tls: Option<&Arc<Trust>>,
 ) -> Result<Channel, &'static str> {
     let uri = |text: String| text.parse::<Uri>().map_err(|_| "the host or port is invalid");
@@ -80,7 +81,7 @@ pub(super) fn open(
         }
         _ => None,
     };
-    let (network, authority) = (Arc::clone(network), address.authority());
+    let (network, authority) = (Arc::clone(network), only.map_or_else(|| address.authority(), |ip| ip.to_string()));
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
         let (network, authority, tls) = (Arc::clone(&network), authority.clone(), tls.clone());
         let connected = async move {

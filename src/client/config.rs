@@ -19,7 +19,8 @@ pub type Reread = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct ClientConfig {
     /// The nodes' addresses: `host:port` (with TLS if `ca_pem` is set) or a URL with `http` or `https`. 1 to 64; any
-    /// node answers any call, so a few nodes are enough.
+    /// node answers any call, so a few nodes are enough. The client uses every IP address of a name, and looks the
+    /// name up again every ten seconds.
     pub addresses: Vec<String>,
     /// The access token, sent with every call. Requires TLS, except to this machine.
     pub token: Option<String>,
@@ -205,6 +206,11 @@ impl Address {
     /// With the scheme, for messages.
     pub(super) fn url(&self) -> String {
         format!("{}://{}", if self.tls { "https" } else { "http" }, self.authority())
+    }
+
+    /// Whether the host is a name that may stand for several nodes.
+    pub(super) fn is_name(&self) -> bool {
+        self.host != "localhost" && self.host.parse::<IpAddr>().is_err()
     }
 
     /// Whether the connection never leaves this machine.

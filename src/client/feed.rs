@@ -318,7 +318,7 @@ impl<M> Connection<M> {
         let now = Instant::now();
         self.stream = None;
         let outage = self.outage.get_or_insert(Outage { since: now, failures: 0, retry_at: now });
-        outage.retry_at = now + REOPEN.jittered_after(outage.failures, client.shared.pool.rng.u64());
+        outage.retry_at = now + REOPEN.jittered_after(outage.failures, client.shared.nodes.pool.rng.u64());
         outage.failures = outage.failures.saturating_add(1);
         now - outage.since
     }

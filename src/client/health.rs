@@ -1,11 +1,11 @@
 //! Watches the nodes' health service (`grpc.health.v1`), one task per address.
 
-use std::{sync::Arc, time::Duration};
-
-use tokio::{
-    sync::watch::Sender,
-    time::{Instant, sleep, timeout, timeout_at},
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
@@ -26,20 +26,21 @@ enum Ended {
     NotSupported,
 }
 
-/// Watches one node for as long as its client lives. `awaited` counts the nodes whose first answer may still come, and
-/// becomes 0 when one node serves.
-pub(super) async fn follow(endpoint: Arc<Endpoint>, awaited: Sender<usize>) {
-    let mut is_first = true;
+/// Watches one node for as long as its client uses it. `heard` is called after its first health check has ended.
+pub(super) async fn follow(endpoint: Arc<Endpoint>, heard: impl Fn()) {
+    let checked = || {
+        if endpoint.is_awaited.swap(false, Ordering::Relaxed) {
+            heard();
+        }
+    };
     let serves = || {
         endpoint.mark_serving();
-        awaited.send_replace(0);
+        checked();
     };
     loop {
-        match watch(&endpoint, serves).await {
+        match watch(&endpoint, &serves).await {
             Ended::NotServing => {
-                if std::mem::take(&mut is_first) {
-                    awaited.send_modify(|nodes| *nodes = nodes.saturating_sub(1));
-                }
+                checked();
                 sleep(endpoint.probe_wait()).await;
             }
             Ended::Old => {}

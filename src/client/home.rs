@@ -5,7 +5,7 @@
 //! that the client notices, and does without such a node. Each call names the cluster that it is meant for: another one
 //! carries out nothing.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
@@ -19,11 +19,21 @@ const DIGITS: usize = 16;
 #[error("it belongs to another cluster than before. If that is intended, restart this client")]
 pub(super) struct OtherCluster;
 
+/// Why a new client does not know its cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the addresses belong to different clusters, and neither has most of them. `andante cluster status` shows which is \
+     which"
+)]
+pub(super) struct TwoClusters;
+
 /// The client's cluster: the first one that it meets. If more addresses began in another one, it is that: the node that
 /// was met first may be the one that is wrong.
 pub(super) struct Home {
     /// 0: none is known yet.
     cluster: AtomicU64,
+    /// Whether a call that reads or writes has relied on it.
+    is_chosen: AtomicBool,
     addresses: Box<[Named]>,
 }
 
@@ -36,7 +46,52 @@ struct Named {
 
 impl Home {
     pub(super) fn new(addresses: usize) -> Self {
-        Self { cluster: AtomicU64::new(0), addresses: (0..addresses).map(|_| Named::default()).collect() }
+        Self {
+            cluster: AtomicU64::new(0),
+            is_chosen: AtomicBool::new(false),
+            addresses: (0..addresses).map(|_| Named::default()).collect(),
+        }
+    }
+
+    /// Forgets what an address has named, because another one takes its place.
+    pub(super) fn forget(&self, address: usize) {
+        let Named { first, latest } = &self.addresses[address];
+        [first, latest].into_iter().for_each(|named| named.store(0, Ordering::Relaxed));
+    }
+
+    /// The clusters that the addresses named last, each with the number of its addresses. The most frequent one is first.
+    fn tally(&self) -> Vec<(usize, u64)> {
+        let latest = self.addresses.iter().map(|named| named.latest.load(Ordering::Relaxed));
+        let mut named: Vec<u64> = latest.filter(|cluster| *cluster != 0).collect();
+        named.sort_unstable();
+        let mut tally: Vec<_> = named.chunk_by(|one, other| one == other).map(|same| (same.len(), same[0])).collect();
+        tally.sort_unstable_by(|one, other| other.cmp(one));
+        tally
+    }
+
+    /// Whether more than half of this many addresses have named the same cluster.
+    pub(super) fn has_majority(&self, addresses: usize) -> bool {
+        self.tally().first().is_some_and(|(count, _)| 2 * count > addresses)
+    }
+
+    /// Chooses the cluster that most addresses name, before the first call that reads or writes.
+    ///
+    /// # Errors
+    /// Two clusters have equally many addresses.
+    pub(super) fn choose(&self) -> Result<(), TwoClusters> {
+        if self.is_chosen.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        match self.tally()[..] {
+            [(most, _), (next, _), ..] if most == next => return Err(TwoClusters),
+            [(_, cluster), ..] => self.cluster.store(cluster, Ordering::Relaxed),
+            [] => {}
+        }
+        self.addresses
+            .iter()
+            .for_each(|named| named.first.store(named.latest.load(Ordering::Relaxed), Ordering::Relaxed));
+        self.is_chosen.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// What calls carry, once the cluster is known.
@@ -79,6 +134,18 @@ mod tests {
         let mut answer = MetadataMap::new();
         answer.insert(CLUSTER, cluster.repeat(32).parse().expect("digits"));
         answer
+    }
+
+    #[test]
+    fn a_new_client_chooses_no_cluster_in_a_tie_and_a_later_tie_changes_nothing() {
+        let (ours, other, home) = (answer("a"), answer("b"), Home::new(2));
+        home.has(0, &other);
+        home.has(1, &ours);
+        assert!(!home.has_majority(2) && home.choose().is_err());
+        home.has(0, &ours);
+        assert!(home.has_majority(2) && home.choose().is_ok());
+        assert_eq!((home.has(0, &other), home.choose().is_ok()), (Some(false), true));
+        assert_eq!(home.header().expect("it is known"), "a".repeat(16));
     }
 
     #[test]

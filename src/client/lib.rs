@@ -72,6 +72,7 @@ mod channel;
 mod claim;
 mod config;
 mod credentials;
+mod discovery;
 mod error;
 pub mod event;
 mod feed;
@@ -98,7 +99,7 @@ use std::{fmt, sync::Arc};
 
 use andante_env::CallerEnv;
 use andante_env::Opaque;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use andante_api::{placement_id::of_token as placement_id, v1};
@@ -118,11 +119,12 @@ pub use slate::Slate;
 pub use tokio_util::sync::CancellationToken;
 
 use self::{
-    channel::{Head, Service},
+    channel::Head,
     credentials::{Token, Trust},
+    discovery::{Nodes, Opener},
     home::Home,
     outage::Outage,
-    pool::{Endpoint, Pool},
+    pool::PLACES,
     retry::Budget,
 };
 
@@ -138,21 +140,19 @@ pub struct Client {
 }
 
 struct Shared {
-    pool: Pool,
+    nodes: Arc<Nodes>,
     head: Head,
-    /// How many nodes may still answer their first health check. It is 0 once one of them serves.
-    first_answers: watch::Receiver<usize>,
     score_retries: ScoreRetries,
     budget: Budget,
     outage: Outage,
     releases: Arc<Semaphore>,
-    /// One task per node; they end with the client.
-    _health: Vec<AbortOnDropHandle<()>>,
+    /// They follow the nodes and their names, and end with the client.
+    _tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("addresses", &self.shared.pool.urls()).finish_non_exhaustive()
+        f.debug_struct("Client").field("addresses", &self.shared.nodes.pool.urls()).finish_non_exhaustive()
     }
 }
 
@@ -168,42 +168,20 @@ impl Client {
 
     fn new(env: CallerEnv, config: ClientConfig) -> Result<Self, ConfigError> {
         let checked = config::check(&config)?;
-        let home = Arc::new(Home::new(checked.addresses.len()));
+        let home = Arc::new(Home::new(PLACES));
         let token = Arc::new(Token::new(checked.authorization, config.reread_token));
-        let head = Head { token, home: Arc::clone(&home) };
+        let head = Head { token, home };
         let trust = checked.tls.map(|tls| Arc::new(Trust::new(tls, config.reread_ca)));
-        let endpoints = checked
-            .addresses
-            .iter()
-            .enumerate()
-            .map(|(place, address)| {
-                let url = address.url();
-                let channel = channel::open(&env.network, address, trust.as_ref())
-                    .map_err(|why| ConfigError::Address { address: url.clone(), why })?;
-                let service = Service::new(channel, head.clone());
-                let (home, clock, rng) = (Arc::clone(&home), Arc::clone(&env.clock), Arc::clone(&env.rng));
-                Ok(Arc::new(Endpoint::new((place, url), service, home, clock, rng)))
-            })
-            .collect::<Result<Vec<_>, ConfigError>>()?;
-        // With one address there is nothing to choose.
-        let followed = if endpoints.len() > 1 { endpoints.as_slice() } else { &[] };
-        let (heard, first_answers) = watch::channel(followed.len());
-        let follow = |endpoint: &Arc<Endpoint>| {
-            endpoint.mark_unheard();
-            AbortOnDropHandle::new(tokio::spawn(health::follow(Arc::clone(endpoint), heard.clone())))
-        };
-        let health = followed.iter().map(follow).collect();
-        let pool = Pool { endpoints, clock: env.clock, rng: env.rng };
+        let (nodes, tasks) = Nodes::start(Opener { env, head: head.clone(), trust }, checked.addresses)?;
         Ok(Self {
             shared: Arc::new(Opaque::new(Shared {
-                pool,
+                nodes,
                 head,
-                first_answers,
                 score_retries: config.score_retries,
                 budget: Budget::default(),
                 outage: Outage::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
-                _health: health,
+                _tasks: tasks,
             })),
             deadlines: config.deadlines,
             fail_fast: config.fail_fast,
@@ -238,6 +216,6 @@ impl Client {
 
     /// A request id for a write without one: all attempts share it.
     fn new_request_id(&self) -> String {
-        format!("client-{:016x}", self.shared.pool.rng.u64())
+        format!("client-{:016x}", self.shared.nodes.pool.rng.u64())
     }
 }

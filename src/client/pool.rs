@@ -14,15 +14,18 @@ use std::{
 };
 
 use andante_env::{Clock, Rng};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     channel::Service,
+    config::ADDRESSES_MAX,
     home::{Home, OtherCluster},
     retry::{Failure, RETRY},
 };
 
+/// The configured addresses, and as many that were found behind their names.
+pub(super) const PLACES: usize = 2 * ADDRESSES_MAX;
 /// Time constant with which old latencies decay.
 const LATENCY_DECAY: Duration = Duration::from_secs(5);
 /// Consecutive unanswered calls after which a node that still accepts connections is ejected.
@@ -35,7 +38,7 @@ pub(super) struct Endpoint {
     pub(super) url: String,
     pub(super) service: Service,
     /// Its place among the addresses.
-    place: usize,
+    pub(super) place: usize,
     home: Arc<Home>,
     clock: Arc<dyn Clock>,
     rng: Arc<dyn Rng>,
@@ -47,6 +50,8 @@ pub(super) struct Endpoint {
     unconfirmed: AtomicBool,
     /// The node has not answered its first health check yet.
     unheard: AtomicBool,
+    /// The node's first health check has neither been answered nor failed.
+    pub(super) is_awaited: AtomicBool,
     /// Consecutive failures.
     failures: AtomicU32,
     /// Consecutive calls without an answer.
@@ -94,6 +99,7 @@ impl Endpoint {
             draining: AtomicBool::new(false),
             unconfirmed: AtomicBool::new(false),
             unheard: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
             failures: AtomicU32::new(0),
             unanswered: AtomicU32::new(0),
             ejected_until: AtomicU64::new(0),
@@ -135,6 +141,7 @@ impl Endpoint {
     /// Ranks the node below those that are known to serve, until it reports that it does.
     pub(super) fn mark_unheard(&self) {
         self.unheard.store(true, Ordering::Relaxed);
+        self.is_awaited.store(true, Ordering::Relaxed);
     }
 
     /// The node accepts calls.
@@ -259,25 +266,64 @@ enum Health {
 
 /// All addresses.
 pub(super) struct Pool {
-    pub(super) endpoints: Vec<Arc<Endpoint>>,
+    /// It is never empty.
+    endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) rng: Arc<dyn Rng>,
 }
 
 /// The addresses that a call has tried, one bit each.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Tried(u64);
+pub(super) struct Tried(u128);
 
 impl Pool {
-    /// The node for the next attempt. Every address is tried once before any is tried again.
-    pub(super) fn pick(&self, tried: &mut Tried) -> &Arc<Endpoint> {
+    pub(super) fn new(endpoints: Vec<Arc<Endpoint>>, clock: Arc<dyn Clock>, rng: Arc<dyn Rng>) -> Self {
+        Self { endpoints: RwLock::new(endpoints.into()), clock, rng }
+    }
+
+    /// The present addresses.
+    pub(super) fn all(&self) -> Arc<[Arc<Endpoint>]> {
+        self.endpoints.read().clone()
+    }
+
+    /// Adds the endpoint that `make` returns for a free place, if there is one.
+    pub(super) fn add(&self, make: impl FnOnce(usize) -> Option<Arc<Endpoint>>) -> Option<Arc<Endpoint>> {
+        let mut all = self.endpoints.write();
+        let endpoint = make((ADDRESSES_MAX..PLACES).find(|place| all.iter().all(|taken| taken.place != *place))?)?;
+        *all = all.iter().chain([&endpoint]).cloned().collect();
+        Some(endpoint)
+    }
+
+    /// Removes the endpoint at a place, unless it is the last one. Returns whether it did. Its running calls go on.
+    pub(super) fn remove(&self, place: usize) -> bool {
+        let mut all = self.endpoints.write();
+        let has_others = all.len() > 1;
+        if has_others {
+            all.iter().filter(|endpoint| endpoint.place == place).for_each(|gone| gone.home.forget(place));
+            *all = all.iter().filter(|endpoint| endpoint.place != place).cloned().collect();
+        }
+        has_others
+    }
+
+    /// Whether a node is known to accept calls.
+    pub(super) fn has_ready(&self) -> bool {
         let now = self.clock.monotonic_micros();
-        let all = (0..self.endpoints.len()).fold(0u64, |all, i| all | 1 << i);
-        if tried.0 & all == all {
+        self.all().iter().any(|endpoint| endpoint.health(now) == Health::Ready)
+    }
+
+    /// Whether this call has tried every address.
+    pub(super) fn is_exhausted(&self, tried: Tried) -> bool {
+        self.all().iter().all(|endpoint| tried.has(endpoint))
+    }
+
+    /// The node for the next attempt. Every address is tried once before any is tried again.
+    pub(super) fn pick(&self, tried: &mut Tried) -> Arc<Endpoint> {
+        let (now, endpoints) = (self.clock.monotonic_micros(), self.endpoints.read());
+        if endpoints.iter().all(|endpoint| tried.has(endpoint)) {
             tried.0 = 0;
         }
-        let health = |i: usize| self.endpoints[i].health(now);
-        let left = || (0..self.endpoints.len()).filter(|i| tried.0 & (1 << i) == 0);
+        let health = |i: usize| endpoints[i].health(now);
+        let left = || (0..endpoints.len()).filter(|i| !tried.has(&endpoints[*i]));
         let best = left().map(health).min().unwrap_or(Health::Draining);
         let choice: Vec<usize> = left().filter(|i| health(*i) == best).collect();
         let picked = match (choice.as_slice(), best) {
@@ -287,35 +333,33 @@ impl Pool {
             (several, Health::Ejected) => several
                 .iter()
                 .copied()
-                .min_by_key(|i| self.endpoints[*i].ejected_until.load(Ordering::Relaxed))
+                .min_by_key(|i| endpoints[*i].ejected_until.load(Ordering::Relaxed))
                 .unwrap_or(several[0]),
             (several, _) => {
                 let (first, second) = two_of(several.len(), self.rng.u64());
                 let (first, second) = (several[first], several[second]);
-                if self.endpoints[second].load(now) < self.endpoints[first].load(now) { second } else { first }
+                if endpoints[second].load(now) < endpoints[first].load(now) { second } else { first }
             }
         };
-        tried.0 |= 1 << picked;
-        &self.endpoints[picked]
+        tried.0 |= 1 << endpoints[picked].place;
+        endpoints[picked].clone()
     }
 
     /// Whether a healthy address is left that this call has not tried.
     pub(super) fn has_another(&self, tried: Tried) -> bool {
         let now = self.clock.monotonic_micros();
-        let mut left = self.endpoints.iter().enumerate().filter(|(i, _)| tried.0 & (1 << i) == 0);
-        left.any(|(_, endpoint)| endpoint.health(now) <= Health::Unheard)
+        self.all().iter().any(|endpoint| !tried.has(endpoint) && endpoint.health(now) <= Health::Unheard)
     }
 
     /// All addresses as text.
     pub(super) fn urls(&self) -> String {
-        self.endpoints.iter().map(|e| e.url.as_str()).collect::<Vec<_>>().join(", ")
+        self.all().iter().map(|e| e.url.as_str()).collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Tried {
-    /// Number of tried addresses.
-    pub(super) fn count(self) -> usize {
-        self.0.count_ones() as usize
+    fn has(self, endpoint: &Endpoint) -> bool {
+        self.0 & 1 << endpoint.place != 0
     }
 }
 
@@ -356,14 +400,18 @@ mod tests {
         let (clock, rng): (Arc<dyn Clock>, Arc<dyn Rng>) = (manual.clone(), Arc::new(SystemRng));
         let network: Arc<dyn Network> = Arc::new(TcpNetwork);
         let address = Address { host: "127.0.0.1".into(), port: 1, tls: false };
-        let channel = channel::open(&network, &address, None).unwrap();
+        let channel = channel::open(&network, &address, None, None).unwrap();
         let home = Arc::new(Home::new(count));
         let endpoint = |i| {
             let service = Service::new(channel.clone(), Head { token: Arc::default(), home: home.clone() });
             let named = (i, format!("node-{i}"));
             Arc::new(Endpoint::new(named, service, home.clone(), clock.clone(), rng.clone()))
         };
-        (Pool { endpoints: (0..count).map(endpoint).collect(), clock: clock.clone(), rng: rng.clone() }, manual)
+        (Pool::new((0..count).map(endpoint).collect(), clock.clone(), rng.clone()), manual)
+    }
+
+    fn endpoints(pool: &Pool) -> &'static [Arc<Endpoint>] {
+        pool.all().to_vec().leak()
     }
 
     fn picks(pool: &Pool) -> Vec<String> {
@@ -376,12 +424,12 @@ mod tests {
     #[tokio::test]
     async fn a_node_whose_health_watch_broke_gets_calls_only_once_it_serves_or_no_other_is_left() {
         let (pool, clock) = pool(2);
-        pool.endpoints[0].mark_unconfirmed();
+        endpoints(&pool)[0].mark_unconfirmed();
         clock.0.store(60_000_000, Ordering::Relaxed);
         assert_eq!(picks(&pool), ["node-1"]);
-        pool.endpoints[1].mark_draining();
+        endpoints(&pool)[1].mark_draining();
         assert_eq!(picks(&pool), ["node-0"]);
-        pool.endpoints.iter().for_each(|endpoint| endpoint.mark_serving());
+        endpoints(&pool).iter().for_each(|endpoint| endpoint.mark_serving());
         assert_eq!(picks(&pool), ["node-0", "node-1"]);
     }
 
@@ -389,9 +437,9 @@ mod tests {
     async fn every_healthy_node_gets_calls_and_a_draining_one_none() {
         let (pool, _) = pool(3);
         assert_eq!(picks(&pool), ["node-0", "node-1", "node-2"]);
-        pool.endpoints[1].mark_draining();
+        endpoints(&pool)[1].mark_draining();
         assert_eq!(picks(&pool), ["node-0", "node-2"]);
-        pool.endpoints[1].mark_serving();
+        endpoints(&pool)[1].mark_serving();
         assert_eq!(picks(&pool).len(), 3);
     }
 
@@ -403,11 +451,11 @@ mod tests {
             answer.insert("andante-cluster", cluster.repeat(32).parse().unwrap());
             answer
         };
-        assert!(pool.endpoints.iter().all(|endpoint| endpoint.check_cluster(&answer("a")).is_ok()));
-        let refused = pool.endpoints[1].check_cluster(&answer("b")).unwrap_err();
+        assert!(endpoints(&pool).iter().all(|endpoint| endpoint.check_cluster(&answer("a")).is_ok()));
+        let refused = endpoints(&pool)[1].check_cluster(&answer("b")).unwrap_err();
         assert_eq!(Failure::of(&refused), Failure::Unusable);
         assert_eq!(picks(&pool), ["node-0", "node-2"]);
-        pool.endpoints[1].check_cluster(&answer("a")).unwrap();
+        endpoints(&pool)[1].check_cluster(&answer("a")).unwrap();
         assert_eq!(picks(&pool).len(), 3);
     }
 
@@ -417,27 +465,27 @@ mod tests {
         let mut before = 0;
         for _ in 0..3 {
             let now = clock.monotonic_micros();
-            pool.endpoints[0].mark_failed();
-            pool.endpoints[0].mark_failed();
-            let until = pool.endpoints[0].ejected_until.load(Ordering::Relaxed);
+            endpoints(&pool)[0].mark_failed();
+            endpoints(&pool)[0].mark_failed();
+            let until = endpoints(&pool)[0].ejected_until.load(Ordering::Relaxed);
             assert!(until - now >= before, "{until} {before}");
             before = until - now;
             assert_eq!(picks(&pool), ["node-1"]);
             clock.0.store(until, Ordering::Relaxed);
             assert_eq!(picks(&pool), ["node-0", "node-1"]);
         }
-        pool.endpoints[0].mark_failed();
-        pool.endpoints[0].mark_serving();
+        endpoints(&pool)[0].mark_failed();
+        endpoints(&pool)[0].mark_serving();
         assert_eq!(picks(&pool).len(), 2, "the health service ends an ejection");
     }
 
     #[tokio::test]
     async fn without_a_healthy_node_the_one_that_failed_first_is_tried() {
         let (pool, clock) = pool(3);
-        pool.endpoints[2].mark_draining();
-        pool.endpoints[1].mark_failed();
+        endpoints(&pool)[2].mark_draining();
+        endpoints(&pool)[1].mark_failed();
         clock.0.fetch_add(10_000, Ordering::Relaxed);
-        pool.endpoints[0].mark_failed();
+        endpoints(&pool)[0].mark_failed();
         let mut tried = Tried::default();
         let order: Vec<_> = (0..4).map(|_| pool.pick(&mut tried).url.clone()).collect();
         assert_eq!(order[2], "node-2", "a draining node comes last: {order:?}");
@@ -449,13 +497,13 @@ mod tests {
     #[tokio::test]
     async fn a_slow_or_busy_node_gets_less() {
         let (pool, clock) = pool(2);
-        let call = pool.endpoints[0].begin(true);
+        let call = endpoints(&pool)[0].begin(true);
         clock.0.fetch_add(50_000, Ordering::Relaxed);
         call.end(None, false);
         assert_eq!(picks(&pool), ["node-1"], "50 ms are more than no latency");
         clock.0.fetch_add(120_000_000, Ordering::Relaxed);
         assert_eq!(picks(&pool).len(), 2, "but they decay");
-        let _busy: Vec<_> = (0..3).map(|_| pool.endpoints[1].begin(true)).collect();
+        let _busy: Vec<_> = (0..3).map(|_| endpoints(&pool)[1].begin(true)).collect();
         assert_eq!(picks(&pool), ["node-0"]);
     }
 
@@ -463,10 +511,10 @@ mod tests {
     async fn a_node_without_answers_is_ejected_after_some_calls() {
         let (pool, _) = pool(2);
         for calls in 1..=UNANSWERED_MAX {
-            assert_eq!(pool.endpoints[0].health(0), Health::Ready, "before call {calls}");
-            pool.endpoints[0].begin(true).end(Some(Failure::Unknown(None)), true);
+            assert_eq!(endpoints(&pool)[0].health(0), Health::Ready, "before call {calls}");
+            endpoints(&pool)[0].begin(true).end(Some(Failure::Unknown(None)), true);
         }
-        assert_eq!(pool.endpoints[0].health(0), Health::Ejected);
+        assert_eq!(endpoints(&pool)[0].health(0), Health::Ejected);
     }
 
     #[test]

@@ -31,7 +31,7 @@ exit_codes! {
     CANCELLED = 12, "The operation was cancelled.";
     OPERATION_FAILED = 13, "The operation failed.";
     NOBODY_SAYS = 14, "No node answered for five minutes. The operation continues, so watch it again.";
-    FATAL = 70, "The node's disk failed or is full, a task failed, its data is a copy, or it was serve-only and forgotten.";
+    FATAL = 70, "The node's disk failed, stalled or is full, a task failed, its data is a copy, or it was forgotten.";
     FORGOTTEN = 71, "The node was removed from its cluster. Do not start it again.";
     HAS_LOST_WRITES = 72, "The cluster was recovered without the node, which has writes that it lacks. Keep the node's data.";
     INTERRUPTED = 130, "You interrupted the wait. The operation continues.";

@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+pub use super::exit_code::FATAL;
 pub use super::exit_code::{
     CANCELLED, DEGRADED, FAILED, INTERRUPTED, NOBODY_SAYS, NOT_FOUND, OPERATION_FAILED, REFUSED, ROWS_LOST,
     SHARDS_UNAVAILABLE, STANDING_BY, UNAVAILABLE, UNKNOWN_FATE, USAGE,
 };
-pub(crate) use super::exit_code::{FATAL, FORGOTTEN, HAS_LOST_WRITES};
+pub(crate) use super::exit_code::{FORGOTTEN, HAS_LOST_WRITES};
 use super::wording::Wording;
 
 /// Why a command failed.

@@ -1,5 +1,6 @@
 //! Reads operations and plans from a cluster.
 
+pub mod loads;
 pub mod plan;
 pub mod view;
 

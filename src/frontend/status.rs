@@ -140,8 +140,14 @@ mod tests {
 
     #[test]
     fn a_replica_that_does_not_get_on_and_one_that_only_copies_are_told_apart() {
-        let replica =
-            |node_id, voter, stuck: bool| ReplicaStatus { node_id, voter, lag_entries: 7, follows: !stuck, stuck };
+        let replica = |node_id, voter, stuck: bool| ReplicaStatus {
+            node_id,
+            voter,
+            lag_entries: 7,
+            follows: !stuck,
+            stuck,
+            unfit: false,
+        };
         let of = |replicas, target| ShardStatus { leader: 1, replicas, target, ..Default::default() };
         let shown = |shard: &ShardStatus| (replicas(shard), remarks(shard));
         let stuck = of(vec![replica(1, true, false), replica(2, true, true)], vec![1, 2, 3]);

@@ -245,11 +245,16 @@ impl Forecasts {
             protects_rivals: settings.protect_rivals,
             week: self.week(&[]),
         };
+        let directory = self.topology.host.directory().borrow().clone();
+        let has_own_counts = |node: &NodeId| level < feature::FORWARDED_COUNTS || directory.nodes.contains_key(node);
         let basis = Basis {
             observed_ms: evidence.observed_ms(),
             samples: evidence.samples(),
             knows_billable_share: evidence.knows_billable_share(),
-            missing_nodes: members.into_iter().filter(|node| !answering.contains(node)).collect(),
+            missing_nodes: members
+                .into_iter()
+                .filter(|node| has_own_counts(node) && !answering.contains(node))
+                .collect(),
             surfaces: evidence.surfaces().map(str::to_owned).collect(),
             markets: evidence.markets().collect(),
         };

@@ -240,8 +240,8 @@ impl Register {
         deadline: Instant,
     ) -> Result<Vec<TrackResult>, WriteError> {
         if changes.iter().any(|change| !change.removes) {
-            if self.topology.host.disk_low() {
-                return Err(WriteError::Full { reason: "the node's disk is nearly full. Add space".into() });
+            if let Some(shortage) = self.topology.host.shortage() {
+                return Err(WriteError::Full { reason: shortage.to_string() });
             }
             let failed = |error: SettingError| WriteError::Unavailable { reason: error.to_string(), retry_after_ms: 0 };
             self.announce_register(deadline).await.map_err(failed)?;

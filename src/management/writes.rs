@@ -277,9 +277,8 @@ impl Campaigns {
 
     /// Refuses new campaigns when memory or disk is short. Writes that free either are never refused.
     pub fn admit_new_campaigns(&self, count: usize) -> Result<(), WriteError> {
-        if self.topology.host.disk_low() {
-            let reason = "the node's disk is nearly full; end or delete campaigns, or add space".into();
-            return Err(WriteError::Full { reason });
+        if let Some(shortage) = self.topology.host.shortage() {
+            return Err(WriteError::Full { reason: shortage.to_string() });
         }
         let max = self.settings.max_campaigns;
         if (self.topology.catalog.campaigns() + count) as u64 > max {

@@ -1,7 +1,9 @@
 //! This node's counts for forecasts, and the file that keeps them across restarts.
 //!
 //! A request counts itself if it is sampled and nobody else is using the counts, so it never waits. All requests add to
-//! one number, which makes up for those that were left out.
+//! one number, which makes up for those that were left out. A serve-only node lets other nodes count ([`forward`]).
+
+mod forward;
 
 use std::{
     fs::{self, File},
@@ -9,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -23,6 +25,8 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Duration, sleep};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::forward::Unsent;
 
 /// The file in the data directory. It has a block for the traffic and one for each part of the rows. Each block begins with
 /// its length and its checksum.
@@ -63,6 +67,10 @@ pub struct Counters {
     /// The fates since they were last added to the counts, by the slot of their surface.
     fates: Box<[[AtomicU32; FATES]]>,
     is_changed: AtomicBool,
+    /// Whether other nodes count for this one, the samples for them, and whose turn it is.
+    forwards: AtomicBool,
+    unsent: Mutex<Unsent>,
+    turn: AtomicUsize,
     /// The lock is held while the file is written.
     file: Mutex<PathBuf>,
     clock: Arc<NodeClock>,
@@ -102,6 +110,9 @@ impl Counters {
             requests: AtomicU64::new(0),
             fates: (0..=SLOTS).map(|_| Default::default()).collect(),
             is_changed: AtomicBool::new(false),
+            forwards: AtomicBool::new(false),
+            unsent: Mutex::default(),
+            turn: AtomicUsize::new(0),
             file: Mutex::new(file),
             clock,
             blocking,
@@ -117,13 +128,20 @@ impl Counters {
         self.requests.fetch_add(1, Relaxed);
         let thinning =
             f32::from_bits(self.thinning.load(Relaxed)) * if is_overloaded { OVERLOAD_THINNING } else { 1.0 };
-        if let Some(weight) = request_weight(request.tracks.len(), thinning, request.seed)
-            && let Some(mut counts) = self.counts.try_lock()
-        {
-            counts.count(request, weight, self.requests.swap(0, Relaxed));
-            self.thinning.store(counts.thinning().to_bits(), Relaxed);
-            self.is_changed.store(true, Relaxed);
+        let Some(weight) = request_weight(request.tracks.len(), thinning, request.seed) else { return };
+        if !self.forwards.load(Relaxed) {
+            if let Some(mut counts) = self.counts.try_lock() {
+                self.add(&mut counts, request, weight, self.requests.swap(0, Relaxed));
+            }
+        } else if let Some(mut unsent) = self.unsent.try_lock().filter(|unsent| unsent.has_room()) {
+            unsent.add(request, weight, self.requests.swap(0, Relaxed));
         }
+    }
+
+    fn add(&self, counts: &mut Counts, request: &Request, weight: f32, requests: u64) {
+        counts.count(request, weight, requests);
+        self.thinning.store(counts.thinning().to_bits(), Relaxed);
+        self.is_changed.store(true, Relaxed);
     }
 
     /// Counts what has become of bids on the surface with this number.
@@ -134,11 +152,19 @@ impl Counters {
         }
     }
 
-    fn add_fates(&self) {
+    /// Takes the fates of each slot that has any.
+    fn take_fates(&self) -> impl Iterator<Item = (u32, [u32; FATES])> {
         let has_any = |(_, fates): &(u32, &[AtomicU32; FATES])| fates.iter().any(|count| count.load(Relaxed) > 0);
-        let taken = (0u32..).zip(self.fates.iter()).filter(has_any).map(|(slot, fates)| {
-            let [offers, claims, slots, streams, impressions, skips, unused] =
-                fates.each_ref().map(|count| f64::from(count.swap(0, Relaxed)));
+        let slots = (0u32..).zip(self.fates.iter()).filter(has_any);
+        slots.map(|(slot, fates)| (slot, fates.each_ref().map(|count| count.swap(0, Relaxed))))
+    }
+
+    fn add_fates(&self) {
+        if self.forwards.load(Relaxed) {
+            return;
+        }
+        let taken = self.take_fates().map(|(slot, counts)| {
+            let [offers, claims, slots, streams, impressions, skips, unused] = counts.map(f64::from);
             (slot, SurfaceOutcomes { offers, claims, slots, streams, impressions, skips, unused })
         });
         let taken: Vec<_> = taken.collect();

@@ -177,6 +177,9 @@ impl Answerer for PeerAnswerer {
                 (Some(router), Ok(Some(question::Question::Settle(settle)))) => {
                     router.settler.settle_for_peer(settle, now).await
                 }
+                (Some(router), Ok(Some(question::Question::Count(count)))) => {
+                    return router.counters.count_forwarded(count).encode_to_vec().into();
+                }
                 (Some(_), _) => {
                     tracing::warn!(from, "another node sent a request that this version does not know");
                     SettleResult::NotApplied("unknown question".into())

@@ -1,18 +1,21 @@
 //! What may be wrong with a node that answers.
 
-use andante_cluster::NodeId;
+use andante_cluster::{NodeId, placement::fitness::SLOW_SYNC};
 
-use super::{Condition, Seen};
+use super::{Condition, Seen, differences};
 
-/// Average time of a log sync from which on elections may fail while most disks are like that: a vote takes up to three
-/// syncs, and its answer is awaited for some 400 ms.
-const SYNC_MICROS_MAX: u64 = 100_000;
 /// The state store writes the changes of a full shard within some seconds.
 const RECORDS_WAIT_MAX_MS: u64 = 25_000;
 
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ailment {
+    /// One of its replicas differs from the majority.
+    OtherData,
+    /// Its link keeps failing.
+    FailingLink,
+    /// It is near its memory limit, so the cluster accepts no new campaigns.
+    MemoryShort,
     /// It has no disk space, so it gives up its leaderships.
     DiskFull,
     /// It accepts no new campaigns or replicas because it has little disk space.
@@ -29,8 +32,17 @@ pub(super) enum Ailment {
 
 impl Ailment {
     /// All of them, the worst first.
-    pub(super) const ALL: [Self; 6] =
-        [Self::Tentative, Self::DiskFull, Self::DiskLow, Self::StoreHangs, Self::DiskSlow, Self::ClockUntrusted];
+    pub(super) const ALL: [Self; 9] = [
+        Self::OtherData,
+        Self::Tentative,
+        Self::DiskFull,
+        Self::DiskLow,
+        Self::MemoryShort,
+        Self::StoreHangs,
+        Self::DiskSlow,
+        Self::FailingLink,
+        Self::ClockUntrusted,
+    ];
 
     /// Whether a node has it.
     pub(super) fn is_of(self, seen: &Seen<'_>, node: NodeId) -> bool {
@@ -41,9 +53,12 @@ impl Ailment {
         }
         let has = |is_so: fn(&Condition) -> bool| seen.conditions.get(&node).is_some_and(is_so);
         match self {
+            Self::OtherData => differences(seen.conditions).iter().any(|found| found.damaged().contains(&node)),
+            Self::FailingLink => has(|condition| condition.failing_link),
+            Self::MemoryShort => has(|condition| condition.memory_short),
             Self::DiskFull => has(|condition| condition.disk_full),
             Self::DiskLow => report.is_some_and(|report| report.disk_low) && !Self::DiskFull.is_of(seen, node),
-            Self::DiskSlow => has(|condition| condition.sync_micros >= SYNC_MICROS_MAX),
+            Self::DiskSlow => has(|condition| u128::from(condition.sync_micros) >= SLOW_SYNC.as_micros()),
             Self::StoreHangs => has(|condition| condition.records_wait_ms >= RECORDS_WAIT_MAX_MS),
             Self::ClockUntrusted => has(|condition| condition.clock_untrusted),
             Self::Tentative => has(|condition| condition.tentative),
@@ -53,6 +68,9 @@ impl Ailment {
     /// In a few words.
     pub(super) fn name(self) -> &'static str {
         match self {
+            Self::OtherData => "data differs",
+            Self::FailingLink => "link keeps failing",
+            Self::MemoryShort => "memory nearly full",
             Self::DiskFull => "disk full",
             Self::DiskLow => "disk nearly full",
             Self::DiskSlow => "disk slow",
@@ -65,6 +83,9 @@ impl Ailment {
     /// As part of a sentence. `nodes` includes the noun, as in "node 2" or "nodes 1, 3".
     pub(super) fn of_nodes(self, nodes: &str) -> String {
         match self {
+            Self::OtherData => format!("the data of {nodes} differs from that of the majority"),
+            Self::FailingLink => format!("the link of {nodes} keeps failing"),
+            Self::MemoryShort => format!("the memory of {nodes} is nearly full"),
             Self::DiskFull => format!("the disk of {nodes} is full"),
             Self::DiskLow => format!("the disk of {nodes} is nearly full"),
             Self::DiskSlow => format!("the disk of {nodes} is slow"),

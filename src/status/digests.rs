@@ -19,6 +19,13 @@ pub struct Difference {
     pub others: Vec<NodeId>,
 }
 
+impl Difference {
+    /// The nodes whose replicas are wrong. Without a majority, that is not known of any.
+    pub fn damaged(&self) -> &[NodeId] {
+        if self.majority.is_empty() { &[] } else { &self.others }
+    }
+}
+
 /// Compares the digests that the nodes have reported.
 pub fn differences(conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> {
     let mut reported: BTreeMap<(u32, u64), Vec<(NodeId, u64)>> = BTreeMap::new();

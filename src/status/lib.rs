@@ -3,6 +3,7 @@
 //! - [`judge`]: the tables and the verdict.
 //! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
 //!   node that answers.
+//! - `balance`: nodes with too little or too much, and why the balancer waits.
 //! - `certificates`: certificates that have expired or will soon.
 //! - [`differences`]: replicas whose books differ.
 //! - `listener_cost`: what promotion costs the listeners of each surface.
@@ -13,6 +14,7 @@
 
 pub mod activity;
 mod ailment;
+mod balance;
 pub mod certificates;
 mod digests;
 mod listener_cost;
@@ -109,7 +111,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
     notes.extend(listener_cost::advice(&listener_costs));
     let zones = zones::of(directory, &shards, &root);
-    notes.extend(zones::notes(&zones));
+    notes.extend(zones::notes(&zones).into_iter().chain(balance::notes(seen, &nodes, &shards)));
     // They are added last, because nothing that is wrong with them is a trouble of the cluster.
     nodes.extend(directory.serve_only.iter().map(|(id, info)| node_status(seen, &shards, *id, info)));
     GetClusterStatusResponse {
@@ -237,7 +239,10 @@ fn group_status(
         let probe_error = "no leader is known".to_owned();
         return ShardStatus { shard, target, probe_error, under_replicated: true, ..Default::default() };
     };
-    let replicas = replicas(leader, report, led, stuck);
+    let mut replicas = replicas(leader, report, led, stuck);
+    for replica in &mut replicas {
+        replica.unfit = why_unfit(reports, replica.node_id).is_some();
+    }
     let required = replication_factor.max(target.len() as u32);
     // The second of two nodes only copies: with a vote it could stop the first one.
     let counts = |replica: &&ReplicaStatus| (replica.voter || replication_factor == 2) && is_in_step(replica);
@@ -265,7 +270,7 @@ fn group_status(
 fn replicas(leader: NodeId, report: &GroupReport, led: &LeaderReport, stuck: &Stuck) -> Vec<ReplicaStatus> {
     let replica = |node_id: NodeId, voter: bool| {
         if node_id == leader {
-            return ReplicaStatus { node_id, voter, lag_entries: 0, follows: true, stuck: false };
+            return ReplicaStatus { node_id, voter, lag_entries: 0, follows: true, stuck: false, unfit: false };
         }
         let follower = led.followers.iter().find(|follower| follower.node_id == node_id);
         let answers = follower.is_some_and(|follower| follower.heard_ms_ago <= FOLLOWS_WITHIN_MS);
@@ -276,10 +281,21 @@ fn replicas(leader: NodeId, report: &GroupReport, led: &LeaderReport, stuck: &St
             lag_entries: report.last_log.saturating_sub(follower.map_or(0, |follower| follower.matched)),
             follows: answers && !is_stuck,
             stuck: is_stuck,
+            unfit: false,
         }
     };
     let learners = led.learners.iter().filter(|id| !led.voters.contains(id));
     led.voters.iter().map(|id| replica(*id, true)).chain(learners.map(|id| replica(*id, false))).collect()
+}
+
+/// Why a node is unfit to lead, as it has reported.
+fn why_unfit(reports: &Reports, node: NodeId) -> Option<&str> {
+    Some(reports.get(&node)?.as_ref().ok()?.unfit.as_str()).filter(|why| !why.is_empty())
+}
+
+/// Whether a group could rely on this voter if another one stopped.
+fn can_take_over(replica: &ReplicaStatus) -> bool {
+    is_in_step(replica) && !replica.unfit
 }
 
 /// Whether a replica could take the place of another one at once.
@@ -287,10 +303,10 @@ fn is_in_step(replica: &ReplicaStatus) -> bool {
     replica.follows && replica.lag_entries <= LAG_ENTRIES_MAX
 }
 
-/// How many voters of a group may fail, in the worst case, while an up-to-date majority remains.
+/// How many voters of a group may fail, in the worst case, while a majority remains that is up to date and fit.
 fn survives(shard: &ShardStatus) -> u32 {
     let voters: Vec<_> = shard.replicas.iter().filter(|replica| replica.voter).collect();
-    let up_to_date = voters.iter().filter(|replica| is_in_step(replica)).count();
+    let up_to_date = voters.iter().filter(|replica| can_take_over(replica)).count();
     up_to_date.saturating_sub(voters.len() / 2 + 1) as u32
 }
 

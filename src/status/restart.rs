@@ -1,9 +1,9 @@
 //! Decides whether a node can be stopped without an outage, for rolling restarts.
 
-use andante_api::v1::{GetClusterStatusResponse, ShardStatus};
+use andante_api::v1::{GetClusterStatusResponse, ReplicaStatus, ShardStatus};
 use andante_cluster::NodeId;
 
-use super::is_in_step;
+use super::{can_take_over, is_in_step};
 
 /// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
 /// Problems that a restart does not make worse, such as an overdue backup, do not count.
@@ -31,16 +31,23 @@ fn obstacle(group: &ShardStatus, node: Option<NodeId>) -> Option<String> {
         return Some(format!("does not answer: {}", group.probe_error));
     }
     let voters = || group.replicas.iter().filter(|replica| replica.voter);
-    let in_sync = voters().filter(|replica| is_in_step(replica));
-    let left =
-        in_sync.filter(|replica| Some(replica.node_id) != node).count().saturating_sub(usize::from(node.is_none()));
-    let all = voters().count();
-    (2 * left <= all).then(|| format!("would have only {left} of its {all} voters in sync"))
+    let left = |counts: fn(&ReplicaStatus) -> bool| {
+        let others = voters().filter(|replica| counts(replica) && Some(replica.node_id) != node);
+        others.count().saturating_sub(usize::from(node.is_none()))
+    };
+    let (all, in_sync) = (voters().count(), left(is_in_step));
+    if 2 * in_sync <= all {
+        return Some(format!("would have only {in_sync} of its {all} voters in sync"));
+    }
+    // The group loses nothing with a node that has no vote in it.
+    let loses_voter = node.is_none_or(|node| voters().any(|replica| replica.node_id == node));
+    let unfit = voters().find(|replica| replica.unfit && Some(replica.node_id) != node).filter(|_| loses_voter)?;
+    (2 * left(can_take_over) <= all).then(|| format!("would depend on node {}, which is unfit to lead", unfit.node_id))
 }
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{Link, NodeStatus, Remark, ReplicaStatus};
+    use andante_api::v1::{Link, NodeStatus, Remark};
 
     use super::*;
 
@@ -65,6 +72,9 @@ mod tests {
         let may_stop = |status| [Some(1), Some(2), Some(3), None].map(|node| why_not_stop(status, node).is_none());
         let (all, one_behind, mut detoured) = (status(&[1, 2, 3]), status(&[1, 2]), status(&[1, 2, 3]));
         detoured.nodes[0].links = vec![Link { node_id: 3, up: true, via_node_id: 2 }];
+        let mut one_unfit = status(&[1, 2, 3]);
+        one_unfit.shards[0].replicas[1].unfit = true;
+        assert_eq!(may_stop(&one_unfit), [false, true, false, false]);
         assert_eq!(may_stop(&all), [true; 4]);
         assert_eq!(may_stop(&one_behind), [false, false, true, false]);
         assert_eq!(may_stop(&detoured), [true, false, true, false]);

@@ -109,6 +109,10 @@ impl View {
         (status.health(), status.survives, status.verdict)
     }
 
+    fn report(&mut self, node: NodeId) -> &mut NodeReport {
+        self.reports.get_mut(&node).and_then(|report| report.as_mut().ok()).expect("it has answered")
+    }
+
     fn condition(&mut self, node: NodeId) -> &mut Condition {
         self.conditions.entry(node).or_default()
     }
@@ -260,8 +264,31 @@ fn each_trouble_has_its_sentence_and_its_command() {
     let down: Change = |view| drop(view.reports.insert(3, Err("gone".into())));
     let full: Change =
         |view| drop(view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() })));
-    let slow: Change = |view| view.condition(2).sync_micros = 150_000;
-    let table: [(u64, Change, &str, &str); 17] = [
+    let slow: Change = |view| {
+        view.condition(2).sync_micros = 150_000;
+        view.report(2).unfit = "its disk is slow".into();
+    };
+    let differs: Change = |view| {
+        for (node, digest) in [(1, 7), (2, 8), (3, 7)] {
+            view.condition(node).digests = vec![andante_base::records::BookDigest { shard: 1, index: 40, digest }];
+        }
+    };
+    let table: [(u64, Change, &str, &str); 22] = [
+        (3, differs, "shard 1 has other data on node 2 (n2:1) than on ", "andante access join-token"),
+        (4, differs, "shard 1 has other data on node 2 (n2:1) than on ", "andante cluster drain 2"),
+        (
+            3,
+            |view| view.condition(2).sync_micros = 2_500_000,
+            "the disk of node 2 (n2:1) is slow: a sync takes 2500 ms",
+            "",
+        ),
+        (3, |view| view.condition(2).failing_link = true, "the link of node 2 (n2:1) keeps failing", ""),
+        (
+            3,
+            |view| view.condition(2).memory_short = true,
+            "the memory of node 2 (n2:1) is nearly full, so new campaigns are refused",
+            "andante campaign list --state finished",
+        ),
         (
             3,
             down,
@@ -400,6 +427,32 @@ fn without_a_majority_nodes_are_to_be_started_and_recovery_is_the_last_resort() 
             ("node 3 has an old copy", ""),
         ]
     );
+}
+
+#[test]
+fn the_cluster_survives_one_failure_less_with_an_unfit_node() {
+    let mut view = View::of(3);
+    view.report(2).unfit = "its disk is slow".into();
+    let status = view.judged();
+    assert_eq!(status.survives, 0);
+    assert_eq!([1, 2, 3].map(|node| why_not_stop(&status, Some(node)).is_none()), [false, true, false]);
+}
+
+#[test]
+fn an_empty_node_a_node_that_leads_everything_and_a_waiting_balancer_are_noted() {
+    let notes = |view: &View| view.judged().notes.into_iter().map(|note| note.text).collect::<Vec<_>>();
+    let place = |view: &mut View, targets: [[NodeId; 3]; 2]| {
+        let replicas =
+            targets.map(|nodes| Replicas { nodes: nodes.into(), target: nodes.into(), ..Default::default() });
+        view.directory.replicas = [ShardId(0), ShardId(1)].into_iter().zip(replicas).collect();
+    };
+    let mut view = View::of(4);
+    assert_eq!(notes(&view), ["node 1 (n1:1) leads all 2 shards"]);
+    place(&mut view, [[1, 2, 3], [2, 1, 3]]);
+    assert_eq!(notes(&view), ["node 4 (n4:1) holds no replica"]);
+    place(&mut view, [[1, 2, 3], [2, 1, 4]]);
+    view.report(3).balancer_waits = "node 2 is in maintenance".into();
+    assert_eq!(notes(&view), ["automatic balancing waits, because node 2 is in maintenance"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
-use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network};
+use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network, why_unfit};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
 /// The first step of adding a node, which can then take the replicas of another one.
@@ -63,7 +63,12 @@ impl Shown<'_> {
         troubles
             .extend(first(network::broken_links(self.seen.reports, |_| true).into_iter().map(|text| remark(text, ""))));
         troubles.extend(self.unavailable());
-        troubles.extend(self.nodes.iter().filter_map(|node| self.stuck(node.node_id)));
+        troubles.extend(
+            self.nodes
+                .iter()
+                .filter(|node| !self.is_disk_slow(node.node_id))
+                .filter_map(|node| self.stuck(node.node_id)),
+        );
         troubles.extend(self.ailing());
         troubles.extend(self.copies());
         troubles.extend(self.missing_replicas());
@@ -145,6 +150,11 @@ impl Shown<'_> {
         self.groups().any(|(_, status)| status.replicas.iter().any(is_its))
     }
 
+    /// Such a node also falls behind and answers late, but its disk is the cause to name.
+    fn is_disk_slow(&self, node: NodeId) -> bool {
+        [Ailment::DiskSlow, Ailment::StoreHangs].iter().any(|slow| slow.is_of(self.seen, node))
+    }
+
     fn has_room(&self, node: NodeId) -> bool {
         ![Ailment::DiskFull, Ailment::DiskLow].iter().any(|full| full.is_of(self.seen, node))
     }
@@ -159,11 +169,15 @@ impl Shown<'_> {
             );
             return remark(text, explain(Some(*shard)));
         }
-        let text = format!(
-            "shard {shard} has other data on {odd} than on {usual} after log entry {index}. Stop {odd}, keep the data \
-             directory for a fault report, and add a new node as a replacement"
+        let what = format!(
+            "shard {shard} has other data on {odd} than on {usual} after log entry {index}. A node with other data leads \
+             nothing. Keep a copy of its data directory for a fault report"
         );
-        remark(text, JOIN)
+        let drain = format!("andante cluster drain {}", others[0]);
+        match self.is_replaceable(others[0]) {
+            true => remark(format!("{what}, and rebuild its replicas on the other nodes"), drain),
+            false => remark(format!("{what}. Add a node, and then rebuild the replicas there with `{drain}`"), JOIN),
+        }
     }
 
     fn silent_nodes(&self) -> Vec<Remark> {
@@ -230,11 +244,20 @@ impl Shown<'_> {
 
     fn ailing(&self) -> impl Iterator<Item = Remark> {
         let ailments = Ailment::ALL.into_iter().flat_map(|ailment| self.nodes.iter().map(move |node| (ailment, node)));
-        ailments.filter(|(ailment, node)| ailment.is_of(self.seen, node.node_id)).map(|(ailment, node)| {
+        ailments.filter(|(ailment, node)| ailment.is_of(self.seen, node.node_id)).filter_map(|(ailment, node)| {
             let condition = self.seen.conditions.get(&node.node_id).cloned().unwrap_or_default();
             let what = ailment.of_nodes(&self.name(node.node_id));
             let drain = || format!("andante cluster drain {}", node.node_id);
-            match ailment {
+            Some(match ailment {
+                // Its shard has a remark.
+                Ailment::OtherData => return None,
+                Ailment::FailingLink => {
+                    remark(format!("{what}, so it gets no clients until the link has been up for a while. Check its network"), "")
+                }
+                Ailment::MemoryShort => remark(
+                    format!("{what}, so new campaigns are refused. Raise its limit, or delete finished campaigns"),
+                    "andante campaign list --state finished",
+                ),
                 Ailment::DiskFull | Ailment::DiskLow => {
                     let effect = match ailment {
                         Ailment::DiskFull => {
@@ -252,7 +275,10 @@ impl Shown<'_> {
                 }
                 Ailment::DiskSlow => {
                     let takes = format!("{what}: a sync takes {} ms", condition.sync_micros / 1_000);
-                    let text = format!("{takes}. If most nodes have disks this slow, shards cannot elect a leader");
+                    if why_unfit(self.seen.reports, node.node_id).is_none() {
+                        return Some(remark(format!("{takes}. Writes and elections are slow until the disks are quicker"), ""));
+                    }
+                    let text = format!("{takes}. It leads nothing while other disks are quicker. Repair the disk, or drain the node");
                     remark(text, if self.is_replaceable(node.node_id) { drain() } else { JOIN.to_owned() })
                 }
                 Ailment::Tentative => remark(
@@ -277,7 +303,7 @@ impl Shown<'_> {
                     );
                     remark(text, format!("andante server confirm-clock{address}"))
                 }
-            }
+            })
         })
     }
 
@@ -291,7 +317,9 @@ impl Shown<'_> {
     /// Groups with too few replicas, unless silent or stuck ones are the reason.
     fn missing_replicas(&self) -> Option<Remark> {
         let lacking = self.groups().filter(|(_, status)| {
-            let is_named = |replica: &ReplicaStatus| replica.stuck || self.is_silent(replica.node_id);
+            let is_named = |replica: &ReplicaStatus| {
+                replica.stuck || self.is_silent(replica.node_id) || self.is_disk_slow(replica.node_id)
+            };
             status.under_replicated && status.leader != 0 && !status.replicas.iter().any(is_named)
         });
         first(lacking.filter_map(|(group, status)| {

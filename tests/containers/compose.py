@@ -25,23 +25,24 @@ class Compose:
             dockerfile = FILE.parent / service["build"]["context"] / service["build"]["dockerfile"]
             assert dockerfile.resolve() == REPOSITORY / "deploy/Dockerfile", name
 
-    def volume(self, name: str, path: str) -> Path:
-        """A new volume gets the owner and the mode that its path has in the image."""
+    def volume(self, name: str) -> Path:
+        """A new volume gets the owner and the mode that the data directory has in the image."""
         if name not in self.volumes:
-            folder = (self.runtime.image.files / path.lstrip("/")).stat()
+            folder = (self.runtime.image.files / "data").stat()
             self.volumes[name] = self.runtime.volume((folder.st_uid, folder.st_gid), folder.st_mode & 0o7777)
         return self.volumes[name]
 
     def start(self, name: str, line: str = "") -> Container:
         """Does what `up` does for one service, or with a command line what `run` does."""
         service, image = self.services[name], self.runtime.image
-        mounts = {path: self.volume(volume, path) for volume, path in (one.split(":") for one in service["volumes"])}
-        mounts |= {path: self.runtime.volume((0, 0), 0o1777) for path in service.get("tmpfs", [])}
+        volumes = [one.split(":") for one in service["volumes"]]
+        mounts = {path: (self.volume(volume), mode == ["ro"]) for volume, path, *mode in volumes}
+        mounts |= {path: (self.runtime.volume((0, 0), 0o1777), False) for path in service.get("tmpfs", [])}
         spec = Spec(
             name=name,
             arguments=line.split(),
             variables=service["environment"],
-            mounts={path: (volume, False) for path, volume in mounts.items()},
+            mounts=mounts,
             user=(image.user, image.group),
             grace_s=int(service["stop_grace_period"].removesuffix("s")),
             restarts=not line and service["restart"] != "no",
@@ -74,11 +75,13 @@ def check(runtime: Runtime) -> None:
     nodes[0].andante("backup create /tmp/backup")
     nodes[0].andante("backup verify /tmp/backup")
 
-    step("Compose: node-1 loses its volume while all nodes are down")
+    step("Compose: node-1 loses its volume while all nodes are down, and starts first")
     for node in nodes:
         node.kill()
     del compose.volumes["node-1"]
-    nodes = compose.up()
+    first = compose.start("node-1")
+    runtime.until("node-1 to wait for its cluster", lambda: "not joined yet" in first.log.read_text())
+    nodes = [compose.until_checked(node) for node in [first, compose.start("node-2"), compose.start("node-3")]]
     assert ask(nodes[0], "server info")["cluster_id"] == cluster_id, "node-1 has formed a second cluster"
     until_healthy(runtime, nodes)
     assert_play_is_billed(runtime, nodes[0])

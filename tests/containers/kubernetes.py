@@ -12,11 +12,12 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import alerts
 import yaml
 from image import REPOSITORY
-from runtime import GATEWAY, TERMINATED, Container, Runtime, Spec, fetch
+from runtime import GATEWAY, OWN_ADDRESS, TERMINATED, Container, Runtime, Spec, fetch
 
-from cluster import ask, assert_exports_work, assert_play_is_billed, bill_a_play, step, until_healthy
+from cluster import CAMPAIGN, ask, assert_exports_work, assert_play_is_billed, bill_a_play, step, until_healthy
 
 Object = dict[str, Any]
 
@@ -43,7 +44,7 @@ class Kubernetes:
     def __init__(self, runtime: Runtime) -> None:
         self.runtime = runtime
         self.config_maps = {one["metadata"]["name"]: one["data"] for one in manifest("andante.yaml", "ConfigMap")}
-        self.services = manifest("andante.yaml", "Service")
+        self.services = manifest("andante.yaml", "Service") + manifest("serve.yaml", "Service")
         [self.stateful_set] = manifest("andante.yaml", "StatefulSet")
         self.namespace = self.stateful_set["metadata"]["namespace"]
         self.secrets: dict[str, dict[str, str]] = {}
@@ -90,6 +91,7 @@ class Kubernetes:
         assert spec["enableServiceLinks"] is False and security["fsGroup"] == security["runAsGroup"], name
         volumes = {source["name"]: self.volume(source, security["fsGroup"]) for source in spec["volumes"]}
         fields = {"metadata.name": name, "metadata.labels['topology.kubernetes.io/zone']": zone}
+        fields["status.podIP"] = OWN_ADDRESS
 
         def start(container: Object, restarts: bool) -> Container:
             assert container["image"] == "andante" and "command" not in container, name
@@ -191,6 +193,13 @@ def check(runtime: Runtime) -> None:
     scheduler = kubernetes.run_file("backup.yaml", "Deployment")
     runtime.until("a backup", lambda: any(one["latest_ms"] for one in ask(nodes[0], "cluster status")["backups"]))
     scheduler.stop(TERMINATED)
+
+    step("Kubernetes: a serve-only node comes and goes, and no alert fires")
+    server = kubernetes.run_file("serve.yaml", "Deployment")
+    assert CAMPAIGN in nodes[0].andante("campaign list --addr andante-serve.andante.svc:7400")
+    alerts.check(runtime, {"andante": nodes, "andante-serve": [server]})
+    server.stop()
+    assert until_healthy(runtime, nodes) == cluster_id
 
     step("Kubernetes: read a play log")
     ingest_token = nodes[0].andante("access token create ingest --role outcome")

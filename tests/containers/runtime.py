@@ -29,6 +29,8 @@ POLL_S = 0.5
 TERMINATED = 143
 
 T = TypeVar("T")
+# In the value of a variable, this stands for the address that the container will get.
+OWN_ADDRESS = "<own address>"
 
 
 def run(*command: str | Path) -> None:
@@ -157,6 +159,7 @@ class Container:
         wrapper += ["--mount-proc", f"--root={self.root}", f"--wd={self.image.workdir}"]
         wrapper += [f"--setuid={user}", f"--setgid={group}"]
         variables = {"HOME": "/", "HOSTNAME": self.spec.name} | self.image.variables | self.spec.variables
+        variables = {name: value.replace(OWN_ADDRESS, self.address) for name, value in variables.items()}
         options = {"env": variables, "stdin": subprocess.DEVNULL, "text": True, "start_new_session": True}
         return subprocess.Popen(wrapper + command, umask=0o022, **options, **streams)
 

@@ -64,10 +64,17 @@ final class Retries {
                     client.score(ScoreRequest.newBuilder().setSlots(1).build(), DEADLINE);
                 }
             }
-            check(wrong.scores.size() <= 2, true);
+            check(wrong.scores, List.of());
             // Nothing was done twice, and no placement was given up.
             List<Integer> done = nodes.stream().flatMap(node -> node.slots().stream()).collect(Collectors.toList());
             check(done, Collections.nCopies(12, 1));
+            // Without a majority, the client uses neither cluster.
+            try (Client client = Client.connectPlain(addresses.subList(0, 2))) {
+                client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(3));
+                throw new AssertionError("a node was asked");
+            } catch (StatusRuntimeException e) {
+                check(nodes.stream().mapToInt(node -> node.scores.size()).sum(), 12);
+            }
         }
         // Addresses without a port are told at once.
         try (Client client = Client.connectPlain(List.of("node-1.example"))) {

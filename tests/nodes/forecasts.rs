@@ -64,13 +64,17 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     for node in (0..NODES).chain([serve_only]) {
         send_traffic(trio.node(node)).await;
     }
+    // The other nodes keep what it has seen.
+    trio.stop(serve_only).await;
     let mut mistyped = planned("d", "near");
     mistyped.spec.as_mut().expect("is set").surfaces = vec!["raido".into()];
     let like = v1::ForecastCampaignsRequest { like_track_id: "near".into(), ..planned("e", "new") };
     let sheet = [planned("a", "near"), planned("b", "far"), planned("c", "naer"), mistyped, like];
     let complete = async || loop {
         let answer = forecast(&client, &sheet).await;
-        if let Some(basis) = answer.basis.filter(|basis| basis.missing_nodes.is_empty()) {
+        let is_complete =
+            |basis: &v1::ForecastBasis| basis.missing_nodes.is_empty() && basis.sampled_requests > 3 * REQUESTS;
+        if let Some(basis) = answer.basis.filter(is_complete) {
             break (answer.forecasts, basis.sampled_requests);
         }
         tokio::task::yield_now().await;
@@ -92,7 +96,12 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     let stopped = trio.node(2).info().node_id;
     trio.stop(2).await;
     let basis = forecast(&client, &sheet).await.basis.expect("is set");
-    assert_eq!((basis.missing_nodes, basis.sampled_requests.div_ceil(REQUESTS)), (vec![stopped], 3));
+    assert_eq!(basis.missing_nodes, [stopped]);
+    let missing = sampled - basis.sampled_requests;
+    assert!(
+        (1..=2 * REQUESTS).contains(&missing),
+        "it had its own {missing} requests, and some of the serve-only node"
+    );
     trio.run(2).await;
     assert_eq!(tokio::time::timeout(TIMEOUT, complete()).await.expect("the node is back").1, sampled);
 }

@@ -8,8 +8,8 @@ use andante_campaign::{
     book::Book,
     proto::{CloseExpired, Command, FeedCommand, command::Kind, feed_command::Action},
 };
-use andante_cluster::{Machine as _, ShardId};
-use andante_server::shard::BookMachine;
+use andante_cluster::{Machine as _, ShardId, host::Leadership, placement::fitness::Unfit};
+use andante_server::{shard::BookMachine, status::why_not_stop};
 use andante_testkit::{
     served::{Served, score_request},
     trio::{PATIENCE, Trio},
@@ -72,7 +72,7 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_book_differs_is_named_in_the_status_and_counted_for_the_alert() {
+async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_does_not_lead() {
     let trio = Trio::start(1).await;
     let (mut other, odd) = (Book::new(), trio.node(2));
     let limit = FeedCommand { action: Some(Action::LimitBytes(1 << 20)), ..FeedCommand::default() };
@@ -97,4 +97,16 @@ async fn a_replica_whose_book_differs_is_named_in_the_status_and_counted_for_the
     // The third digest may still be missing.
     let named = async { while !is_named(status(&served.channel, 0).await) {} };
     tokio::time::timeout(PATIENCE, named).await.expect("the status names the node");
+
+    let is_known = |trio: &Trio| trio.node(2).host().unfit() == Some(Unfit::OtherData);
+    trio.until("the node knows it", is_known).await;
+    let leads = |i| matches!(*trio.node(i).host().leadership(ShardId(0)).borrow(), Leadership::Leader { .. });
+    trio.until("another node leads", |_| !leads(2) && (leads(0) || leads(1))).await;
+    let (kind, node_id) = (v1::OperationKind::Transfer.into(), odd.info().node_id);
+    let spec = Some(v1::OperationSpec { kind, node_id, ..Default::default() });
+    let request = v1::StartOperationRequest { spec, ..Default::default() };
+    let refused = odd.start_operation(request, "a test".into(), trio.deadline()).await.expect_err("it is unfit");
+    assert!(refused.to_string().contains("because its data differs"), "{refused}");
+    let status = status(&served.channel, 0).await;
+    assert!(status.survives == 0 && why_not_stop(&status, Some(trio.node(0).info().node_id)).is_some(), "{status:?}");
 }

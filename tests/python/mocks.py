@@ -23,6 +23,8 @@ from andante.v1 import (
 
 # Only a bug takes longer.
 DEADLINE_S = 30
+# The encoded answer to a health check.
+SERVING = bytes([8, 1])
 LOST = grpc.StatusCode.UNAVAILABLE
 
 
@@ -74,6 +76,11 @@ class Prepared(
             self.requests.append(request)
             answer = self.answers[min(len(self.requests), len(self.answers)) - 1]
         return give(answer, request, context)
+
+    def check_health(self, request, context):
+        if self.cluster:
+            context.send_initial_metadata([("andante-cluster", self.cluster)])
+        return SERVING
 
     def stream(self, request, context):
         for answer in self.answer(request, context):
@@ -140,6 +147,8 @@ class Blocking(unittest.TestCase):
         owner_pb2_grpc.add_OwnerServiceServicer_to_server(prepared, server)
         track_pb2_grpc.add_TrackServiceServicer_to_server(prepared, server)
         opt_in_pb2_grpc.add_OptInServiceServicer_to_server(prepared, server)
+        check = {"Check": grpc.unary_unary_rpc_method_handler(prepared.check_health)}
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("grpc.health.v1.Health", check)])
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(server.stop, None)

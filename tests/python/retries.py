@@ -3,6 +3,7 @@
 import pickle
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -174,6 +175,39 @@ class Retries(Blocking):
         for _ in range(12):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
+
+    def test_a_new_client_writes_only_to_the_cluster_of_most_addresses(self):
+        nodes = [self.node(Prepared([results("BILLED")], cluster * 32)) for cluster in "baa"]
+        addresses, event = [address for address, _ in nodes], outcome_pb2.OutcomeEvent(token=b"token")
+        for _ in range(3):
+            self.client(addresses).report([event], DEADLINE_S)
+        with self.assertRaisesRegex(andante.RefusedError, "different clusters"):
+            self.client(addresses[:2]).report([event], DEADLINE_S)
+        counts = [len(prepared.requests) for _, prepared in nodes]
+        self.assertEqual((counts[0], sum(counts)), (0, 3))
+
+    def test_the_calls_follow_the_addresses_of_a_name(self):
+        nodes = [self.node(Prepared([score_pb2.ScoreResponse()])) for _ in range(3)]
+        named = [address for address, _ in nodes[:2]]
+
+        def until_calls_reach(expected):
+            until = time.monotonic() + DEADLINE_S
+            while time.monotonic() < until:
+                before = [len(prepared.requests) for _, prepared in nodes]
+                for _ in range(6):
+                    client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+                if [len(prepared.requests) > before[at] for at, (_, prepared) in enumerate(nodes)] == expected:
+                    return
+            self.fail(f"the calls do not reach the nodes {expected}")
+
+        # The name is an address of this machine, so that no real lookup is needed.
+        with mock.patch.multiple(channels, look_up=lambda name: list(named), LOOK_UP_EVERY_S=0.05):
+            with mock.patch("andante.nodes.is_name", lambda address: True):
+                client = self.client([self.closed_port()])
+            until_calls_reach([True, True, False])
+            named[0] = nodes[2][0]
+            until_calls_reach([False, True, True])
+            client.close()
 
     def test_without_a_node_the_error_says_why_and_that_nothing_was_done(self):
         with self.assertRaisesRegex(andante.UnavailableError, "refused"):

@@ -1,5 +1,6 @@
 //! Faults. Each has its own file and a line in one of the lists: [`ALL`], [`OF_OPERATIONS`] if it needs operations,
-//! [`OCCASIONAL`] if it comes only once or twice in a run, or [`MISTAKES`] if it is an operator's mistake.
+//! [`OCCASIONAL`] if it comes only once or twice in a run, [`LASTING`] if the cluster must work before it ends, or
+//! [`MISTAKES`] if it is an operator's mistake.
 
 mod actor_panics;
 mod clock_drift;
@@ -11,6 +12,7 @@ mod disk_full;
 mod disk_lost;
 mod executor_crash;
 mod held_messages;
+mod lasting;
 mod latency;
 mod link_cut;
 mod lost_messages;
@@ -109,9 +111,12 @@ pub const MISTAKES: &[&dyn Fault] = &[
     &clock_wrong_at_start::ClockWrongAtStart,
 ];
 
+/// Faults that do not heal before progress is checked. A plan has one at most, after all its other faults.
+pub const LASTING: &[&dyn Fault] = &[&lasting::SlowDisks, &lasting::SlowLinks];
+
 /// Every kind of fault, including the mistakes.
 pub fn kinds() -> impl Iterator<Item = &'static dyn Fault> {
-    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(MISTAKES).copied()
+    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(LASTING).chain(MISTAKES).copied()
 }
 
 /// The fault of this name.

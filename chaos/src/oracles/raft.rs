@@ -247,8 +247,12 @@ impl Oracle for Raft {
             LogOp::TruncateAfter(last) => {
                 let log = self.logs.entry((node, group)).or_default();
                 let cut = log.proposers.split_off(&last.map_or(0, |last| last + 1));
-                let (term, of, elected) = log.vote;
-                if elected && !cut.is_empty() && self.positions.get(&of) == Some(&node) {
+                // A node does not store that it has won, but its first entry as a leader shows it.
+                let (term, of, _) = log.vote;
+                if self.leaders.contains(&(group, (term, of)))
+                    && !cut.is_empty()
+                    && self.positions.get(&of) == Some(&node)
+                {
                     let entries = (cut.first_key_value(), cut.last_key_value());
                     return Err(format!(
                         "{group}: node-{} leads in term {term} and truncates {entries:?} from its log",

@@ -49,7 +49,10 @@ pub(super) struct Machine {
     has_filters: bool,
     has_disks: bool,
     /// The library that shifts a process's clock.
-    pub(super) faketime: Option<PathBuf>,
+    faketime: Option<PathBuf>,
+    /// The library that delays a process's syncs.
+    slow_syncs: Option<PathBuf>,
+    has_rates: bool,
 }
 
 impl Machine {
@@ -59,7 +62,12 @@ impl Machine {
         let found =
             sh("find /usr/lib /usr/lib64 -maxdepth 3 -name libfaketimeMT.so.1 2>/dev/null | head -1", &[]).await?;
         let faketime = (!found.is_empty()).then(|| found.into());
-        let mut machine = Self { dir, nodes, isolated, has_filters: false, has_disks: isolated, faketime };
+        let (source, library) = (dir.path().join("slow_syncs.c"), dir.path().join("slow_syncs.so"));
+        std::fs::write(&source, include_str!("slow_syncs.c"))?;
+        let slow_syncs = sh(r#"cc -shared -fPIC "$1" -o "$2""#, &[&source, &library]).await.is_ok().then_some(library);
+        let (has_filters, has_rates) = (false, false);
+        let mut machine =
+            Self { dir, nodes, isolated, has_filters, has_disks: isolated, faketime, slow_syncs, has_rates };
         if isolated {
             let bridge = "mount -t tmpfs tmpfs /run; ip link set lo up; ip link add bridge0 up type bridge
                           ip address add 10.77.0.100/24 dev bridge0";
@@ -75,6 +83,7 @@ impl Machine {
                 sh(&host, &[]).await?;
             }
             machine.has_filters = machine.filter(&[]).await.is_ok();
+            machine.has_rates = machine.limit_rate(0, Some(64)).await.and(machine.limit_rate(0, None).await).is_ok();
         }
         for node in 0..nodes {
             std::fs::create_dir(machine.disk(node))?;
@@ -93,7 +102,9 @@ impl Machine {
         let lacks = |kind| match kind {
             Kind::Kill | Kind::Freeze | Kind::Zone => None,
             Kind::Clock => self.faketime.is_none().then_some("libfaketime"),
+            Kind::SlowDisk | Kind::SlowDisks => self.slow_syncs.is_none().then_some("a C compiler"),
             _ if !self.isolated => Some("root and network namespaces"),
+            Kind::SlowLink | Kind::SlowLinks => (!self.has_rates).then_some("tc"),
             Kind::Disk => (!self.has_disks).then_some("mkfs.ext4 and loop devices"),
             Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu => {
                 (!self.has_filters).then_some("nft")
@@ -111,11 +122,14 @@ impl Machine {
 
     /// A command that runs a program on a node's host.
     pub(super) fn command(&self, node: usize, program: &Path) -> Command {
-        if !self.isolated {
-            return Command::new(program);
+        let mut command = Command::new(if self.isolated { Path::new("ip") } else { program });
+        if self.isolated {
+            command.args(["netns", "exec", &format!("host{node}")]).arg(program);
         }
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &format!("host{node}")]).arg(program);
+        let libraries = self.slow_syncs.iter().chain(&self.faketime).map(|library| library.display().to_string());
+        command.env("LD_PRELOAD", libraries.collect::<Vec<_>>().join(":"));
+        command.env("SLOW_SYNCS_LINK", self.sync_link(node)).env("FAKETIME_TIMESTAMP_FILE", self.clock_file(node));
+        command.envs([("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1"), ("NO_FAKE_STAT", "1")]);
         command
     }
 
@@ -125,7 +139,7 @@ impl Machine {
     }
 
     /// The file from which libfaketime reads a node's shift.
-    pub(super) fn clock_file(&self, node: usize) -> PathBuf {
+    fn clock_file(&self, node: usize) -> PathBuf {
         self.dir.path().join(format!("clock-{node}"))
     }
 
@@ -133,6 +147,27 @@ impl Machine {
         let next = self.dir.path().join("clock-next");
         std::fs::write(&next, format!("{seconds:+}\n"))?;
         Ok(std::fs::rename(next, self.clock_file(node))?)
+    }
+
+    fn sync_link(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("sync-{node}"))
+    }
+
+    /// Makes each sync of a node take this much longer, or ends that.
+    pub(super) fn delay_syncs(&self, node: usize, delay_ms: Option<i64>) -> std::io::Result<()> {
+        match delay_ms {
+            Some(delay_ms) => std::os::unix::fs::symlink(delay_ms.to_string(), self.sync_link(node)),
+            None => std::fs::remove_file(self.sync_link(node)),
+        }
+    }
+
+    /// Limits what a node's host can send, or ends that.
+    pub(super) async fn limit_rate(&self, node: usize, kbit_per_second: Option<i64>) -> anyhow::Result<()> {
+        let change = match kbit_per_second {
+            Some(rate) => format!("add dev eth0 root tbf rate {rate}kbit burst 4kb latency 400ms"),
+            None => "del dev eth0 root".to_owned(),
+        };
+        sh(&format!("tc -n host{node} qdisc {change}"), &[]).await.map(drop)
     }
 
     /// Fills a node's disk, except for `left_mib`.

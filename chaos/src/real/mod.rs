@@ -34,6 +34,8 @@ const SHARDS: u32 = 4;
 const LOAD: Shape = Shape { shards: SHARDS, workers: 3, pause: Duration::from_millis(150), offers: true };
 /// The load runs this long before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
+/// On slow disks or links, the cluster has this many times its usual time to react.
+const PROGRESS_IN_SETTLE_TIMES: u32 = 3;
 
 /// The conditions of a run.
 #[derive(Debug, Clone)]
@@ -155,6 +157,9 @@ impl Course<'_> {
             {
                 self.broken.push(format!("availability: the directory took no change without one zone: {error}"));
             }
+            if let Some(slow) = episode.faults.iter().find(|fault| fault.kind.is_slow()) {
+                self.kill_while_slow(nodes, slow).await?;
+            }
             let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
             let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
             self.end_period(&episode.faults, dropped_packets);
@@ -170,6 +175,21 @@ impl Course<'_> {
                 sleep(self.setup.settle).await;
                 break;
             }
+        }
+        Ok(())
+    }
+
+    /// Kills a node, and checks that the others elect and write although the fault lasts.
+    async fn kill_while_slow(&mut self, nodes: &mut Nodes<'_>, fault: &Fault) -> anyhow::Result<()> {
+        let is_allowed = self.operator.can_stop(fault.other).await;
+        // A majority that needs the one slow link cannot carry the load.
+        if is_allowed || fault.kind != Kind::SlowLink {
+            nodes.kill(fault.other).await?;
+        }
+        let limit = PROGRESS_IN_SETTLE_TIMES * self.setup.settle;
+        if let Err(error) = self.operator.until_available(limit).await {
+            let promise = if is_allowed { "can-stop" } else { "progress" };
+            self.broken.push(format!("{promise}: {fault}, and the cluster was unavailable for {limit:?}: {error}"));
         }
         Ok(())
     }

@@ -60,10 +60,6 @@ impl<'a> Nodes<'a> {
         } else if self.join_token.is_empty() {
             command.arg("--form");
         }
-        if let Some(library) = &machine.faketime {
-            command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", machine.clock_file(node));
-            command.envs([("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1"), ("NO_FAKE_STAT", "1")]);
-        }
         command.env_remove("ANDANTE_PROGRAM").envs(mutant.iter().map(|id| ("ANDANTE_MUTANT", id)));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         self.processes[node] = Some(command.spawn().with_context(|| format!("{} cannot start", program.display()))?);
@@ -72,7 +68,7 @@ impl<'a> Nodes<'a> {
 
     /// Makes the faults begin.
     pub(super) async fn inject(&mut self, faults: &[Fault]) -> anyhow::Result<()> {
-        for &Fault { kind, node, amount, .. } in faults {
+        for fault @ &Fault { kind, node, amount, .. } in faults {
             match kind {
                 Kind::Kill => self.kill(node).await?,
                 Kind::Zone => {
@@ -83,6 +79,9 @@ impl<'a> Nodes<'a> {
                 Kind::Freeze => self.signal(node, "STOP").await?,
                 Kind::Clock => self.machine.shift_clock(node, amount)?,
                 Kind::Disk => self.machine.fill_disk(node, amount).await?,
+                Kind::SlowDisk | Kind::SlowDisks | Kind::SlowLink | Kind::SlowLinks => {
+                    self.slow(fault, Some(amount)).await?
+                }
                 Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu => {}
             }
         }
@@ -97,11 +96,12 @@ impl<'a> Nodes<'a> {
         if faults.iter().any(|fault| fault.kind.drops_packets()) {
             self.machine.filter(&[]).await?;
         }
-        for &Fault { kind, node, .. } in faults {
+        for fault @ &Fault { kind, node, .. } in faults {
             match kind {
                 Kind::Freeze => self.signal(node, "CONT").await?,
                 Kind::Clock => self.machine.shift_clock(node, 0)?,
                 Kind::Disk => self.machine.free_disk(node)?,
+                _ if kind.is_slow() => self.slow(fault, None).await?,
                 _ => {}
             }
         }
@@ -117,6 +117,16 @@ impl<'a> Nodes<'a> {
             self.start(node)?;
         }
         Ok(ended)
+    }
+
+    async fn slow(&self, fault: &Fault, amount: Option<i64>) -> anyhow::Result<()> {
+        for node in fault.slowed(self.processes.len()) {
+            match fault.kind {
+                Kind::SlowDisk | Kind::SlowDisks => self.machine.delay_syncs(node, amount)?,
+                _ => self.machine.limit_rate(node, amount).await?,
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn kill(&mut self, node: usize) -> anyhow::Result<()> {

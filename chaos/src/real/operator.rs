@@ -8,6 +8,7 @@ use std::{
 
 use andante_api::v1::{self, ClusterHealth, OperationKind, OperationState};
 use andante_client::{Authority, Client, ClientConfig};
+use andante_server::status::why_not_stop;
 use andante_tools::verify::workload;
 use anyhow::{Context as _, anyhow};
 use tokio::time::{Instant, sleep};
@@ -27,8 +28,12 @@ const STEP_TIMEOUT_MS: u64 = 30_000;
 const BALANCE_AFTER_MS: u64 = 5_000;
 
 /// Repeats an attempt until it succeeds. Returns the last error after [`PATIENCE`].
-async fn until<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+async fn until<T>(attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    within(PATIENCE, attempt).await
+}
+
+async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + limit;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < deadline => sleep(POLL).await,
@@ -90,6 +95,24 @@ impl Operator {
             let troubles: Vec<&str> = status.troubles.iter().map(|trouble| trouble.text.as_str()).collect();
             anyhow::ensure!(status.health() == ClusterHealth::Healthy, "{} {troubles:?}", status.verdict);
             anyhow::ensure!(status.zones.iter().all(|zone| zone.survives_loss), "{:?}", status.zones);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Whether `can-stop` allows a node to stop.
+    pub(super) async fn can_stop(&self, node: usize) -> bool {
+        let status = self.client.cluster_status().await;
+        status.is_ok_and(|status| why_not_stop(&status, Some(node as u64 + 1)).is_none())
+    }
+
+    /// Waits until every shard and the directory have a leader and take a test write.
+    pub(super) async fn until_available(&self, limit: Duration) -> anyhow::Result<()> {
+        within(limit, async || {
+            let status = self.client.cluster_status().await?;
+            let writes = |group: &v1::ShardStatus| group.leader != 0 && group.probe_micros > 0;
+            let all_write = status.shards.iter().chain(&status.directory).all(writes);
+            anyhow::ensure!(all_write && status.health() != ClusterHealth::Unavailable, "{}", status.verdict);
             Ok(())
         })
         .await

@@ -1,6 +1,6 @@
 //! The faults of a run, which its seed decides.
 
-use std::{fmt, time::Duration};
+use std::{fmt, ops::Range, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -55,12 +55,30 @@ pub enum Kind {
     Disk,
     /// All processes of one zone are killed, and started again later.
     Zone,
+    /// One node's syncs are slow, and another node is killed meanwhile.
+    SlowDisk,
+    /// The syncs of all nodes are slow, and a node is killed meanwhile.
+    SlowDisks,
+    /// One node can send only little, and another node is killed meanwhile if `can-stop` allows it.
+    SlowLink,
+    /// All nodes can send only little, and a node is killed meanwhile.
+    SlowLinks,
 }
 
 impl Kind {
     /// Whether packet filters inject this fault.
     pub fn drops_packets(self) -> bool {
         matches!(self, Self::Partition | Self::OneWay | Self::Link | Self::Loss | Self::Mtu)
+    }
+
+    /// Whether the cluster must elect and write while this fault lasts, however long its calls take.
+    pub fn is_slow(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::SlowDisks | Self::SlowLink | Self::SlowLinks)
+    }
+
+    /// Whether this fault may take as many replicas as a shard can lose.
+    fn comes_alone(self) -> bool {
+        self == Self::Zone || self.is_slow()
     }
 }
 
@@ -78,9 +96,10 @@ pub struct Fault {
     pub kind: Kind,
     /// The node to which it happens.
     pub node: usize,
-    /// The other end of a link.
+    /// The other end of a link, or the node that is killed during a slow fault.
     pub other: usize,
-    /// The lost packets in percent, the clock's shift in seconds, or the space that remains on the disk in MiB.
+    /// The lost packets in percent, the clock's shift in seconds, the space that remains on the disk in MiB, the time of a
+    /// sync in milliseconds, or a link's rate in kbit/s.
     pub amount: i64,
 }
 
@@ -90,6 +109,11 @@ impl Fault {
         let is_fatal = matches!(self.kind, Kind::Kill | Kind::Freeze | Kind::Partition | Kind::OneWay);
         self.node == node && (is_fatal || (self.kind, self.amount) == (Kind::Disk, 0))
             || self.kind == Kind::Zone && zone_of(self.node) == zone_of(node)
+    }
+
+    /// The nodes whose disks or links this fault makes slow.
+    pub fn slowed(&self, nodes: usize) -> Range<usize> {
+        if matches!(self.kind, Kind::SlowDisks | Kind::SlowLinks) { 0..nodes } else { self.node..self.node + 1 }
     }
 }
 
@@ -107,6 +131,10 @@ impl fmt::Display for Fault {
             Kind::Clock => write!(f, "the clock of node {node} is shifted by {amount:+} s"),
             Kind::Disk => write!(f, "the disk of node {node} has {amount} MiB left"),
             Kind::Zone => write!(f, "all nodes in the zone of node {node} are killed"),
+            Kind::SlowDisk => write!(f, "a sync takes {amount} ms on node {node}"),
+            Kind::SlowDisks => write!(f, "a sync takes {amount} ms on all nodes"),
+            Kind::SlowLink => write!(f, "node {node} can send {amount} kbit/s"),
+            Kind::SlowLinks => write!(f, "each node can send {amount} kbit/s"),
         }
     }
 }
@@ -136,13 +164,16 @@ pub fn episodes(seed: u64, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
                 Kind::Loss => dice.within(1..=5) as i64,
                 Kind::Clock => *dice.pick(&CLOCK_SHIFTS_S),
                 Kind::Disk => *dice.pick(&[0, 8]),
+                Kind::SlowDisk | Kind::SlowDisks => *dice.pick(&[200, 400, 1_000]),
+                Kind::SlowLink => 64,
+                Kind::SlowLinks => 2_000,
                 _ => 0,
             };
             Some(Fault { kind, node, other, amount })
         };
         let mut faults: Vec<Fault> = (0..layout.replicas / 2).filter_map(&mut draw).collect();
         // A zone may have two of five replicas, so a fault that was drawn with its outage waits for the next episode.
-        if let Some(at) = faults.iter().position(|fault| fault.kind == Kind::Zone) {
+        if let Some(at) = faults.iter().position(|fault| fault.kind.comes_alone()) {
             let outage = faults.swap_remove(at);
             deck.extend(std::mem::replace(&mut faults, vec![outage]).iter().map(|fault| fault.kind));
         }
@@ -162,13 +193,13 @@ mod tests {
     #[test]
     fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
         for seed in 0..30 {
-            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(10).collect::<Vec<_>>();
+            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(14).collect::<Vec<_>>();
             assert_eq!(draw(), draw());
             let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
-            assert_eq!(kinds.len(), 10);
+            assert_eq!(kinds.len(), 14);
             for Episode { faults, .. } in draw() {
-                let has_zone = faults.iter().any(|fault| fault.kind == Kind::Zone);
-                assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 && !has_zone { 2 } else { 1 });
+                let is_alone = faults.iter().any(|fault| fault.kind.comes_alone());
+                assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 && !is_alone { 2 } else { 1 });
                 let nodes: BTreeSet<usize> = faults.iter().flat_map(|fault| [fault.node, fault.other]).collect();
                 assert_eq!(nodes.len(), 2 * faults.len());
             }

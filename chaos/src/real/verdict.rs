@@ -83,7 +83,9 @@ pub(super) fn judge(
     let faults = if words.is_empty() { "no fault".to_owned() } else { words.join(", and ") };
     let clocks_disagree = period.faults.iter().any(|f| f.kind == Kind::Clock && f.amount.abs() > SKEW_MARGIN_S);
     // With such a clock, a node may refuse quotes and tokens as expired. Scores must still be complete.
-    let excused = |play: &Play| clocks_disagree && play.score_latency.is_some();
+    // On slow disks or links, any call may miss its deadline. The run checks progress instead.
+    let is_slow = period.faults.iter().any(|fault| fault.kind.is_slow());
+    let excused = |play: &Play| is_slow || clocks_disagree && play.score_latency.is_some();
 
     let inside: Vec<&Play> = plays.iter().filter(|play| (period.begun..period.ended).contains(&play.begun)).collect();
     let failed: Vec<&Play> = inside.iter().copied().filter(|play| failure(play).is_some()).collect();

@@ -322,6 +322,7 @@ impl NodeSlot {
         let served = tokio::select! {
             served = serving => served,
             () = self.sabotage.apply_to(&node) => Ok(()),
+            () = self.sabotage.report_status(self.position, &node) => Ok(()),
         };
         if let Ok(reason) = reason.await {
             return Err(anyhow::Error::new(reason).context("the node had to stop"));

@@ -1,4 +1,5 @@
-//! Actions inside the nodes' processes: actors die, and an operator confirms clocks and takes nodes out of the cluster.
+//! Actions inside the nodes' processes: actors die, and an operator confirms clocks, takes nodes out of the cluster
+//! and asks for its status.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,6 +19,9 @@ use super::clock::{true_elapsed, true_now_ms};
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Time for an operation to begin.
 const DEADLINE: Duration = Duration::from_secs(3);
+/// The default timeout of `andante cluster status`, and the pause between two of them.
+const STATUS_WITHIN: Duration = Duration::from_secs(10);
+const STATUS_PAUSE: Duration = Duration::from_millis(500);
 
 /// Actions to carry out, and those that were. One for all nodes.
 #[derive(Debug, Default)]
@@ -30,6 +34,17 @@ pub struct Sabotage {
     pub confirms_clocks: AtomicBool,
     /// Nodes that an operator takes out of the cluster, one after the other.
     pub leaving: Mutex<VecDeque<NodeId>>,
+    inquiry: Mutex<Inquiry>,
+}
+
+/// An operator who asks one node for the status again and again.
+#[derive(Debug, Default)]
+struct Inquiry {
+    /// It tells this inquiry from earlier ones.
+    number: u64,
+    /// The node's position.
+    node: Option<usize>,
+    latest: Option<v1::GetClusterStatusResponse>,
 }
 
 fn parts(holder: &Holder) -> [u64; 3] {
@@ -50,6 +65,31 @@ impl Sabotage {
     /// When the actor of a campaign that was this holder was killed, simulated milliseconds.
     pub fn killed_ms(&self, campaign: u64, holder: &Holder) -> Option<u64> {
         self.killed.lock().get(&(campaign, parts(holder))).copied()
+    }
+
+    /// Forgets the latest status, and asks the node at this position from now on.
+    pub fn ask_for_status(&self, node: Option<usize>) {
+        let mut inquiry = self.inquiry.lock();
+        *inquiry = Inquiry { number: inquiry.number + 1, node, latest: None };
+    }
+
+    /// The latest answer to that.
+    pub fn latest_status(&self) -> Option<v1::GetClusterStatusResponse> {
+        self.inquiry.lock().latest.clone()
+    }
+
+    /// Answers the operator on the node at this position, as long as it runs.
+    pub async fn report_status(&self, position: usize, node: &Node) {
+        loop {
+            tokio::time::sleep(STATUS_PAUSE).await;
+            let asked = Some(self.inquiry.lock()).filter(|inquiry| inquiry.node == Some(position)).map(|it| it.number);
+            let Some(number) = asked else { continue };
+            let status = node.cluster_status(Instant::now() + STATUS_WITHIN).await;
+            let mut inquiry = self.inquiry.lock();
+            if inquiry.number == number {
+                inquiry.latest = Some(status);
+            }
+        }
     }
 
     /// Carries the actions out on a node, as long as it runs.

@@ -1050,6 +1050,26 @@ pub struct LeadsNotice {
     /// packets, so the nodes find another path before a request needs one.
     #[prost(bytes = "bytes", tag = "8")]
     pub padding: ::prost::bytes::Bytes,
+    /// How long a sync of the sender's log takes. Programs before version 0.6.0 send none of the fields from here on.
+    #[prost(uint64, tag = "9")]
+    pub sync_micros: u64,
+    /// The sender was cut off repeatedly, and has not been back for long enough.
+    #[prost(bool, tag = "10")]
+    pub failing_link: bool,
+    /// The sender is near its memory limit.
+    #[prost(bool, tag = "11")]
+    pub memory_short: bool,
+    /// The replicas that the sender has found to differ from their majority.
+    #[prost(message, repeated, tag = "12")]
+    pub differing: ::prost::alloc::vec::Vec<DifferingReplica>,
+}
+/// A replica whose data differs from that of the majority.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DifferingReplica {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
 }
 /// A group, and the term in which the sender leads it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1270,6 +1290,12 @@ pub struct ReportResponse {
     /// The highest feature level of the node's program, even if it holds an upgrade. Programs before level 5 send 0.
     #[prost(uint32, tag = "5")]
     pub supported_level: u32,
+    /// Why the node is unfit to lead, such as "its disk is slow". Empty if it is fit.
+    #[prost(string, tag = "6")]
+    pub unfit: ::prost::alloc::string::String,
+    /// Why automatic balancing waits. Only the directory's leader sets it.
+    #[prost(string, tag = "7")]
+    pub balancer_waits: ::prost::alloc::string::String,
 }
 /// How a node reaches another one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

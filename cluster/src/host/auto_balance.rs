@@ -49,6 +49,7 @@ pub(super) async fn auto_balance(shared: Arc<Shared>) {
     loop {
         let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
         let period = balancing.borrow_and_update().after.filter(|_| leads);
+        shared.balancer_waits.lock().clear();
         let alive = tokio::select! {
             changed = leadership.changed() => changed.is_ok(),
             changed = balancing.changed() => changed.is_ok(),
@@ -62,7 +63,7 @@ pub(super) async fn auto_balance(shared: Arc<Shared>) {
 
 /// Looks at the cluster regularly, until the node stops.
 async fn watch_loads(shared: &Arc<Shared>, period: Duration) {
-    let (begun, mut balancer, mut logged) = (Instant::now(), Balancer::default(), String::new());
+    let (begun, mut balancer) = (Instant::now(), Balancer::default());
     while !shared.gate.is_stopping() {
         sleep(look_every(period)).await;
         let reports = reports(shared, false, Instant::now() + TIMEOUT).await;
@@ -82,11 +83,11 @@ async fn watch_loads(shared: &Arc<Shared>, period: Duration) {
         };
         balancer = next;
         match decision {
-            Decision::Stay => logged.clear(),
-            Decision::Wait(why) if why == logged => {}
+            Decision::Stay => shared.balancer_waits.lock().clear(),
             Decision::Wait(why) => {
-                tracing::info!(why, "automatic balancing waits");
-                logged = why;
+                if std::mem::replace(&mut *shared.balancer_waits.lock(), why.clone()) != why {
+                    tracing::info!(why, "automatic balancing waits");
+                }
             }
             Decision::Begin(mut command) => {
                 let Some(operation) = &mut command.operation else { continue };

@@ -16,7 +16,6 @@ use crate::{
     directory::{Directory, OperationStep},
     env::crash_point,
     placement::leaders::{self, Led, Recent, SLOW_HAND_OVER},
-    storage::LogStats,
 };
 
 /// Polling interval for leaderships that can't be handed over now.
@@ -29,23 +28,14 @@ struct LedGroup {
     failed: Option<Instant>,
 }
 
-/// How hand-overs went, and how quick the disk is.
+/// How hand-overs went.
 struct History {
     last_end: Instant,
     last_slow: Option<Instant>,
-    syncs: LogStats,
-    /// Average time of the latest syncs.
-    sync: Duration,
 }
 
 impl History {
-    fn recent(&mut self, shared: &Shared, directory: &Directory) -> Recent {
-        let now = shared.log.stats();
-        let micros = now.sync_micros.saturating_sub(self.syncs.sync_micros);
-        // Without new syncs the latest ones count.
-        if let Some(average) = micros.checked_div(now.syncs.saturating_sub(self.syncs.syncs)) {
-            (self.sync, self.syncs) = (Duration::from_micros(average), now);
-        }
+    fn recent(&self, shared: &Shared, directory: &Directory) -> Recent {
         let is_away = |node| shared.away(node).is_some();
         let has_quorum = |group: GroupId| {
             let here = group.shard().and_then(|shard| directory.replicas.get(&shard));
@@ -53,7 +43,7 @@ impl History {
         };
         let trouble = self.last_slow.max(shared.leaders.slow_election(has_quorum));
         let trouble_ago = trouble.map(|at| at.elapsed());
-        Recent { idle_for: self.last_end.elapsed(), trouble_ago, sync: self.sync }
+        Recent { idle_for: self.last_end.elapsed(), trouble_ago, sync: shared.vitals.sync_time(shared.node_id) }
     }
 }
 
@@ -61,8 +51,7 @@ impl History {
 pub(super) async fn balance(shared: Arc<Shared>) {
     let (mut directory, mut led) = (shared.directory.clone(), shared.leaders.led_changes());
     let mut memory: BTreeMap<GroupId, LedGroup> = BTreeMap::new();
-    let (last_end, syncs) = (Instant::now(), shared.log.stats());
-    let mut history = History { last_end, last_slow: None, syncs, sync: Duration::ZERO };
+    let mut history = History { last_end: Instant::now(), last_slow: None };
     while !shared.gate.is_stopping() {
         led.mark_unchanged();
         remember(&mut memory, &shared.leaders.led());

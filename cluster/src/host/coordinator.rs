@@ -212,6 +212,7 @@ impl Shared {
         Observation {
             full,
             yielding: directory.nodes.keys().copied().filter(|node| self.yields(directory, *node)).collect(),
+            unfit: directory.nodes.keys().filter_map(|node| Some((*node, self.unfit(*node)?))).collect(),
             directory_voters: self.directory_voters(),
             directory_leader: leader(GroupId::DIRECTORY),
             now_ms: self.env.clock.now_ms(),

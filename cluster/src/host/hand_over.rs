@@ -55,7 +55,8 @@ fn leads(group: &Group) -> bool {
     group.raft.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// The voters that can take over now: heard within the lease, caught up, and not leaving themselves.
+/// The voters that can take over now: heard within the lease, caught up, undamaged and not leaving themselves. Those on
+/// unfit nodes come last.
 pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let (heard, matched) = (metrics.heartbeat.unwrap_or_default(), metrics.replication.unwrap_or_default());
@@ -63,6 +64,7 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let voters = metrics.committed_membership_config.voter_ids();
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
     let mut fit: Vec<NodeId> = voters
+        .filter(|voter| !shared.vitals.differs(*voter, group.id()))
         .filter(|voter| matches!(heard.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
         .filter(|voter| {
             let matched = matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
@@ -73,6 +75,7 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     // Groups start with different voters, so that the leaderships are spread.
     let first = group.id().0 as usize % fit.len().max(1);
     fit.rotate_left(first);
+    fit.sort_by_key(|voter| shared.unfit(*voter).is_some());
     fit
 }
 

@@ -25,7 +25,7 @@ use crate::{
         ReadIndexResponse, ReportResponse, directory_command::Command, directory_reply, propose_response,
         read_index_response,
     },
-    raft::types::{LogId, Raft},
+    raft::types::{LogId, Raft, Vote},
     security::{Authority, JoinRefused, JoinSecrets},
     storage::SnapshotInstall,
 };
@@ -55,6 +55,34 @@ impl PeerHandler for Handler {
 
     fn votes(&self, group: GroupId) -> bool {
         self.shared().and_then(|shared| shared.groups.get(group)).is_some_and(|group| group.may_vote())
+    }
+
+    fn is_electing(&self, group: GroupId) -> bool {
+        self.shared().and_then(|shared| shared.groups.get(group)).is_some_and(|group| group.log.is_electing())
+    }
+
+    fn stands(&self, id: GroupId) -> bool {
+        let Some((group, shared)) = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared))) else {
+            return false;
+        };
+        !group.log.is_electing()
+            && !self.differs(id)
+            && (shared.unfit(shared.node_id).is_none() || group.has_deferred())
+    }
+
+    fn differs(&self, group: GroupId) -> bool {
+        self.shared().is_some_and(|shared| shared.vitals.differs(shared.node_id, group))
+    }
+
+    async fn confirms(&self, group: GroupId, vote: Vote, matched: Option<LogId>) -> bool {
+        match self.shared().and_then(|shared| shared.groups.get(group)) {
+            Some(group) => group.log.confirms(&vote, matched).await,
+            None => false,
+        }
+    }
+
+    fn sync_time(&self, node: NodeId) -> Duration {
+        self.0.upgrade().map_or(Duration::ZERO, |shared| shared.vitals.sync_time(node))
     }
 
     async fn covers(&self, group: GroupId, snapshot: LogId) -> io::Result<bool> {
@@ -141,8 +169,7 @@ impl PeerHandler for Handler {
             start: Some(shared.peers.own_start()),
             refused_copies: shared.peers.refused_here(),
             linked: shared.peers.directly_linked().into_iter().collect(),
-            disk_full: shared.disk.is_full(),
-            ..LeadsNotice::default()
+            ..shared.vitals.notice(shared.node_id)
         }
     }
 
@@ -152,7 +179,7 @@ impl PeerHandler for Handler {
             shared.leaders.set_reported(from, &groups);
             shared.leaders.set_leaving(from, notice.leaving);
             shared.leaders.set_full(from, notice.disk_low);
-            shared.leaders.set_no_room(from, notice.disk_full);
+            shared.vitals.heard(from, &notice);
             shared.peers.peer_reaches(from, notice.linked.into_iter().collect());
             shared.peers.heard(from, notice.start, notice.refused_copies);
         }
@@ -164,6 +191,7 @@ impl PeerHandler for Handler {
         shared.peers.link_changed(node, up);
         shared.standing.check_again();
         if !up {
+            shared.vitals.forget(node);
             failover::leader_lost(&shared, node);
         }
     }

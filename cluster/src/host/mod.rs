@@ -48,6 +48,7 @@ mod standing;
 mod start;
 mod table;
 mod upgrade;
+mod vitals;
 
 use async_recursion::async_recursion as boxed;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
@@ -79,6 +80,7 @@ pub use operations::OperationError;
 pub use replay::{ReplayedShard, recover_stopped, replay_logs};
 pub use standing::Standing;
 pub use upgrade::withheld_level;
+pub use vitals::Shortage;
 
 use self::{group::Group, shared::Shared, start::identity::DataDir};
 use crate::{
@@ -337,6 +339,17 @@ impl Host {
     /// Whether this node is linked to a majority of its cluster.
     pub fn standing(&self) -> Standing {
         self.shared.standing.get()
+    }
+
+    /// Whether this node holds no shards and does not vote.
+    pub fn is_serve_only(&self) -> bool {
+        self.shared.serve_only
+    }
+
+    /// Whether clients should use other nodes, because this one is cut off or its link keeps failing.
+    pub fn is_out_of_service(&self) -> bool {
+        let standing = &self.shared.standing;
+        standing.get() == Standing::CutOff || standing.is_failing() && self.unfit().is_some()
     }
 
     /// The number of peers to which this node has a link. Serve-only peers do not count.

@@ -29,6 +29,8 @@ pub(super) async fn report(shared: &Arc<Shared>, probes: bool, deadline: Instant
         disk_low: shared.disk.is_low(),
         links: shared.peers.link_reports(),
         supported_level: shared.feature_level,
+        unfit: shared.unfit(shared.node_id).map(|why| why.to_string()).unwrap_or_default(),
+        balancer_waits: shared.balancer_waits.lock().clone(),
     }
 }
 
@@ -41,7 +43,8 @@ async fn report_group(shared: &Shared, group: &Group, probes: bool, deadline: In
 }
 
 async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: Instant) -> LeaderReport {
-    let probe = if probes { Some(group.probe(&shared.env.clock, deadline).await) } else { None };
+    let probe =
+        if probes { Some(group.probe(&shared.env.clock, shared.write_allowance(), deadline).await) } else { None };
     let metrics = group.raft.metrics().borrow_watched().clone();
     let heard = metrics.heartbeat.unwrap_or_default();
     // The copy of the directory on a serve-only node is not a replica that anything relies on.

@@ -24,6 +24,7 @@ use super::{
     size::Sizes,
     standing::{Standing, StandingCell},
     table::GroupTable,
+    vitals::VitalsTable,
 };
 use crate::{
     GroupId, NodeId,
@@ -75,6 +76,10 @@ pub(super) struct Shared {
     pub(super) sizes: Arc<Sizes>,
     /// Watches the free space of this node's disk.
     pub(super) disk: Arc<DiskGuard>,
+    /// What decides whether this node and its peers are fit to lead.
+    pub(super) vitals: VitalsTable,
+    /// Why the balancer waits, while this node leads the directory.
+    pub(super) balancer_waits: Mutex<String>,
     /// Answers requests from the layer above on other nodes.
     pub(super) answerer: OnceLock<Box<dyn Answerer>>,
     /// This node's copy of the directory.
@@ -82,10 +87,9 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Whether a node should lead nothing, because it is in maintenance or its disk is full.
+    /// Whether a node should lead nothing, because it is in maintenance or unfit.
     pub(super) fn yields(&self, directory: &Directory, node: NodeId) -> bool {
-        let is_full = if node == self.node_id { self.disk.is_full() } else { self.leaders.has_no_room(node) };
-        is_full || directory.nodes.get(&node).is_some_and(NodeInfo::is_in_maintenance)
+        self.unfit(node).is_some() || directory.nodes.get(&node).is_some_and(NodeInfo::is_in_maintenance)
     }
 
     /// Computes whether this node is connected to a majority of the directory's voters. See [`Standing`].

@@ -1,6 +1,6 @@
 //! The calls of peers that the host answers.
 
-use std::io;
+use std::{io, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::{
         AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, ProposeRequest, ProposeResponse,
         ReadIndexRequest, ReadIndexResponse, ReportResponse,
     },
-    raft::types::{LogId, Raft},
+    raft::types::{LogId, Raft, Vote},
     storage::SnapshotInstall,
 };
 
@@ -29,6 +29,36 @@ pub trait PeerHandler: Send + Sync + 'static {
     fn votes(&self, group: GroupId) -> bool {
         let _ = group;
         true
+    }
+
+    /// Whether the replica here has voted in an election that may still be going on.
+    fn is_electing(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
+    }
+
+    /// Whether the replica here may ask for pre-votes now.
+    fn stands(&self, group: GroupId) -> bool {
+        let _ = group;
+        true
+    }
+
+    /// Whether the replica here is known to differ from the majority. It must then neither lead nor send snapshots.
+    fn differs(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
+    }
+
+    /// Whether the replica here still follows the leader with this vote, and has flushed that leader's entry `matched`.
+    async fn confirms(&self, group: GroupId, vote: Vote, matched: Option<LogId>) -> bool {
+        let _ = (group, vote, matched);
+        false
+    }
+
+    /// How long a sync takes on a peer, as far as that is known.
+    fn sync_time(&self, node: NodeId) -> Duration {
+        let _ = node;
+        Duration::ZERO
     }
 
     /// Whether a group's log has flushed all entries up to this one, the last of a snapshot.

@@ -3,11 +3,15 @@
 //! Calls are passed to consensus in the order of their arrival and answered as they finish. A slow group never blocks
 //! the session: its running calls are kept aside, up to a limit per group.
 
-use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc};
+use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, poll, stream::FuturesUnordered};
-use tokio::task::{consume_budget, unconstrained};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::{
+    task::{consume_budget, unconstrained},
+    time::sleep,
+};
 use tonic::Status;
 
 use super::{
@@ -18,7 +22,7 @@ use super::{
 use crate::{
     GroupId,
     proto::{Frame, frame::Body},
-    raft::types::Raft,
+    raft::types::{Raft, TypeConfig},
 };
 
 /// Running calls of one group of one peer: more than its appends, its heartbeats and an election need. Beyond it the
@@ -26,6 +30,8 @@ use crate::{
 const CALLS_PER_GROUP: usize = 64;
 /// Running questions of one peer; further ones are refused before they are handled.
 const QUESTIONS: usize = 4_096;
+/// An empty append that openraft has not answered after this time is answered from the log.
+const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 
 type Answering = Pin<Box<dyn Future<Output = Frame> + Send>>;
 
@@ -134,16 +140,17 @@ impl Session {
         let Some(raft) = self.handler.raft(GroupId(group)) else {
             return self.refuse(group, call, "this node has no replica of the group");
         };
-        if matches!(body, Body::Vote(_) | Body::PreVote(_)) && !self.handler.votes(GroupId(group)) {
-            return self.refuse(group, call, "this replica may not vote yet");
+        if let Some(why) = refusal(&*self.handler, GroupId(group), &body) {
+            return self.refuse(group, call, why);
         }
         if !calls.admit(group) {
             calls.left(group);
             add(&self.stats.calls_refused, 1);
             return self.refuse(group, call, "the node is already handling too many calls for this Raft group");
         }
+        let handler = self.handler.clone();
         let answer = async move {
-            let body = execute(&raft, body).await.unwrap_or_else(Body::Failed);
+            let body = execute(&raft, &*handler, GroupId(group), body).await.unwrap_or_else(Body::Failed);
             Frame { group, call, body: Some(body) }
         };
         // Polled here and without a budget, so that the group's core queues the calls in order.
@@ -174,12 +181,42 @@ impl Session {
     }
 }
 
+/// Why the replica here takes no part in this call.
+fn refusal(handler: &dyn PeerHandler, group: GroupId, call: &Body) -> Option<&'static str> {
+    match call {
+        Body::Vote(_) | Body::PreVote(_) if !handler.votes(group) => Some("this replica may not vote yet"),
+        Body::PreVote(_) if handler.is_electing(group) => Some("another election is going on"),
+        Body::TransferLeader(_) if handler.differs(group) => Some("this replica is damaged"),
+        _ => None,
+    }
+}
+
+/// Appends entries. openraft answers even a heartbeat only when all earlier entries are flushed, so a leader whose
+/// followers have slow disks would lose its lease with every write. An empty append needs no flush of its own.
+async fn append(
+    raft: &Raft,
+    handler: &dyn PeerHandler,
+    group: GroupId,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendEntriesResponse<TypeConfig>, String> {
+    let (is_empty, vote, matched) = (request.entries.is_empty(), request.vote, request.prev_log_id);
+    let confirms = async {
+        sleep(CONFIRM_AFTER).await;
+        handler.confirms(group, vote, matched).await
+    };
+    tokio::select! {
+        biased;
+        answer = raft.append_entries(request) => answer.map_err(text),
+        true = confirms, if is_empty => Ok(AppendEntriesResponse::Success),
+    }
+}
+
 /// Executes a call; an error is sent back to the caller.
-async fn execute(raft: &Raft, call: Body) -> Result<Body, String> {
+async fn execute(raft: &Raft, handler: &dyn PeerHandler, group: GroupId, call: Body) -> Result<Body, String> {
     Ok(match call {
         Body::Append(call) => {
             let request = convert::append_request(call).map_err(text)?;
-            Body::AppendAnswer(convert::append_answer(&raft.append_entries(request).await.map_err(text)?))
+            Body::AppendAnswer(convert::append_answer(&append(raft, handler, group, request).await?))
         }
         Body::Vote(call) => {
             let request = convert::vote_request(&call).map_err(text)?;

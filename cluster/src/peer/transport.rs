@@ -17,13 +17,15 @@ use openraft::{
 };
 
 use super::{
-    Inner, convert,
+    Inner, PeerHandler, convert,
     link::{CallError, Link},
 };
 use crate::{
     NodeId,
+    placement::fitness::write_allowance,
     proto::frame::Body,
     raft::{
+        config::{LEASE, VOTE_WAIT},
         network::{Peer, Rpc, Transport, Turn},
         types::{Snapshot, TypeConfig, Vote},
     },
@@ -33,13 +35,19 @@ use crate::{
 /// hide the latency of network and disk; more would only queue at the peer.
 const PIPELINE: usize = 16;
 
-/// Timeout of an append as a multiple of a heartbeat's. The answer waits for the peer's disk, and a retry sends
-/// everything again to a disk that is already slow. A peer that is down is detected by its link.
-const APPEND_TIMEOUT_FACTOR: u32 = 4;
+/// Timeout of an append to a peer with a quick disk. The answer waits for that disk, and a retry sends everything again,
+/// so a slow disk gets more time. A peer that is down is detected by its link.
+const APPEND_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(super) struct LinkTransport(pub(super) Arc<Inner>);
 
 impl LinkTransport {
+    /// Asks the host. Before the start and after the end there is none.
+    fn host_says<T>(&self, ask: impl FnOnce(&dyn PeerHandler) -> T) -> Option<T> {
+        let handler = self.0.handler.lock().clone();
+        handler.as_deref().map(ask)
+    }
+
     fn link(&self, peer: &Peer) -> Result<Arc<Link>, Unreachable<TypeConfig>> {
         if self.0.is_tentative.load(Ordering::Acquire) {
             return Err(Unreachable::from_string("this node's new address is not confirmed yet"));
@@ -98,30 +106,25 @@ impl Transport for LinkTransport {
         &self,
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
         // A later answer would be useless.
-        self.append_with(peer, request, true, option.hard_ttl()).await
+        self.append_with(peer, request, true, LEASE).await
     }
 
     async fn append(
         &self,
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        self.append_with(peer, request, false, option.hard_ttl() * APPEND_TIMEOUT_FACTOR).await
+        let sync_time = self.host_says(|host| host.sync_time(peer.node)).unwrap_or_default();
+        self.append_with(peer, request, false, APPEND_TIMEOUT + write_allowance(sync_time)).await
     }
 
-    async fn vote(
-        &self,
-        peer: &Peer,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn vote(&self, peer: &Peer, request: VoteRequest<TypeConfig>, _: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
         let body = Body::Vote(convert::vote_call(&request));
-        // The peer first writes its vote, which takes three syncs: a slow disk needs all of the time.
-        match self.call(peer, RPCTypes::Vote, body, true, option.hard_ttl()).await? {
+        match self.call(peer, RPCTypes::Vote, body, true, VOTE_WAIT).await? {
             Body::VoteAnswer(answer) => convert::vote_response(&answer).map_err(|_| invalid_answer(peer)),
             _ => Err(invalid_answer(peer)),
         }
@@ -133,6 +136,10 @@ impl Transport for LinkTransport {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
+        // Every election that no leader has asked for begins with pre-votes, so this is the place to hold one back.
+        if self.host_says(|host| host.stands(peer.group)) == Some(false) {
+            return Err(Unreachable::from_string(format!("this replica does not stand for {} now", peer.group)).into());
+        }
         let body = Body::PreVote(convert::vote_call(&request));
         match self.call(peer, RPCTypes::Vote, body, true, option.soft_ttl()).await? {
             Body::PreVoteAnswer(answer) => convert::vote_response(&answer).map_err(|_| invalid_answer(peer)),
@@ -157,6 +164,9 @@ impl Transport for LinkTransport {
         snapshot: Snapshot,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        if self.host_says(|host| host.differs(peer.group)) == Some(true) {
+            return Err(Unreachable::from_string(format!("this replica of {} is damaged", peer.group)).into());
+        }
         self.0.send_snapshot(peer, vote, snapshot, option.soft_ttl()).await
     }
 

@@ -127,6 +127,9 @@ fn why_wait(Look { directory, seen, loads, supported_level, .. }: &Look<'_>) -> 
     if let Some(node) = seen.full.first() {
         return Some(format!("the disk of node {node} is nearly full"));
     }
+    if let Some((node, why)) = seen.unfit.first_key_value() {
+        return Some(format!("node {node} leads nothing, because {why}"));
+    }
     if let Some(node) = seen.yielding.first() {
         return Some(format!("node {node} is in maintenance"));
     }

@@ -3,12 +3,12 @@
 //! Each shard is to be led by the node that the directory prefers; a node that was away gets its share back. The
 //! successor must be a voter that is close and answers. A node hands over one group at a time, with a pause, and
 //! neither right after it became leader nor right after the successor has come back: an unstable node does not move
-//! leaderships each time. A hand-over needs an election. While those hardly succeed, leaderships stay where they are,
+//! leaderships each time. A hand-over needs an election. While those are slow, leaderships stay where they are,
 //! except those that an operation moves.
 
 use std::time::Duration;
 
-use super::observed::ProgressOf;
+use super::{fitness::SLOW_SYNC, observed::ProgressOf};
 use crate::{GroupId, NodeId};
 
 /// Entries that a successor may miss: it gets them in one message, and only then asks for votes.
@@ -31,8 +31,6 @@ pub const RETRY_ASKED_AFTER: Duration = Duration::from_secs(2);
 pub const SLOW_HAND_OVER: Duration = Duration::from_secs(1);
 /// A group that is without a leader for longer has a slow election: disks of 50 ms per sync need 3 s.
 pub const SLOW_ELECTION: Duration = Duration::from_secs(5);
-/// Longest time of a sync with which elections succeed: each voter needs three of them within 0.4 s.
-const SYNC_MAX: Duration = Duration::from_millis(100);
 /// Time that leaderships stay where they are after a slow or failed hand-over or election.
 const CALM_AFTER: Duration = Duration::from_secs(20);
 
@@ -43,13 +41,13 @@ pub struct Recent {
     pub idle_for: Duration,
     /// Time since a hand-over or an election was last slow, or failed; `None`: none was.
     pub trouble_ago: Option<Duration>,
-    /// Average time of a sync of the node's log.
+    /// The time of a sync of the node's log.
     pub sync: Duration,
 }
 
 impl Recent {
     fn is_calm(&self) -> bool {
-        self.sync < SYNC_MAX && self.trouble_ago.is_none_or(|ago| ago >= CALM_AFTER)
+        self.sync < SLOW_SYNC && self.trouble_ago.is_none_or(|ago| ago >= CALM_AFTER)
     }
 }
 
@@ -161,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn leaderships_stay_while_elections_hardly_succeed_except_those_that_an_operation_moves() {
+    fn leaderships_stay_while_elections_are_slow_except_those_that_an_operation_moves() {
         let trouble = |seconds| Recent { trouble_ago: Some(Duration::from_secs(seconds)), ..CALM };
         let table = [
             ("calm", CALM, true),
             ("an election is slow", trouble(0), false),
             ("one was slow a moment ago", trouble(19), false),
             ("one was slow", trouble(20), true),
-            ("the disk is too slow for one", Recent { sync: SYNC_MAX, ..CALM }, false),
+            ("the disk is slow", Recent { sync: SLOW_SYNC, ..CALM }, false),
         ];
         for (name, recent, is_handed_over) in table {
             assert_eq!(next(1, &[led()], &recent).is_some(), is_handed_over, "{name}");

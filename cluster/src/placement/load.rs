@@ -16,6 +16,11 @@ const TOO_MUCH_PERCENT: u64 = 25;
 /// The least gain of an exchange, in hundredths of the average.
 const GAIN_PERCENT: u64 = 10;
 
+/// The most bytes that a plan accepts on one node, if the nodes have this average.
+pub fn bytes_limit(average: u64) -> u64 {
+    average + (average * TOO_MUCH_PERCENT / 100).max(BYTES_LEAST)
+}
+
 /// Shards, each with the node that gives it and the one that gets it.
 type Exchange = Vec<(ShardId, NodeId, NodeId)>;
 
@@ -47,7 +52,7 @@ impl Draft<'_> {
         let has = self.bytes_of_nodes(loads);
         let average = has.values().map(|(sum, _)| sum).sum::<u64>() / has.len().max(1) as u64;
         let (&from, &(most, count)) = has.iter().max_by_key(|(node, (sum, _))| (*sum, Reverse(**node)))?;
-        if most <= average + (average * TOO_MUCH_PERCENT / 100).max(BYTES_LEAST) {
+        if most <= bytes_limit(average) {
             return None;
         }
         let gain = (average * GAIN_PERCENT / 100).max(BYTES_LEAST / 2);

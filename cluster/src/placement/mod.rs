@@ -7,6 +7,7 @@
 //! - [`execute`]: the next command of an open operation, issued by the directory's leader.
 //! - [`membership`]: the next change of a group's members, made by the group's leader.
 //! - [`leaders`]: the next leadership to hand over, decided by every node for the groups that it leads.
+//! - [`fitness`]: whether a node that is up is fit to lead.
 //! - [`feature`]: when the directory's leader raises the feature level.
 //! - [`weakness()`]: what a cluster of few nodes does not survive.
 
@@ -18,6 +19,7 @@ mod draft;
 pub mod execute;
 pub mod feature;
 mod few_nodes;
+pub mod fitness;
 pub mod leaders;
 pub mod load;
 pub mod membership;

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use super::fitness::Unfit;
 use crate::{
     NodeId, ShardId,
     directory::{Directory, NodeInfo, OperationStep, REPLICATION, Replicas, StepState},
@@ -23,9 +24,11 @@ pub struct Place {
     pub is_full: bool,
     /// Whether it has been away for so long that no shard waits for it.
     pub is_gone: bool,
-    /// Whether it should lead nothing for now, because it is in maintenance or its disk is full. It can still be a
+    /// Whether it should lead nothing for now, because it is in maintenance or unfit. It can still be a
     /// preferred leader, and takes over afterwards.
     pub yields: bool,
+    /// Why it is unfit. A plan makes it the preferred leader of no further shard.
+    pub unfit: Option<Unfit>,
     /// Whether it is in a zone that the operator prefers for leaders.
     pub is_preferred: bool,
 }
@@ -41,6 +44,7 @@ impl Place {
         match (self.leads, self.takes) {
             (false, _) => "does not answer",
             (true, false) if self.is_full => "has hardly any disk space left",
+            (true, false) if self.unfit == Some(Unfit::OtherData) => "has damaged data",
             (true, false) => "is cordoned",
             (true, true) => "has it already",
         }
@@ -108,6 +112,8 @@ pub struct Observation {
     pub full: BTreeSet<NodeId>,
     /// The nodes that should lead nothing, see [`Place::yields`].
     pub yielding: BTreeSet<NodeId>,
+    /// Those of them that are unfit.
+    pub unfit: BTreeMap<NodeId, Unfit>,
     /// The zones that the operator prefers for leaders.
     pub leader_zones: BTreeSet<String>,
     /// Whether shards have [shared zones](super::automatic::can_spread) for so long that the cluster spreads them.
@@ -138,6 +144,8 @@ impl Observation {
         let mut observed = PlanInput::of(directory, self.now_ms, &away, &self.full);
         for (node, place) in &mut observed.nodes {
             (place.is_gone, place.yields) = (self.gone.contains(node), self.yielding.contains(node));
+            place.unfit = self.unfit.get(node).copied();
+            place.takes &= place.unfit != Some(Unfit::OtherData);
             place.is_preferred = self.leader_zones.contains(&place.zone);
         }
         observed

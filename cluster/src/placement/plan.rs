@@ -310,7 +310,7 @@ fn lead(observed: &PlanInput, shard: ShardId, node: NodeId) -> Result<Vec<Step>,
         return Err(format!("node {node} has no replica of {name}: it is on {:?}", here.target));
     }
     if place.yields {
-        let why = if place.is_full { "its disk is full" } else { "it is in maintenance" };
+        let why = place.unfit.map_or_else(|| "it is in maintenance".to_owned(), |unfit| unfit.to_string());
         return Err(format!("node {node} leads nothing at present, because {why}"));
     }
     if here.target.first() == Some(&node) {

@@ -45,7 +45,8 @@ impl Busiest {
         draft.busiest()
     }
 
-    pub(super) fn among(sums: &BTreeMap<NodeId, u64>) -> Self {
+    /// The busiest of the nodes with this work.
+    pub fn among(sums: &BTreeMap<NodeId, u64>) -> Self {
         let mean = sums.values().sum::<u64>() / sums.len().max(1) as u64;
         let most = sums.iter().max_by_key(|(node, work)| (**work, Reverse(**node)));
         most.map(|(&node, &work)| Self { node, work, mean }).unwrap_or_default()
@@ -55,9 +56,14 @@ impl Busiest {
         (self.mean * TOO_BUSY_PERCENT / 100).max(WORK_LEAST)
     }
 
+    /// The most work that a plan accepts on one node.
+    pub fn limit(&self) -> u64 {
+        self.mean + self.margin()
+    }
+
     /// Whether a plan tries to relieve it.
     pub fn is_too_busy(&self) -> bool {
-        self.work > self.mean + self.margin()
+        self.work > self.limit()
     }
 
     /// The work that a plan aims at. It is well below the limit, so that noise does not call for another plan.
@@ -86,7 +92,8 @@ impl Draft<'_> {
     pub(super) fn choices(&self, shard: ShardId) -> Vec<NodeId> {
         let target = &self.targets[&shard];
         let is_fixed = self.stuck.contains(&shard) || self.is_pair(target);
-        let can_lead = |node: &NodeId| target.first() == Some(node) || !is_fixed && self.nodes[node].leads;
+        let is_fit = |node: &NodeId| self.nodes[node].leads && self.nodes[node].unfit.is_none();
+        let can_lead = |node: &NodeId| target.first() == Some(node) || !is_fixed && is_fit(node);
         let mut able: Vec<NodeId> = target.iter().copied().filter(can_lead).collect();
         if able.iter().any(|node| self.nodes[node].is_preferred) {
             able.retain(|node| self.nodes[node].is_preferred);

@@ -9,8 +9,7 @@ use super::runtime::TICK;
 use crate::GroupId;
 
 /// At each [`TICK`] a heartbeat goes to every member whose last one is older than this. Shorter than a tick, so that a
-/// late tick does not suppress the next heartbeat. Also the timeout of a heartbeat's answer, hence not much shorter: on
-/// a busy machine two processes can take a tenth of a second to exchange two messages.
+/// late tick does not suppress the next heartbeat.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
 /// How long a leader keeps its lease after a quorum's last acknowledgement, and how long a follower refuses to elect
 /// another one. Three ticks, so that a lost frame or a busy moment causes no election, even if a late tick suppresses
@@ -19,7 +18,10 @@ pub const LEASE: Duration = Duration::from_millis(900);
 /// Shortest election timeout. A follower starts an election [`LEASE`] plus a timeout between this and [`LEASE`] after
 /// the leader's last message; the host triggers it earlier when the leader's connection breaks. Longer than a tick and
 /// a heartbeat.
-const ELECTION_MIN_MS: u64 = 550;
+pub const ELECTION_MIN: Duration = Duration::from_millis(550);
+/// The longest wait for a vote. The voter first stores it, which takes three syncs. A late vote still counts, and the
+/// candidate is free to begin another round meanwhile.
+pub const VOTE_WAIT: Duration = Duration::from_secs(30);
 /// A leader without a quorum stops sending for this long, so that its followers elect another one. Without this, a
 /// one-way partition leaves a group without a usable leader for ever. A little longer than its followers need for an
 /// election (lease, longest timeout and a tick).
@@ -42,7 +44,7 @@ pub fn config(group: GroupId, snapshot_every: u64) -> Result<Arc<Config>, Config
         heartbeat_interval: HEARTBEAT.as_millis() as u64,
         // An append never replaces a heartbeat: the next one is a whole tick away.
         heartbeat_min_interval: None,
-        election_timeout_min: ELECTION_MIN_MS,
+        election_timeout_min: ELECTION_MIN.as_millis() as u64,
         election_timeout_max: LEASE.as_millis() as u64,
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(QUORUM_LOSS_PROBE_MS),
@@ -69,8 +71,7 @@ mod tests {
     /// openraft does not know the longer ticks, so it can't check this.
     #[test]
     fn timers_tolerate_a_late_tick_and_a_lost_heartbeat() {
-        let (election_min, probe) =
-            (Duration::from_millis(ELECTION_MIN_MS), Duration::from_millis(QUORUM_LOSS_PROBE_MS));
+        let (election_min, probe) = (ELECTION_MIN, Duration::from_millis(QUORUM_LOSS_PROBE_MS));
         assert!(HEARTBEAT < TICK, "each tick sends one");
         assert!(election_min > TICK + HEARTBEAT && election_min < LEASE);
         // A late tick, one without a heartbeat, and an answer as late as it may be.

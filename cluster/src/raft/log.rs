@@ -14,10 +14,14 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 use super::{
     codec,
+    config::ELECTION_MIN,
     types::{Entry, LogId, TypeConfig, Vote},
 };
 use crate::{
@@ -93,6 +97,10 @@ struct Ids {
     purged: Option<LogId>,
     /// The last entry present.
     last: Option<LogId>,
+    /// Whether a vote is being stored.
+    is_voting: bool,
+    /// When the election of the latest vote has had its time.
+    elected_by: Option<Instant>,
 }
 
 struct Inner {
@@ -126,6 +134,7 @@ impl GroupLog {
             committed: found.committed.map(codec::decode_log_id).transpose()?,
             purged: found.purged.map(codec::decode_log_id).transpose()?,
             last,
+            ..Ids::default()
         };
         // Recovered entries were read from disk, so they are durable.
         let gate = FlushGate::new(last.or(ids.purged).map(|id| id.index));
@@ -159,6 +168,31 @@ impl GroupLog {
             self.0.gate.wait(snapshot.index).await;
         }
         Ok(here)
+    }
+
+    /// Whether this replica still follows the leader with this vote, and has flushed the entry `matched` of that leader's
+    /// log. That is all that the answer to an empty append says.
+    pub(crate) async fn confirms(&self, vote: &Vote, matched: Option<LogId>) -> bool {
+        let has_entry = match matched.filter(|id| Some(*id) != self.purged()) {
+            Some(id) => self.0.gate.index() >= Some(id.index) && self.covers(id).await.unwrap_or(false),
+            None => true,
+        };
+        has_entry && self.0.ids.lock().vote.is_some_and(|own| own.leader_id == vote.leader_id)
+    }
+
+    /// Whether the election of this replica's latest vote may still be going on, so that nobody should begin another.
+    ///
+    /// openraft's election timeout runs while a vote is being stored. On a slow disk it would be over before the winner
+    /// could send anything. The wait therefore begins when the vote is durable, and grows by the time that this took.
+    pub(crate) fn is_electing(&self) -> bool {
+        let ids = self.0.ids.lock();
+        ids.is_voting || ids.elected_by.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Whether a vote or an entry is waiting for the disk.
+    pub(crate) fn is_writing(&self) -> bool {
+        let ids = self.0.ids.lock();
+        ids.is_voting || ids.last.map(|id| id.index) > self.0.gate.index()
     }
 
     /// The last purged entry.
@@ -255,9 +289,16 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        if mutant!(VoteNotPersisted) {
-            self.0.ids.lock().vote = Some(*vote);
-            return Ok(());
+        let begun = Instant::now();
+        {
+            let mut ids = self.0.ids.lock();
+            // That the candidate has won need not survive a restart, because no leader resumes without a new election.
+            // Storing it would double the time of an election.
+            if ids.vote.is_some_and(|stored| stored.leader_id == vote.leader_id) || mutant!(VoteNotPersisted) {
+                ids.vote = Some(*vote);
+                return Ok(());
+            }
+            ids.is_voting = true;
         }
         let (tx, rx) = oneshot::channel();
         let done = Box::new(move |result| drop(tx.send(result)));
@@ -266,7 +307,8 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             Err(io::Error::other("the log store stopped before it had saved this node's Raft vote"))
         });
         result.inspect_err(|e| self.0.fatal.fail(format_args!("vote of {} is not durable: {e}", self.0.group)))?;
-        self.0.ids.lock().vote = Some(*vote);
+        let (mut ids, now) = (self.0.ids.lock(), Instant::now());
+        (ids.vote, ids.is_voting, ids.elected_by) = (Some(*vote), false, Some(now + ELECTION_MIN + (now - begun)));
         Ok(())
     }
 

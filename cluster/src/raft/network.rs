@@ -42,7 +42,7 @@ pub struct Peer {
 }
 
 /// Sends the calls of all groups of a node to other nodes. An implementation keeps the order of the calls of one group
-/// to one peer, and ends every call within the option's time limit.
+/// to one peer, and ends every call within a limit. It may wait longer than the option says.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// How many appends of one group to one peer may be in flight at once. More than one requires that appends arrive

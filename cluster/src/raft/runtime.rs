@@ -1,4 +1,4 @@
-//! The runtime of openraft: tokio, with the ticks of all groups aligned.
+//! The runtime of openraft: tokio, with the ticks of all groups aligned, and without openraft's limits on calls.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -7,6 +7,8 @@ use std::{
 };
 
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, impls::TokioRuntime};
+
+use super::config::{ELECTION_MIN, HEARTBEAT, VOTE_WAIT};
 
 /// Time between two ticks of a group, at which it sends heartbeats and detects a silent leader. openraft would tick
 /// every heartbeat x 13/64, which is most of the idle cost of many groups. Longer ticks cost less; shorter ones detect
@@ -42,7 +44,10 @@ fn phase() -> u32 {
 }
 
 /// Tokio, except that [`AsyncRuntime::sleep_until`] ends at a tick. openraft uses it for ticks, and for the microsecond
-/// in which it collects flushed log positions; all other waits are tokio's.
+/// in which it collects flushed log positions.
+///
+/// openraft also gives up a heartbeat after [`HEARTBEAT`] and a vote after [`ELECTION_MIN`]. With a slow disk or a distant
+/// peer, no answer would ever count. [`AsyncRuntime::timeout`] therefore leaves these two limits to the transport.
 #[derive(Debug)]
 pub struct AlignedTicks(TokioRuntime);
 
@@ -76,7 +81,7 @@ impl AsyncRuntime for AlignedTicks {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(if [HEARTBEAT, ELECTION_MIN].contains(&duration) { VOTE_WAIT } else { duration }, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

@@ -159,13 +159,14 @@ impl Disk {
         drop(self.held.subscribe().wait_for(|held| !held).await);
     }
 
-    /// Waits as long as a sync takes.
-    async fn sync_time(&self) {
+    /// Waits as long as a sync takes, and returns that time.
+    async fn sync_time(&self) -> Duration {
         let time = self.sync_time.lock().as_ref().map(SyncTime::draw).unwrap_or_default();
         // Even the shortest sleep would yield to other tasks.
         if !time.is_zero() {
             sleep(time).await;
         }
+        time
     }
 }
 
@@ -304,8 +305,9 @@ async fn flush_pending(store: Weak<MemoryLogStore>, disk: Arc<Disk>) {
         if !store.write() {
             return;
         }
-        disk.sync_time().await;
+        let took = disk.sync_time().await;
         disk.released().await;
+        store.queue.lock().stats.sync_micros += took.as_micros() as u64;
         store.sync();
     }
 }

@@ -41,10 +41,14 @@ impl Digests {
     /// Keeps a copy of the book if the command at this index has begun a new period. `before_ms` is the shard time
     /// without that command.
     pub(super) fn applied(&self, index: u64, before_ms: u64, book: &Book) {
-        let period = |time_ms: u64| (time_ms + u64::from(self.shard.0) * OFFSET_MS) / PERIOD_MS;
-        if period(before_ms) != period(book.shard_time_ms()) {
+        if self.next_period_ms(before_ms) != self.next_period_ms(book.shard_time_ms()) {
             self.state.lock().waiting = Some((index, Box::new(book.digest_later())));
         }
+    }
+
+    /// When the period after that of this shard time begins.
+    pub(crate) fn next_period_ms(&self, time_ms: u64) -> u64 {
+        time_ms + PERIOD_MS - (time_ms + u64::from(self.shard.0) * OFFSET_MS) % PERIOD_MS
     }
 
     /// Forgets everything, because the book was replaced or removed.

@@ -6055,6 +6055,9 @@ pub struct ReplicaStatus {
     /// True if the replica answers but is not receiving the entries that it lacks.
     #[prost(bool, tag = "5")]
     pub stuck: bool,
+    /// True if the replica's node is unfit to lead. Such a replica does not count for the failures that a shard survives.
+    #[prost(bool, tag = "6")]
+    pub unfit: bool,
 }
 /// The settings that all nodes share. The node that forms the cluster takes them from its configuration. Nodes that join
 /// later use the cluster's values instead of their own.

@@ -2,7 +2,7 @@
 
 use http::{HeaderName, Uri};
 
-use super::{Config, ConfigError, invalid, without_password};
+use super::{Config, ConfigError, invalid, without_secrets};
 use crate::access::SignOnConfig;
 
 impl Config {
@@ -19,7 +19,7 @@ impl Config {
     pub(super) fn validate_console(&self) -> Result<(), ConfigError> {
         if let Some(url) = self.console_url.as_deref().filter(|url| !is_plain_url(url)) {
             let rule = "Its path may have only letters, digits and the characters - . _ ~ between the slashes";
-            let url = without_password(url);
+            let url = without_secrets(url);
             return invalid(
                 "console_url",
                 format!("{url:?} is not a URL such as https://tools.example/andante. {rule}"),

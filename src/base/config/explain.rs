@@ -51,7 +51,7 @@ pub struct Explained {
 impl Loaded {
     /// Every value, where it came from and what it means.
     pub fn explain(&self) -> Vec<Explained> {
-        let otlp_endpoint = self.config.otlp_endpoint.as_deref().map(super::without_password);
+        let otlp_endpoint = self.config.otlp_endpoint.as_deref().map(super::without_secrets);
         let mut values = keys_of(&Config { otlp_endpoint, ..self.config.clone() });
         MEANINGS
             .iter()

@@ -81,6 +81,9 @@ documented! {
         /// With an empty data directory, form a new cluster if no node in `join` answers within five seconds. This is for
         /// trials, and needs `insecure`.
         pub form_if_alone: bool,
+        /// The data directories of other nodes on this machine, separated by commas. `form_if_alone` forms no cluster if
+        /// one of them holds a node, even if that node is not running.
+        pub other_data_dirs: Option<String>,
         /// Join only to serve requests. The node holds no shards and does not vote. It joins as a new node at each start,
         /// and leaves when it stops.
         pub serve_only: bool,
@@ -182,6 +185,7 @@ impl Default for Config {
             join: None,
             form: false,
             form_if_alone: false,
+            other_data_dirs: None,
             serve_only: false,
             hold_upgrade: false,
             join_token: None,
@@ -312,7 +316,7 @@ impl Config {
                 _ => {
                     return invalid(
                         "otlp_endpoint",
-                        format!("{:?} is not a URL such as http://127.0.0.1:4317", without_password(endpoint)),
+                        format!("{:?} is not a URL such as http://127.0.0.1:4317", without_secrets(endpoint)),
                     );
                 }
             }
@@ -497,10 +501,24 @@ fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
-/// Returns a URL without the user name and password that it may contain, for logs and messages.
-pub(crate) fn without_password(url: &str) -> String {
-    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
-    rest.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, host)| format!("{scheme}***@{host}"))
+/// Returns a URL without the user name, the password and the query that it may contain, for logs and messages.
+pub(crate) fn without_secrets(url: &str) -> String {
+    hide_secrets(url, url)
+}
+
+/// Removes the secret parts of `url` from a text, such as an error that repeats the URL.
+pub(crate) fn hide_secrets(text: &str, url: &str) -> String {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let (user, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+    // An @ after a question mark belongs either to the password or to the query, so both sides of it are hidden.
+    let query =
+        if user.contains('?') { address } else { address.split_once(['?', '#']).map_or("", |(_, query)| query) };
+    let text = if user.is_empty() { text.to_owned() } else { text.replace(&format!("{user}@"), "***@") };
+    if query.is_empty() {
+        text
+    } else {
+        ["?", "#", "@"].iter().fold(text, |text, mark| text.replace(&format!("{mark}{query}"), &format!("{mark}***")))
+    }
 }
 
 #[cfg(test)]
@@ -508,10 +526,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_shown_without_its_password() {
-        assert_eq!(without_password("https://anna:p@ss/w@collector:4317"), "https://***@collector:4317");
-        assert_eq!(without_password("anna:secret@collector"), "***@collector");
-        assert_eq!(without_password("http://collector:4317"), "http://collector:4317");
+    fn a_url_is_shown_without_its_secrets() {
+        assert_eq!(without_secrets("https://anna:p@ss/w@collector:4317"), "https://***@collector:4317");
+        assert_eq!(without_secrets("anna:secret@collector"), "***@collector");
+        assert_eq!(without_secrets("http://collector:4317"), "http://collector:4317");
+        assert_eq!(without_secrets("https://anna:pw@collector/v1?key=secret"), "https://***@collector/v1?***");
+        assert_eq!(without_secrets("https://collector/v1?user=a@b&key=secret"), "https://***@***");
+        let error = hide_secrets("cannot reach http://c/?key=secret/v1/traces", "http://c/?key=secret");
+        assert_eq!(error, "cannot reach http://c/?***/v1/traces");
     }
 
     #[test]

@@ -241,7 +241,9 @@ metrics! {
     pub diverged_shards: Gauge = "diverged", "shards",
         "Shards whose replicas have different data after the same log entry. Only the directory's leader counts them";
     pub cut_off: Gauge = "cut_off", "bool",
-        "1 if this node has no link to a majority that may be working without it";
+        "1 if this node has no link to a majority that may be working without it, or keeps losing that link";
+    pub unfit: Gauge = "unfit", "bool",
+        "1 if this node should lead nothing, because of its disk, its link or damaged data";
     pub relayed_peers: Gauge = "relayed", "peers",
         "Nodes that this node reaches only through a third node";
     pub task_restarts: TotalBy<&'static str> = "task", "restarts",
@@ -254,6 +256,10 @@ metrics! {
         "CPU time that the process has used";
     process_memory: Gauge = "process_resident_memory", "bytes",
         "Memory that the process occupies. It is 0 on other systems than Linux";
+    pub memory_limit: Gauge = "memory_limit", "bytes",
+        "The memory limit of the node's container or service. It is 0 without one";
+    pub dropped_log_lines: Counter = "dropped_log", "lines",
+        "Log lines that were dropped because nobody read the node's standard error";
     pub backup_age: Gauge = "backup_age", "seconds",
         "Age of the latest backup of the most overdue backup schedule. It is 0 without a schedule";
     pub backup_interval: Gauge = "backup_interval", "seconds",

@@ -21,7 +21,7 @@ use opentelemetry_sdk::{
 use percent_encoding::percent_decode_str;
 
 use super::spans::TRACER;
-use crate::config::without_password;
+use crate::config::{hide_secrets, without_secrets};
 
 /// Time to send the last spans when the process ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,8 +53,8 @@ pub fn export_traces(endpoint: Option<&str>, instance: String) -> Traces {
     let is_whole_url = endpoint.is_none() && variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").is_some();
     let url = endpoint.map(str::to_owned).or_else(|| setting("ENDPOINT"));
     let Some(url) = url.filter(|_| !is_off) else { return Traces::default() };
-    let endpoint = without_password(&url);
-    let hide = |text: String| hide_password(&text, &url);
+    let endpoint = without_secrets(&url);
+    let hide = |text: String| hide_secrets(&text, &url);
     if let Some(ratio) = variable("OTEL_TRACES_SAMPLER_ARG")
         .filter(|ratio| !ratio.parse().is_ok_and(|ratio: f64| (0.0..=1.0).contains(&ratio)))
     {
@@ -107,12 +107,6 @@ fn attributes(list: &str) -> Vec<KeyValue> {
         .filter_map(|pair| pair.split_once('='))
         .map(|(key, value)| KeyValue::new(decode(key), decode(value)))
         .collect()
-}
-
-/// Removes the user name and password of `url` from a text, such as an error that repeats the URL.
-fn hide_password(text: &str, url: &str) -> String {
-    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
-    authority.rsplit_once('@').map_or_else(|| text.to_owned(), |(user, _)| text.replace(&format!("{user}@"), "***@"))
 }
 
 /// The library reads headers, timeout and compression from the environment.
@@ -170,7 +164,7 @@ fn variable(name: &str) -> Option<String> {
 #[derive(Debug)]
 struct Watched<E> {
     exporter: E,
-    /// It may contain a password.
+    /// It may contain secrets.
     url: String,
     fails: AtomicBool,
 }
@@ -178,12 +172,12 @@ struct Watched<E> {
 impl<E: SpanExporter> SpanExporter for Watched<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.exporter.export(batch).await;
-        let (endpoint, failed) = (without_password(&self.url), self.fails.swap(result.is_err(), Ordering::Relaxed));
+        let (endpoint, failed) = (without_secrets(&self.url), self.fails.swap(result.is_err(), Ordering::Relaxed));
         match &result {
             Err(error) if !failed => {
                 tracing::warn!(
                     endpoint,
-                    error = hide_password(&error.to_string(), &self.url),
+                    error = hide_secrets(&error.to_string(), &self.url),
                     "cannot send traces by OTLP. They are dropped until the collector answers"
                 );
             }

@@ -10,15 +10,15 @@ use std::{
 };
 
 use andante_api::v1::{self, OperationKind, OperationState};
-use andante_client::CallError;
+use andante_client::{CallError, Client};
 use andante_files::value;
 use andante_frontend::{
     connect::{Common, new_request_id},
     failure::{Failure, REFUSED},
     input::read_bounded,
     operation::{
-        get, list, make_plan,
-        plan::PlanView,
+        get, list, loads, make_plan,
+        plan::{PlanView, PlannedStep},
         shard_or_directory, spec,
         view::{Event, OperationView, describe_list},
     },
@@ -313,14 +313,28 @@ pub(super) async fn transfer(args: Transfer) -> anyhow::Result<ExitCode> {
 
 pub(super) async fn plan(args: Plan) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
-    let planned = make_plan(&args.common.client()?, spec(OperationKind::Rebalance, 0), None).await?;
+    let client = args.common.client()?;
+    let planned = make_plan(&client, spec(OperationKind::Rebalance, 0), None).await?;
     if let Some(file) = &args.out {
         let text = serde_json::to_string_pretty(&planned)?;
         std::fs::write(file, text)
             .map_err(|e| Failure::other(format!("--out: cannot write {}: {e}", file.display())))?;
     }
-    output.result(&planned, PlanView::describe)?;
+    let loads = explain(&client, output, OperationKind::Rebalance, &planned.steps).await;
+    output.result(&planned, |planned| planned.describe() + &loads)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The lines that follow a plan with these steps. They are left out if the cluster gives no status.
+async fn explain(client: &Client, output: Output, kind: OperationKind, steps: &[PlannedStep]) -> String {
+    if output.is_json() || steps.is_empty() && kind != OperationKind::Rebalance {
+        return String::new();
+    }
+    match client.cluster_status().await {
+        Ok(status) if steps.is_empty() => format!("\n{}", loads::thresholds(&status)),
+        Ok(status) => format!("\n{}", loads::changes(&status, steps)),
+        Err(_) => String::new(),
+    }
 }
 
 pub(super) async fn apply(args: Apply) -> anyhow::Result<ExitCode> {
@@ -345,8 +359,11 @@ async fn start(spec: v1::OperationSpec, plan: Option<v1::OperationPlan>, how: Ho
         step_timeout_ms: how.step_timeout,
         ..spec
     };
+    let kind = spec.kind();
     if how.dry_run {
-        output.result(&make_plan(&client, spec, plan).await?, PlanView::describe)?;
+        let planned = make_plan(&client, spec, plan).await?;
+        let loads = explain(&client, output, kind, &planned.steps).await;
+        output.result(&planned, |planned| planned.describe() + &loads)?;
         return Ok(ExitCode::SUCCESS);
     }
     let request_id = how.request_id.unwrap_or_else(new_request_id);
@@ -357,8 +374,9 @@ async fn start(spec: v1::OperationSpec, plan: Option<v1::OperationPlan>, how: Ho
         }
     });
     let Some(operation) = begun?.operation else {
+        let why = explain(&client, output, kind, &[]).await;
         output.result(&serde_json::json!({ "operation": null }), |_| {
-            "nothing to do: the cluster is already in the requested state".to_owned()
+            format!("nothing to do: the cluster is already in the requested state{why}")
         })?;
         return Ok(ExitCode::SUCCESS);
     };

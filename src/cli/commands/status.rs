@@ -17,6 +17,8 @@ use andante_server::status::RECOVER;
 use comfy_table::Table;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
+use super::strangers::Clusters;
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Repeat the status until you press Ctrl-C. The exit code is that of the last status shown.
@@ -36,7 +38,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut interrupt = std::pin::pin!(super::node::signal());
     let mut exit;
     loop {
-        match ask_all(&clients).await {
+        match ask_all(&clients, &args.common.addresses()).await {
             Ok(status) => {
                 exit = exit_code(status.health());
                 if !args.watch {
@@ -64,10 +66,19 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// The status of the cluster to which most addresses belong. There is one client for each address.
+pub(super) async fn ask_all(clients: &[Client], addresses: &[String]) -> Result<GetClusterStatusResponse, CallError> {
+    let clusters = Clusters::ask(clients).await;
+    let members = clients.iter().enumerate().filter(|(position, _)| !clusters.is_stranger(*position));
+    let mut status = ask_members(members.map(|(_, client)| client).collect()).await?;
+    clusters.add_to(&mut status, addresses);
+    Ok(status)
+}
+
 /// Asks all clients at once, and returns the first status in which every shard answers. A node that is cut off from the
 /// others cannot tell that from their failure, so "unavailable" is returned only after all have answered.
-pub(super) async fn ask_all(clients: &[Client]) -> Result<GetClusterStatusResponse, CallError> {
-    let mut answers: FuturesUnordered<_> = clients.iter().map(Client::cluster_status).collect();
+async fn ask_members(clients: Vec<&Client>) -> Result<GetClusterStatusResponse, CallError> {
+    let mut answers: FuturesUnordered<_> = clients.into_iter().map(Client::cluster_status).collect();
     let (mut unavailable, mut errors) = (Vec::new(), Vec::new());
     while let Some(answer) = answers.next().await {
         match answer {
@@ -117,13 +128,13 @@ fn exit_code(health: ClusterHealth) -> ExitCode {
 }
 
 pub(super) async fn nodes(common: &Common) -> anyhow::Result<ExitCode> {
-    let status = ask_all(&common.clients()?).await?;
+    let status = ask_all(&common.clients()?, &common.addresses()).await?;
     Output::new(common.json).result(&status.nodes, |nodes| node_table(nodes, true).to_string())?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn shards(common: &Common) -> anyhow::Result<ExitCode> {
-    let status = ask_all(&common.clients()?).await?;
+    let status = ask_all(&common.clients()?, &common.addresses()).await?;
     Output::new(common.json).result(&status.shards, |_| shard_table(&status, true).to_string())?;
     Ok(ExitCode::SUCCESS)
 }
@@ -161,30 +172,31 @@ fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
 
 /// The headers of the columns of loads. Scores stay with the node that clients send them to, and leader work moves with
 /// a shard's leadership.
-const NODE_LOAD: &str = "scores/s, leader work/s, MB";
-const SHARD_LOAD: &str = "candidates/s, writes/s, leader work/s, MB";
-const UNKNOWN: &str = "not known yet";
+const NODE_LOAD: [&str; 3] = ["scores/s", "leader work/s", "MB"];
+const SHARD_LOAD: [&str; 4] = ["candidates/s", "writes/s", "leader work/s", "MB"];
+const UNKNOWN: &str = "-";
 
-fn node_load(node: &NodeStatus) -> String {
-    let Some(Load { leader_work_per_second, bytes, .. }) = node.load else { return UNKNOWN.to_owned() };
-    let scores = node.scores_per_second.map_or_else(|| "-".to_owned(), |scores| scores.to_string());
-    format!("{scores}, {leader_work_per_second}, {}", mb(bytes))
+fn node_load(node: &NodeStatus) -> [String; 3] {
+    let (work, size) =
+        (node.load.map(|load| load.leader_work_per_second.to_string()), node.load.map(|load| mb(load.bytes)));
+    [node.scores_per_second.map(|scores| scores.to_string()), work, size]
+        .map(|known| known.unwrap_or_else(|| UNKNOWN.into()))
 }
 
-fn shard_load(load: Option<Load>) -> String {
+fn shard_load(load: Option<Load>) -> [String; 4] {
     let Some(Load { candidates_per_second, writes_per_second, leader_work_per_second, bytes }) = load else {
-        return UNKNOWN.to_owned();
+        return [UNKNOWN; 4].map(str::to_owned);
     };
-    format!("{candidates_per_second}, {writes_per_second}, {leader_work_per_second}, {}", mb(bytes))
+    [candidates_per_second.to_string(), writes_per_second.to_string(), leader_work_per_second.to_string(), mb(bytes)]
 }
 
 fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     // Most clusters have no zones.
     let has_zones = nodes.iter().any(|node| !node.zone.is_empty());
-    let row = |cells: [String; 6], zone: &str, load: String| {
+    let row = |cells: [String; 6], zone: &str, load: [String; 3]| {
         let mut cells = Vec::from(cells);
         if has_loads {
-            cells.insert(4, load);
+            cells.splice(4..4, load);
         }
         if has_zones {
             cells.insert(2, zone.to_owned());
@@ -192,7 +204,7 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
         cells
     };
     let header = ["node", "address", "leads", "replicas", "catalog", "status"].map(str::to_owned);
-    let mut table = table(row(header, "zone", NODE_LOAD.to_owned()));
+    let mut table = table(row(header, "zone", NODE_LOAD.map(str::to_owned)));
     for node in nodes {
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
         if node.serve_only {
@@ -212,15 +224,15 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
 }
 
 fn shard_table(status: &GetClusterStatusResponse, has_loads: bool) -> Table {
-    let row = |cells: [String; 5], load: String| {
+    let row = |cells: [String; 5], load: [String; 4]| {
         let mut cells = Vec::from(cells);
         if has_loads {
-            cells.insert(3, load);
+            cells.splice(3..3, load);
         }
         cells
     };
     let header = ["shard", "leader", "replicas (entries behind)", "probe", "remarks"].map(str::to_owned);
-    let mut table = table(row(header, SHARD_LOAD.to_owned()));
+    let mut table = table(row(header, SHARD_LOAD.map(str::to_owned)));
     let numbered = status.shards.iter().map(|shard| (shard.shard.to_string(), shard));
     for (name, shard) in numbered.chain(status.directory.iter().map(|shard| ("directory".to_owned(), shard))) {
         let cells = [name, leader(shard), replicas(shard), probe(shard), remarks(shard)];
@@ -314,12 +326,13 @@ mod tests {
     #[test]
     fn tables_of_nodes_or_shards_alone_show_their_load() {
         let status = status();
-        let shards = shard_table(&status, true).to_string();
-        assert!(shards.contains("1200, 34, 60, 5.0"), "{shards}");
-        let nodes = node_table(&status.nodes, true).to_string();
-        assert!(nodes.contains("not known yet"), "{nodes}");
+        let cells = |table: Table| table.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        let shards = cells(shard_table(&status, true));
+        assert!(shards.contains(" 1200 34 60 5.0 "), "{shards}");
+        let nodes = cells(node_table(&status.nodes, true));
+        assert!(nodes.contains(" - - - "), "{nodes}");
         let busy = NodeStatus { scores_per_second: Some(900), load: status.shards[0].load, ..Default::default() };
-        assert_eq!(node_load(&busy), "900, 60, 5.0");
+        assert_eq!(node_load(&busy), ["900", "60", "5.0"]);
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub(super) async fn can_stop(args: CanStop) -> anyhow::Result<ExitCode> {
     let mut reported = None;
     let why_not = loop {
         let is_last = until.is_some_and(|until| Instant::now() >= until);
-        let why_not = match status::ask_all(&clients).await {
+        let why_not = match status::ask_all(&clients, &args.common.addresses()).await {
             Ok(status) => {
                 if let Some(node) = args.node.filter(|node| status.nodes.iter().all(|known| known.node_id != *node)) {
                     return Err(Failure::new(NOT_FOUND, format!("there is no node {node}")).into());

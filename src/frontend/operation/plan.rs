@@ -41,6 +41,14 @@ impl PlannedStep {
         self.to.iter().filter(|node| !self.from.contains(node)).count()
     }
 
+    /// The shard's preferred leader, and the new one if the step changes it.
+    fn leader(&self) -> String {
+        match (self.from.first(), self.to.first()) {
+            (Some(before), Some(after)) if before != after => format!("{before} → {after}"),
+            (before, after) => after.or(before).map(u64::to_string).unwrap_or_default(),
+        }
+    }
+
     /// The number and the size of the replicas that the step copies. It is empty if there are none.
     pub fn copied(&self) -> String {
         match (self.copies(), self.copy_bytes) {
@@ -85,10 +93,17 @@ impl PlanView {
         if self.steps.is_empty() {
             return if self.result.is_empty() { "nothing to do".to_owned() } else { self.result.clone() };
         }
-        let mut table = table(["shard", "from nodes", "to nodes", "copies", "reason"]);
+        let mut table = table(["shard", "from nodes", "to nodes", "leader", "copies", "reason"]);
         for step in &self.steps {
             let copies = step.copied();
-            table.add_row([shard_name(step.shard), nodes(&step.from), nodes(&step.to), copies, step.why.clone()]);
+            table.add_row([
+                shard_name(step.shard),
+                nodes(&step.from),
+                nodes(&step.to),
+                step.leader(),
+                copies,
+                step.why.clone(),
+            ]);
         }
         let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
         format!("{table}\n{}{result}", self.summary())
@@ -137,8 +152,11 @@ mod tests {
         let text = PlanView { generation: 9, steps, result: "node 3 would be removed".into() }.describe();
         let lines: Vec<&str> = text.lines().collect();
         let [.., copied, led, unknown, _, sum, result] = lines[..] else { panic!("{text}") };
-        assert!(copied.contains(" 1 2 4      1 (12.3 MB)   node 3") && unknown.contains(" 1 5 4      2 "), "{text}");
-        assert!(led.contains(" 2 1 3                    node 3"), "{text}");
+        assert!(
+            copied.contains(" 1 2 4      1        1 (12.3 MB)   node 3") && unknown.contains(" 1 5 4      1        2 "),
+            "{text}"
+        );
+        assert!(led.contains(" 2 1 3      1 → 2                  node 3"), "{text}");
         assert_eq!(
             sum,
             "3 steps, 3 replicas to copy (12.3 MB), 1 leader change (each pauses its shard for less than 0.1 s)"

@@ -10,8 +10,8 @@ use andante_base::{
         condition_service_server::{ConditionService, ConditionServiceServer},
     },
 };
-use andante_cluster::{NodeId, env::Clock, host::Host};
-use andante_status::Condition;
+use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
+use andante_status::{Condition, Difference, differences};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -48,6 +48,11 @@ impl OwnCondition {
         self.clock.memory_bytes()
     }
 
+    /// Its limit, or 0 if there is none.
+    pub(super) fn memory_limit_bytes(&self) -> u64 {
+        self.clock.memory_limit_bytes().unwrap_or(0)
+    }
+
     fn now(&self) -> Condition {
         let calls = self.calls.lock().read(&self.metrics.rpc, Instant::now());
         Condition { cpu_micros: self.cpu_micros(), calls, ..self.sampled.lock().clone() }
@@ -72,6 +77,23 @@ impl OwnCondition {
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
+}
+
+/// Compares the digests in these conditions, and tells the host which replicas are damaged.
+///
+/// A replica stays damaged until it is removed, or until all replicas of its shard have answered without a difference.
+pub(super) fn note_differences(host: &Host, conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> {
+    let (found, directory) = (differences(conditions), host.directory().borrow().clone());
+    let mut damaged = host.differing();
+    damaged.retain(|(node, shard)| {
+        let holders = directory.replicas.get(shard).map_or(&[][..], |here| &here.nodes);
+        holders.contains(node) && !holders.iter().all(|holder| conditions.contains_key(holder))
+    });
+    for difference in &found {
+        damaged.extend(difference.damaged().iter().map(|node| (*node, ShardId(difference.shard))));
+    }
+    host.set_differing(&damaged);
+    found
 }
 
 #[tonic::async_trait]

@@ -47,7 +47,7 @@ use andante_campaign::{proto, token::campaign_key};
 use andante_cluster::{
     ShardId,
     env::{Env, Rng},
-    host::{FatalReason, Host, Leadership, Standing},
+    host::{FatalReason, Host, Leadership},
 };
 use andante_management::{Campaigns, Management};
 use andante_router::{Router, exchange::Exchange, topology::Topology};
@@ -134,10 +134,10 @@ impl Node {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    /// Whether this node has no link to a majority that may be working without it. Clients should use another node
-    /// then.
+    /// Whether this node has no link to a majority that may be working without it, or keeps losing that link. Clients
+    /// should use another node then.
     pub fn is_cut_off(&self) -> bool {
-        self.host.standing() == Standing::CutOff
+        self.host.is_out_of_service()
     }
 
     /// Resolves when its catalog has been in sync with every shard.

@@ -198,9 +198,8 @@ impl Node {
         final_ledgers: &[Vec<u8>],
         deadline: Instant,
     ) -> Result<(), RestoreError> {
-        if self.host.disk_low() {
-            let reason = "the node's disk is nearly full: add space".into();
-            return Err(WriteError::Full { reason }.into());
+        if let Some(shortage) = self.host.shortage() {
+            return Err(WriteError::Full { reason: shortage.to_string() }.into());
         }
         let level = feature::level(&self.host.directory().borrow());
         let mut shards: BTreeMap<ShardId, RestoreCampaigns> = BTreeMap::new();

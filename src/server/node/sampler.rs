@@ -13,11 +13,13 @@ use andante_base::{
     metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
     rpc::Method,
     settings::SettingsInForce,
+    telemetry,
 };
 use andante_cluster::{
     directory::{Directory, OperationState},
     env::Blocking,
-    host::{Host, Leadership, Standing},
+    host::{Host, Leadership},
+    placement::fitness::Unfit,
     storage::LogStats,
 };
 use andante_router::{Router, topology::Topology};
@@ -28,8 +30,12 @@ use tokio::{
 };
 
 use super::{
-    activity::Recorder, backup_schedules::furthest_behind, certificates::CertificateWatch, condition::OwnCondition,
-    status::replication_factor, tables,
+    activity::Recorder,
+    backup_schedules::furthest_behind,
+    certificates::CertificateWatch,
+    condition::{OwnCondition, note_differences},
+    status::replication_factor,
+    tables,
 };
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -43,10 +49,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const FAILED_MS: u64 = 3_600_000;
 /// The rate of scores covers this many samples.
 const RATE_SAMPLES: usize = 10;
-/// Of what is known of log syncs, this part still counts a second later.
-const SYNCS_KEPT: f64 = 0.8;
-/// Fewer recent syncs say nothing of a disk: a single one may be slow.
-const SYNCS_MIN: f64 = 3.0;
 
 /// What is looked at.
 pub(super) struct Sampled {
@@ -89,13 +91,12 @@ async fn sample(sampled: Arc<Sampled>) {
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
     metrics.build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     let mut before = LogStats::default();
-    let (mut syncs, mut scores) = (SyncTimes::default(), Rate::default());
+    let mut scores = Rate::default();
     let mut watch = CertificateWatch::default();
     loop {
         times.tick().await;
         let now = host.log_stats();
         log(metrics, &before, &now);
-        let sync_micros = syncs.average(now.syncs - before.syncs, now.sync_micros - before.sync_micros);
         before = now;
         let records_wait = host.saving_for();
         let refused_copies = host.refused_copies();
@@ -108,7 +109,9 @@ async fn sample(sampled: Arc<Sampled>) {
             certificates,
             client_port: *client_port,
             clock_untrusted,
-            sync_micros,
+            sync_micros: host.sync_time().as_micros() as u64,
+            memory_short: host.is_memory_short(),
+            failing_link: host.unfit() == Some(Unfit::FailingLink),
             records_wait_ms: records_wait.as_millis() as u64,
             refused_copies,
             restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
@@ -121,7 +124,10 @@ async fn sample(sampled: Arc<Sampled>) {
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
             listener_costs: router.sample_listener_costs(),
         });
-        metrics.cut_off.set((host.standing() == Standing::CutOff).into());
+        metrics.cut_off.set(host.is_out_of_service().into());
+        metrics.unfit.set(host.unfit().is_some().into());
+        metrics.memory_limit.set(condition.memory_limit_bytes().cast_signed());
+        metrics.dropped_log_lines.inc_by(telemetry::dropped_lines().saturating_sub(metrics.dropped_log_lines.get()));
         for (task, restarts) in host.tasks().restarts() {
             let counter = metrics.task_restarts.get_or_create(&[("task", task)]);
             counter.inc_by(restarts - counter.get());
@@ -184,22 +190,6 @@ impl Rate {
     }
 }
 
-/// Average time of recent log syncs. Older ones count less and less.
-#[derive(Default)]
-struct SyncTimes {
-    syncs: f64,
-    micros: f64,
-}
-
-impl SyncTimes {
-    /// The average in microseconds, after a second with further syncs; 0: there were too few.
-    fn average(&mut self, syncs: u64, micros: u64) -> u64 {
-        self.syncs = self.syncs * SYNCS_KEPT + syncs as f64;
-        self.micros = self.micros * SYNCS_KEPT + micros as f64;
-        if self.syncs < SYNCS_MIN { 0 } else { (self.micros / self.syncs) as u64 }
-    }
-}
-
 fn backups(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     let (age_ms, every_ms) = furthest_behind(directory, now_ms);
     metrics.backup_age.set((age_ms / 1_000) as i64);
@@ -237,15 +227,19 @@ async fn compute_digests(Sampled { topology, blocking, .. }: &Sampled) {
     }
 }
 
-/// One node compares the digests of all replicas: the directory's leader.
+/// The directory's leader compares the digests of all replicas. So does any node that has found a difference, until it is
+/// gone.
 async fn compare_digests(Sampled { host, metrics, condition, .. }: &Sampled) {
     let mut before = Vec::new();
     loop {
         sleep(REPLICAS_EVERY).await;
+        let leads = matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. });
         let mut found = Vec::new();
-        if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
-            found = status::differences(&condition.and_others(host, Instant::now() + REPORT_TIMEOUT).await);
+        if leads || !host.differing().is_empty() {
+            let conditions = condition.and_others(host, Instant::now() + REPORT_TIMEOUT).await;
+            found = note_differences(host, &conditions);
         }
+        found.retain(|_| leads);
         for Difference { shard, index, majority, others } in found.iter().filter(|found| !before.contains(*found)) {
             tracing::error!(shard, index, ?majority, ?others, "the replicas of a shard have different data");
         }
@@ -322,17 +316,6 @@ mod tests {
         let mut at = |second: u64| rate.per_second(start + Duration::from_secs(second), 200 * second.min(20));
         let rates: Vec<u64> = (0..=30).map(&mut at).collect();
         assert_eq!([0, 1, 20, 25, 30].map(|second| rates[second]), [0, 200, 200, 100, 0]);
-    }
-
-    #[test]
-    fn a_disk_is_slow_after_some_slow_syncs_and_no_longer_when_they_are_over() {
-        let mut times = SyncTimes::default();
-        assert_eq!(times.average(1, 900_000), 0, "a single one");
-        let slow: Vec<u64> = (0..5).map(|_| times.average(4, 800_000)).collect();
-        assert!(slow.iter().all(|micros| *micros >= 200_000), "{slow:?}");
-        let idle: Vec<u64> = (0..20).map(|_| times.average(0, 0)).collect();
-        assert_eq!(idle.last(), Some(&0), "{idle:?}");
-        assert!(times.average(1_000, 1_000_000) < 2_000, "many quick ones");
     }
 
     #[test]

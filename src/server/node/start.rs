@@ -118,6 +118,9 @@ impl Node {
             management: Arc::downgrade(&management),
         });
         let mut tasks = start_peer_tasks(&topology, &exchange);
+        if host.is_serve_only() {
+            tasks.push(host.tasks().vital("forward_counts", router.counters.clone().keep_forwarding(host.clone())));
+        }
         tasks.extend([
             week_follower,
             host.tasks().vital("store_time", keep_time),

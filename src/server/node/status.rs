@@ -9,7 +9,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::Node;
+use super::{Node, condition::note_differences};
 
 /// A node that does not answer within this counts as down: a probe takes milliseconds, an election about a second.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -89,6 +89,8 @@ impl Node {
             self.topology.catalog_lags(answered),
             self.condition.and_others(&self.host, answered)
         );
+        // Whoever reads of a damaged replica in the status can rely on the cluster knowing it too.
+        note_differences(&self.host, &conditions);
         // A node that has just started may not have had links at the first try.
         let is_current = is_current || self.catch_up(answered).await;
         let stuck = self.stuck(&reports, deadline).await;

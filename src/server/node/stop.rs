@@ -73,7 +73,9 @@ impl Node {
                 sleep(CHECK_EVERY).await;
             }
         });
-        let drained = async { tokio::join!(join_all(drained), self.exchange.give_back(), posted) };
+        let drained = async {
+            tokio::join!(join_all(drained), self.exchange.give_back(), posted, self.router.counters.forward(&self.host))
+        };
         if self.unless_cut_off(drained).await.is_none() {
             tracing::warn!(
                 "most nodes are unreachable; the money of unissued tokens returns when their allowances close"

@@ -41,8 +41,6 @@ pub(crate) struct LeaderTable {
     leaving: RwLock<BTreeSet<NodeId>>,
     /// Nodes whose disks are nearly full.
     full: RwLock<BTreeSet<NodeId>>,
-    /// Nodes whose disks have no room left for the work of a leader.
-    no_room: RwLock<BTreeSet<NodeId>>,
     /// When a slow election last ended.
     slow_election: RwLock<Option<Instant>>,
     led_changes: watch::Sender<u64>,
@@ -95,7 +93,6 @@ impl LeaderTable {
             listed_at: RwLock::default(),
             leaving: RwLock::default(),
             full: RwLock::default(),
-            no_room: RwLock::default(),
             slow_election: RwLock::default(),
             led_changes: watch::Sender::new(0),
         }
@@ -189,7 +186,7 @@ impl LeaderTable {
 
     /// Drops what is known about the nodes that were removed from the cluster.
     pub(crate) fn forget(&self, is_removed: impl Fn(NodeId) -> bool) {
-        for nodes in [&self.down, &self.leaving, &self.full, &self.no_room] {
+        for nodes in [&self.down, &self.leaving, &self.full] {
             nodes.write().retain(|node| !is_removed(*node));
         }
         self.changed_at.write().retain(|node, _| !is_removed(*node));
@@ -218,16 +215,6 @@ impl LeaderTable {
     /// A node's disk is nearly full, or not any more.
     pub(crate) fn set_full(&self, node: NodeId, full: bool) {
         set_member(&self.full, node, full);
-    }
-
-    /// A node's disk has no room left for the work of a leader, or has room again.
-    pub(crate) fn set_no_room(&self, node: NodeId, has_no_room: bool) {
-        set_member(&self.no_room, node, has_no_room);
-    }
-
-    /// Whether a node's disk has no room left for the work of a leader.
-    pub(crate) fn has_no_room(&self, node: NodeId) -> bool {
-        self.no_room.read().contains(&node)
     }
 
     /// The nodes whose disks are nearly full.

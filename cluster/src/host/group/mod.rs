@@ -9,7 +9,7 @@ pub(super) mod leaders;
 mod leadership;
 mod probe;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
@@ -23,7 +23,7 @@ use tokio::{
 };
 
 pub use self::leadership::Leadership;
-use self::{eligibility::Eligibility, probe::Probe};
+use self::{eligibility::Eligibility, probe::Probes};
 use super::{
     error::ProposeError,
     gate::{BYTES_PER_PERMIT, Gate},
@@ -41,6 +41,10 @@ use crate::{
 pub const MAX_COMMAND_BYTES: usize = 8 << 20;
 /// Proposals of one group in flight: as many as one batch of the log holds.
 pub const MAX_IN_FLIGHT: usize = 4_096;
+/// A replica on an unfit node lets the others stand for election first, for this time.
+const DEFERRED_FOR: Duration = Duration::from_secs(2);
+/// If it has not wanted to stand for this time, its next wish belongs to a new election.
+const WISH_LASTS: Duration = Duration::from_secs(10);
 
 /// A command was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,8 +61,10 @@ pub(crate) struct Group {
     pub(crate) log: GroupLog,
     pub(crate) replica: Arc<Replica>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    last_probe: Arc<tokio::sync::Mutex<Option<Probe>>>,
+    probes: Probes,
     eligibility: Eligibility,
+    /// When the replica first and last wanted to stand in the present election, although its node is unfit.
+    deferred: parking_lot::Mutex<Option<(Instant, Instant)>>,
     admission: Arc<Semaphore>,
     gate: Arc<Gate>,
     leadership_task: tokio::sync::Mutex<JoinHandle<()>>,
@@ -87,8 +93,9 @@ impl Group {
             log,
             replica,
             leadership,
-            last_probe: Arc::default(),
+            probes: Probes::default(),
             eligibility,
+            deferred: parking_lot::Mutex::default(),
             admission: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
             gate,
             leadership_task: tokio::sync::Mutex::new(leadership_task),
@@ -102,6 +109,15 @@ impl Group {
     /// Whether this replica may vote and stand for election, provided that its log names it as a voter.
     pub(crate) fn may_vote(&self) -> bool {
         self.eligibility.is_granted(&self.raft.server_metrics().borrow_watched().membership_config)
+    }
+
+    /// Notes that the replica wants to stand although its node is unfit, and returns whether the others have had their
+    /// chance.
+    pub(crate) fn has_deferred(&self) -> bool {
+        let (mut deferred, now) = (self.deferred.lock(), Instant::now());
+        let first = deferred.filter(|(_, last)| now - *last < WISH_LASTS).map_or(now, |(first, _)| first);
+        *deferred = Some((first, now));
+        now - first >= DEFERRED_FOR
     }
 
     /// Proposes a command and waits until it is applied here, until `deadline`.

@@ -49,6 +49,7 @@ use super::{
     standing::StandingCell,
     table::GroupTable,
     upgrade::{follow_finalized, level_at_start, obey_hold, record_hold},
+    vitals::{self, VitalsTable},
 };
 use crate::{
     GroupId, Machine, ShardId,
@@ -147,6 +148,8 @@ impl Host {
             meter: Meter::default(),
             sizes,
             disk: DiskGuard::new(config.min_free_bytes),
+            vitals: VitalsTable::default(),
+            balancer_waits: Mutex::default(),
             answerer: OnceLock::new(),
             directory,
             env,
@@ -250,6 +253,7 @@ impl Host {
             self.running.push(tasks.finite("hold_upgrade", record_hold(shared.clone())));
         }
         self.running.push(tasks.vital("standing", follow_standing(shared.clone())));
+        self.running.push(tasks.vital("vitals", vitals::measure(shared.clone())));
         self.running.push(tasks.vital("operations", coordinate(shared.clone())));
         self.running.push(tasks.vital("memberships", reconcile(shared.clone())));
         self.running.push(tasks.vital("transfer_leaders", balance(shared.clone())));

@@ -547,7 +547,7 @@ pub struct ReadConditionResponse {
     /// True if the node does not trust its wall clock.
     #[prost(bool, tag = "2")]
     pub clock_untrusted: bool,
-    /// The average duration of the node's latest log syncs, or 0 if there were too few.
+    /// How long a sync of the node's log takes, or 0 if there were too few.
     #[prost(uint64, tag = "3")]
     pub sync_micros: u64,
     /// For how long changes have been waiting to be written to its state store.
@@ -589,6 +589,12 @@ pub struct ReadConditionResponse {
     /// The certificates on which the node depends. Empty before level 5.
     #[prost(message, repeated, tag = "16")]
     pub certificates: ::prost::alloc::vec::Vec<CertificateLife>,
+    /// True if the node is near its memory limit.
+    #[prost(bool, tag = "17")]
+    pub memory_short: bool,
+    /// True if clients should avoid the node although it has its links, because they keep failing.
+    #[prost(bool, tag = "18")]
+    pub failing_link: bool,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

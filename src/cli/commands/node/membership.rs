@@ -82,6 +82,14 @@ pub(super) async fn is_alone(env: &Env, config: &Config) -> bool {
     if !config.form_if_alone || config.data_dir.join(IDENTITY_FILE).exists() {
         return false;
     }
+    let others = config.other_data_dirs.iter().flat_map(|dirs| dirs.split(',')).map(str::trim);
+    for dir in others.filter(|dir| !dir.is_empty()) {
+        // A folder that cannot be read may hold a node too.
+        if Path::new(dir).join(IDENTITY_FILE).try_exists().unwrap_or(true) {
+            tracing::warn!("this node has no data, but the node in {dir} has a cluster, so this node waits to join it");
+            return false;
+        }
+    }
     let (addresses, until) = (config.join_addresses(), Instant::now() + ALONE_AFTER);
     loop {
         let is_last_look = Instant::now() >= until;

@@ -2,6 +2,7 @@
 
 mod args;
 mod check;
+mod limits;
 mod membership;
 mod signals;
 
@@ -72,14 +73,16 @@ pub(crate) async fn run(args: Args, commit: &'static str) -> anyhow::Result<Exit
     for warning in loaded.warnings.iter().filter(|_| logs_json) {
         tracing::warn!("{warning}");
     }
-    match serve(Env::production(), loaded, &args, commit, output).await {
+    let ended = match serve(Env::production(), loaded, &args, commit, output).await {
         Err(error) if logs_json && tracing::enabled!(tracing::Level::ERROR) => {
             let failure = Failure::from(error);
             tracing::error!("{failure}");
             Ok(ExitCode::from(failure.exit))
         }
         ended => ended,
-    }
+    };
+    telemetry::flush();
+    ended
 }
 
 /// Whether the node writes only JSON log lines. Log collectors often read standard output as well, so messages that
@@ -152,6 +155,7 @@ async fn serve(
     let described = described.collect();
     let config = loaded.config;
     let logs_json = logs_json(&config, output);
+    let max_connections = limits::connections_max(config.max_connections);
     let forms = forms(&config, args.take_over)? || is_alone(&env, &config).await;
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
@@ -220,12 +224,15 @@ async fn serve(
     if logs_json {
         tracing::info!("{}", running.sentence());
     } else {
+        // In a terminal, this sentence should follow the log of the start.
+        telemetry::flush();
         output.result(&running, Running::sentence)?;
     }
 
+    let drain = Duration::from_millis(config.drain_ms);
     let serve_config = ServeConfig {
-        max_connections: config.max_connections,
-        drain: Duration::from_millis(config.drain_ms),
+        max_connections,
+        drain,
         tls,
         auth,
         connection_age: Duration::from_millis(config.max_connection_age_ms),
@@ -244,6 +251,7 @@ async fn serve(
             }
             () = tell_when_ready(&node) => {}
         }
+        limits::end_in_time(drain);
         tell_systemd(NotifyState::Stopping);
     };
     let in_order = async {

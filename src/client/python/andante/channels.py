@@ -13,11 +13,14 @@ from typing import Any
 import grpc
 
 from andante.errors import UnknownFateError, classify
+from andante.names import LOOK_UP_EVERY_S, look_up
 from andante.nodes import Headers, Metadata, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
 # How long `close` waits for gRPC to stop watching the channels.
 LAST_LOOK_S = 0.02
+# How long the calls to an address that has left its name may still run, with asyncio.
+DROP_GRACE_S = 600.0
 
 OPTIONS: list[tuple[str, str | int]] = [
     (
@@ -47,18 +50,43 @@ class BlockingNodes(Nodes):
 
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
-        self._watches = [(channel, partial(self._set_state, channel)) for channel in self.channels]
-        for channel, changed in self._watches:
-            channel.subscribe(changed, try_to_connect=True)
+        self._watches: dict[Any, Callable[[grpc.ChannelConnectivity], None]] = {}
+        # It keeps the lookups from adding a channel while the client closes.
+        self._changing = threading.Lock()
+        self._has_closed = threading.Event()
+        for channel in self.channels:
+            self._adopt(channel)
+        for name in self._names:
+            threading.Thread(target=self._follow, args=(name,), name="andante-names", daemon=True).start()
 
     def close(self) -> None:
-        self._stop_calls()
-        for channel, changed in self._watches:
-            channel.unsubscribe(changed)
+        with self._changing:
+            self._stop_calls()
+            self._has_closed.set()
+            self._close(list(self._watches))
+
+    def _close(self, channels: list[Any]) -> None:
+        for channel in channels:
+            channel.unsubscribe(self._watches.pop(channel))
         # gRPC's watcher thread prints a traceback if its channel is closed just before it polls the state again.
         time.sleep(LAST_LOOK_S)
-        for channel in self.channels:
+        for channel in channels:
             channel.close()
+
+    def _adopt(self, channel: Any) -> None:
+        self._watches[channel] = partial(self._set_state, channel)
+        channel.subscribe(self._watches[channel], try_to_connect=True)
+
+    def _drop(self, channel: Any) -> None:
+        self._close([channel])
+
+    def _follow(self, name: str) -> None:
+        while True:
+            found = look_up(name)
+            with self._changing:
+                self._found(name, found)
+            if self._has_closed.wait(LOOK_UP_EVERY_S):
+                return
 
     async def sleep(self, pause_s: float) -> None:
         time.sleep(pause_s)
@@ -103,15 +131,32 @@ class AsyncNodes(Nodes):
 
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
-        self._tasks = [asyncio.create_task(self._watch(channel)) for channel in self.channels]
+        self._watches: dict[Any, asyncio.Task[None]] = {}
+        self._tasks = [asyncio.create_task(self._follow(name)) for name in self._names]
+        for channel in self.channels:
+            self._adopt(channel)
 
     async def close(self) -> None:
         self._stop_calls()
-        for task in self._tasks:
+        tasks = [*self._tasks, *self._watches.values()]
+        for task in tasks:
             task.cancel()
-        await asyncio.wait(self._tasks)
-        for channel in self.channels:
+        await asyncio.wait(tasks)
+        for channel in self._all_channels():
             await channel.close()
+
+    def _adopt(self, channel: Any) -> None:
+        self._watches[channel] = asyncio.create_task(self._watch(channel))
+
+    def _drop(self, channel: Any) -> None:
+        self._watches.pop(channel).cancel()
+        # Closing at once would cancel the tasks of its running calls.
+        self.spawn(partial(channel.close, DROP_GRACE_S))
+
+    async def _follow(self, name: str) -> None:
+        while True:
+            self._found(name, await asyncio.to_thread(look_up, name))
+            await asyncio.sleep(LOOK_UP_EVERY_S)
 
     async def sleep(self, pause_s: float) -> None:
         await asyncio.sleep(pause_s)

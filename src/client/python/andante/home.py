@@ -28,6 +28,21 @@ class Home:
         # The cluster that calls are meant for. It is None until a node has replied.
         self.cluster: str | None = None
 
+    def has_majority(self, nodes: int) -> bool:
+        """Returns whether more than half of this many nodes have named the same cluster."""
+        with self._lock:
+            return any(2 * count > nodes for count in Counter(self._latest.values()).values())
+
+    def choose(self) -> bool:
+        """Adopts the cluster that most nodes name now. Returns False if two clusters have equally many nodes."""
+        with self._lock:
+            tally = Counter(self._latest.values()).most_common(2)
+            if len(tally) == 2 and tally[0][1] == tally[1][1]:
+                return False
+            if tally:
+                self.cluster, self._first = tally[0][0], dict(self._latest)
+            return True
+
     def lacks(self, node: Hashable) -> bool:
         """Returns whether the node's latest reply named another cluster."""
         return self._latest.get(node, self.cluster) != self.cluster
@@ -35,6 +50,12 @@ class Home:
     def forget(self, node: Hashable) -> None:
         """Forgets the node's latest reply. A node that reconnects may have its data again."""
         with self._lock:
+            self._latest.pop(node, None)
+
+    def remove(self, node: Hashable) -> None:
+        """Forgets a node that the client no longer uses."""
+        with self._lock:
+            self._first.pop(node, None)
             self._latest.pop(node, None)
 
     def learn(self, node: Hashable, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:

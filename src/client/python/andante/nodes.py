@@ -8,13 +8,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import cycle, islice
 from typing import Any
 
 import grpc
 
-from andante.errors import AccessDeniedError, classify
+from andante.errors import AccessDeniedError, AndanteError, RefusedError, classify
 from andante.home import CLUSTER, Home
+from andante.names import host_of, is_name
 from andante.waiting import Monitor
 
 # Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
@@ -27,13 +27,16 @@ Headers = Iterable[tuple[str, str | bytes]] | None
 # No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
 # that the error says why the connection fails.
 LAST_SHARE = 0.1
+# How long a new client waits for its nodes to name their cluster.
+CHOOSE_WITHIN_S = 2.0
+HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 
 
 class Nodes(ABC):
     """The nodes of one cluster. A subclass connects to them with gRPC's blocking or asyncio API.
 
-    Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel, which
-    resolves the address again when a connection fails. A single channel could only take one name or fixed IP addresses.
+    Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel. Once a name
+    has several IP addresses, each of them gets a channel instead.
     """
 
     def __init__(
@@ -44,25 +47,40 @@ class Nodes(ABC):
         self._ca_pem = ca_pem
         self._read_token = token if callable(token) else None
         self.home = Home()
-        self.channels = [self._open(address, ca_pem, tls_name) for address in addresses]
+        self._tls_name = tls_name
+        self._names = [address for address in dict.fromkeys(addresses) if is_name(address)]
+        # The channels of each address. The first has the address itself as its key, and the others an IP address.
+        self._by_address = {address: {address: self._open(address, ca_pem, tls_name)} for address in addresses}
+        # The channels that get calls. The list is replaced, and never changed.
+        self.channels = [channels[address] for address, channels in self._by_address.items()]
+        self._unresolved = set(self._names)
+        # The nodes that were asked for their cluster, and those of them whose call has ended.
+        self._asked: set[Any] = set()
+        self._heard: set[Any] = set()
+        self._is_chosen = len(self.channels) == 1 and not self._names
         self._monitor = monitor
         self._ready: set[Any] = set()
         # The node of each running attempt that the node may hold on purpose.
         self._holders: list[Any] = []
-        self._turns = cycle(self.channels)
+        self._turn = 0
         self._closed = False
 
-    async def attempt(self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False) -> Any:
+    async def attempt(
+        self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False, is_urgent: bool = False
+    ) -> Any:
         """Makes one attempt on the next node that is ready. Skips nodes that belong to another cluster.
 
         If the method streams its replies, the result is an asynchronous generator, and the timeout applies only to the
         first reply. If the method takes a stream, the request is a list. With `may_be_held`, `tell_holders` reaches the
-        node for as long as the attempt runs.
+        node for as long as the attempt runs. Unless a listener waits, which `is_urgent` says, a new client first finds
+        out which cluster most of its nodes belong to.
 
         Raises:
             AndanteError: The attempt failed.
         """
         until = time.monotonic() + timeout_s
+        if not (self._is_chosen or is_urgent):
+            await self._choose_cluster(min(timeout_s / 2, CHOOSE_WITHIN_S))
         while True:
             node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()))
             meant = self.home.cluster
@@ -72,6 +90,10 @@ class Nodes(ABC):
                     self._holders.append(node)
             try:
                 answer, headers = await self._send(method(node), request, until - time.monotonic(), _to(meant, sent))
+            except ValueError:
+                # The node's address has just left its name, and its channel is closed.
+                if self._closed or node in self._all_channels():
+                    raise
             except grpc.RpcError as failure:
                 error = classify(failure)
                 # An error reply has no separate headers, so the cluster's id is in the trailers.
@@ -119,6 +141,73 @@ class Nodes(ABC):
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         """Sends a request and returns the answer with its headers."""
 
+    @abstractmethod
+    def _adopt(self, channel: Any) -> None:
+        """Begins to follow the state of a channel."""
+
+    @abstractmethod
+    def _drop(self, channel: Any) -> None:
+        """Closes a channel."""
+
+    def _found(self, name: str, found: list[str]) -> None:
+        """Gives each of these IP addresses of a name a channel, and closes those of the name's former addresses."""
+        with self._monitor.lock:
+            channels, new, gone = self._by_address[name], [], []
+            if not self._closed and len(found) > (1 if len(channels) == 1 else 0):
+                for address in found:
+                    if address not in channels:
+                        channels[address] = self._open(address, self._ca_pem, self._tls_name or host_of(name))
+                        new.append(channels[address])
+                gone = [channels.pop(address) for address in list(channels)[1:] if address not in found]
+                self.channels = [one for each in self._by_address.values() for one in [*each.values()][len(each) > 1 :]]
+            self._unresolved.discard(name)
+            self._monitor.notify()
+        for channel in new:
+            self._adopt(channel)
+        for channel in gone:
+            self._drop(channel)
+            self._set_state(channel, grpc.ChannelConnectivity.SHUTDOWN)
+            self.home.remove(channel)
+
+    def _all_channels(self) -> list[Any]:
+        return [channel for channels in self._by_address.values() for channel in channels.values()]
+
+    async def _choose_cluster(self, timeout_s: float) -> None:
+        """Asks all nodes for their cluster, and waits until most agree or all have answered."""
+
+        async def ask(node: Any) -> None:
+            try:
+                self.home.learn(node, (await self._send(node.unary_unary(HEALTH_CHECK), b"", CHOOSE_WITHIN_S, ()))[1])
+            except grpc.RpcError as failure:
+                self.home.learn(node, classify(failure).trailing_metadata())
+            except (ValueError, AndanteError):
+                # The client was closed.
+                pass
+            with self._monitor.lock:
+                self._heard.add(node)
+                self._monitor.notify()
+
+        def is_known() -> bool:
+            return self._closed or self.home.has_majority(len(self.channels)) or self._heard.issuperset(self.channels)
+
+        until = time.monotonic() + timeout_s
+        with self._monitor.lock:
+            await self._monitor.wait_for(lambda: self._closed or not self._unresolved, timeout_s)
+            if len(self.channels) > 1:
+                for node in set(self.channels) - self._asked:
+                    self._asked.add(node)
+                    self.spawn(partial(ask, node))
+                await self._monitor.wait_for(is_known, max(0.0, until - time.monotonic()))
+            self._is_chosen = self._is_chosen or self.home.choose()
+            if not self._is_chosen:
+                self._asked.clear()
+                self._heard.clear()
+        if not self._is_chosen:
+            why = "the addresses belong to different clusters, and neither has most of them"
+            raise RefusedError(
+                grpc.StatusCode.FAILED_PRECONDITION, f"{why}. `andante cluster status` shows which is which"
+            )
+
     def _reread_token(self) -> Metadata:
         """Returns the header for the current access token. The client keeps its token while it cannot read another."""
         if self._read_token:
@@ -129,7 +218,8 @@ class Nodes(ABC):
     def _set_state(self, channel: Any, state: grpc.ChannelConnectivity) -> None:
         with self._monitor.lock:
             if state is grpc.ChannelConnectivity.READY:
-                self.home.forget(channel)
+                if self._is_chosen:
+                    self.home.forget(channel)
                 self._ready.add(channel)
             else:
                 self._ready.discard(channel)
@@ -148,13 +238,15 @@ class Nodes(ABC):
                 usable = self._usable() or self._ready
             if self._closed:
                 raise ValueError("the client is closed")
-            for channel in islice(self._turns, len(self.channels)):
+            for _ in self.channels:
+                channel = self.channels[self._turn % len(self.channels)]
+                self._turn += 1
                 if channel in usable:
                     return channel
             return self.channels[0]
 
     def _usable(self) -> set[Any]:
-        return {channel for channel in self._ready if not self.home.lacks(channel)}
+        return {channel for channel in self.channels if channel in self._ready and not self.home.lacks(channel)}
 
 
 def _to(cluster: str | None, metadata: Metadata) -> Metadata:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from functools import lru_cache
 from typing import Any
 
 import grpc
@@ -16,6 +17,7 @@ from andante.errors import AndanteError, InvalidRequestError, RefusedError, Tran
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.itemized import REPORT, REVERSE
+from andante.names import ADDRESSES_MAX
 from andante.nodes import Nodes
 from andante.outage import Outage
 from andante.outcomes import not_used, token_of
@@ -41,7 +43,7 @@ class ScoreCalls:
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
         # Creating a stub for each call would take a twentieth of the time of `promote`.
-        self._stubs = {node: ScoreServiceStub(node) for node in nodes.channels}
+        self._stub = lru_cache(maxsize=2 * ADDRESSES_MAX)(ScoreServiceStub)
         self._outage = Outage(nodes)
         self._usages = Usages()
         self._logged_refusals: set[grpc.StatusCode] = set()
@@ -330,7 +332,7 @@ class ScoreCalls:
             hold_ms=hold_ms,
             request_id=request_id,
         )
-        reply = await repeat(self._nodes, lambda n: self._stubs[n].Claim, request, Effect.EACH_TIME, deadline_s)
+        reply = await repeat(self._nodes, lambda n: self._stub(n).Claim, request, Effect.EACH_TIME, deadline_s)
         return list(reply.results)
 
     async def score(self, request: ScoreRequest, deadline_s: float = SCORE_DEADLINE_S) -> ScoreResponse:
@@ -350,7 +352,7 @@ class ScoreCalls:
             timeout_s = deadline.share_s() if request.offers else deadline.left_s()
             try:
                 reply: ScoreResponse = await self._nodes.attempt(
-                    lambda node: self._stubs[node].Score, request, timeout_s
+                    lambda node: self._stub(node).Score, request, timeout_s, is_urgent=True
                 )
             except TransientError as error:
                 if request.slots and not request.offers and isinstance(error, UnknownFateError):

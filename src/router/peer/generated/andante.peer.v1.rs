@@ -1211,7 +1211,7 @@ pub struct ShardSummary {
 /// A small and frequent call over the link that the Raft groups share.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Question {
-    #[prost(oneof = "question::Question", tags = "1")]
+    #[prost(oneof = "question::Question", tags = "1, 2")]
     pub question: ::core::option::Option<question::Question>,
 }
 /// Nested message and enum types in `Question`.
@@ -1221,7 +1221,82 @@ pub mod question {
         /// Settles outcomes of one shard.
         #[prost(message, tag = "1")]
         Settle(super::SettleRequest),
+        /// Counts the traffic of a serve-only node for forecasts. Feature level 6.
+        #[prost(message, tag = "2")]
+        Count(super::CountRequest),
     }
+}
+/// What a serve-only node has sampled since its previous message.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountRequest {
+    /// The sampled score requests.
+    #[prost(message, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<SampledRequest>,
+    /// What has become of bids, by the slot of their surface.
+    #[prost(message, repeated, tag = "2")]
+    pub fates: ::prost::alloc::vec::Vec<SurfaceFates>,
+}
+/// The answer to a CountRequest.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct CountResponse {
+    /// One in this many requests should be sampled from now on.
+    #[prost(float, tag = "1")]
+    pub thinning: f32,
+}
+/// A score request that counts for forecasts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SampledRequest {
+    /// The weight of this sample.
+    #[prost(float, tag = "1")]
+    pub weight: f32,
+    /// The requests since the previous sample, including this one.
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
+    /// The seed of its random choices.
+    #[prost(fixed64, tag = "3")]
+    pub seed: u64,
+    /// The listener's hash.
+    #[prost(fixed64, tag = "4")]
+    pub listener: u64,
+    /// The surface and its slot.
+    #[prost(string, tag = "5")]
+    pub surface: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "6")]
+    pub slot: u32,
+    /// The two letters of the market, as a big-endian number.
+    #[prost(uint32, tag = "7")]
+    pub market: u32,
+    /// True if it asked for offers.
+    #[prost(bool, tag = "8")]
+    pub has_offers: bool,
+    /// The hashes of the candidates, and their relevances.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub tracks: ::prost::alloc::vec::Vec<u64>,
+    #[prost(double, repeated, tag = "10")]
+    pub relevances: ::prost::alloc::vec::Vec<f64>,
+    #[prost(double, tag = "11")]
+    pub typical_relevance: f64,
+    /// Where its slate ends.
+    #[prost(uint32, tag = "12")]
+    pub slate_length: u32,
+    #[prost(double, tag = "13")]
+    pub slate_cutoff: f64,
+    #[prost(uint32, tag = "14")]
+    pub organic_depth: u32,
+    /// The hashes of the tracks that the listener has skipped.
+    #[prost(fixed64, repeated, tag = "15")]
+    pub skipped: ::prost::alloc::vec::Vec<u64>,
+    /// The most tracks that it can promote.
+    #[prost(uint32, tag = "16")]
+    pub room: u32,
+}
+/// The numbers of offers, claims, slots, streams, impressions, skips and unused placements of one surface.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurfaceFates {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    #[prost(uint32, repeated, tag = "2")]
+    pub counts: ::prost::alloc::vec::Vec<u32>,
 }
 /// Outcomes of authenticated tokens, for the node that leads their shard.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -122,11 +122,12 @@ public final class Client implements AutoCloseable {
     private final Outage outage = new Outage();
 
     private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
-        health = new Health(node -> builder.apply(Nodes.target(node)).userAgent(USER_AGENT).build());
+        Home home = new Home();
+        health = new Health(node -> builder.apply(Nodes.target(node)).userAgent(USER_AGENT).build(), home);
         channel = builder.apply(Nodes.target(addresses, health))
             .defaultServiceConfig(SERVICE_CONFIG)
             .enableRetry()
-            .intercept(new Home())
+            .intercept(home)
             // Keepalive pings detect a machine that has disappeared without closing its connections.
             .keepAliveTime(KEEPALIVE_S, TimeUnit.SECONDS)
             .keepAliveTimeout(KEEPALIVE_TIMEOUT_S, TimeUnit.SECONDS)

@@ -12,6 +12,7 @@ import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import java.net.SocketAddress;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.Map;
 
@@ -26,7 +27,7 @@ import java.util.Map;
  * if more nodes name another cluster in their own first reply.
  */
 final class Home implements ClientInterceptor {
-    private static final Metadata.Key<String> CLUSTER =
+    static final Metadata.Key<String> CLUSTER =
         Metadata.Key.of("andante-cluster", Metadata.ASCII_STRING_MARSHALLER);
 
     private final Map<SocketAddress, String> first = new HashMap<>();
@@ -36,6 +37,17 @@ final class Home implements ClientInterceptor {
     /** Marks the error of a call that reached a node of another cluster. That node did nothing. */
     static final class OtherCluster extends Exception {
         private static final long serialVersionUID = 1;
+    }
+
+    /** Adopts the cluster that most nodes name, before the first call. */
+    synchronized void choose(Map<? extends SocketAddress, String> named) {
+        first.putAll(named);
+        cluster = named.values().stream().max(Comparator.comparingInt(this::beganIn)).orElse(cluster);
+    }
+
+    /** Returns whether a node that names this cluster belongs to another one. */
+    boolean lacks(String named) {
+        return named != null && cluster != null && !named.equals(cluster);
     }
 
     private synchronized void learn(String named, SocketAddress node) {

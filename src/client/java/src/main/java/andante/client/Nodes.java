@@ -112,7 +112,7 @@ final class Nodes extends NameResolverProvider {
             refresh();
         }
 
-        /** Resolves the addresses again. The channel calls this whenever a connection fails. */
+        /** Resolves the addresses again. The channel calls this whenever a connection fails, and the health checks do so regularly. */
         @Override
         public void refresh() {
             if (resolving.compareAndSet(false, true)) {
@@ -143,13 +143,26 @@ final class Nodes extends NameResolverProvider {
             } else if (health == null) {
                 publish(found);
             } else {
-                // The lock keeps an older list from overtaking a newer one.
-                synchronized (health) {
-                    health.watch(found, () -> publish(health.usable()), this::refresh);
-                    publish(health.usable());
-                }
+                publishUsable(found);
             }
             resolving.set(false);
+        }
+
+        private void publishUsable(List<InetSocketAddress> found) {
+            // The lock keeps an older list from overtaking a newer one.
+            synchronized (health) {
+                health.watch(found, () -> publish(health.usable()), this::refresh);
+                try {
+                    if (health.chooseCluster()) {
+                        publish(health.usable());
+                    } else {
+                        listener.onError(Status.UNAVAILABLE.withDescription("the addresses belong to different clusters, "
+                            + "and neither has most of them. `andante cluster status` shows which is which"));
+                    }
+                } catch (InterruptedException e) {
+                    Thread.currentThread().interrupt();
+                }
+            }
         }
 
         private void publish(List<InetSocketAddress> nodes) {

@@ -1,0 +1,196 @@
+//! Measures this node's [`Vitals`], and remembers those that its peers have sent.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::RwLock;
+use tokio::time::{Instant, sleep};
+
+use super::{Host, shared::Shared};
+use crate::{
+    GroupId, NodeId, ShardId,
+    placement::fitness::{self, SyncTimes, Unfit, Vitals},
+    proto::{DifferingReplica, LeadsNotice},
+};
+
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// Memory is short from this share of the limit on, in percent. The rest is needed for snapshots and for a start.
+const MEMORY_SHORT_PERCENT: u64 = 85;
+
+/// What one node knows first-hand.
+#[derive(Debug, Clone, Default)]
+struct Known {
+    vitals: Vitals,
+    is_memory_short: bool,
+    /// The replicas that it has found to differ from their majority, on any node.
+    differing: BTreeSet<(NodeId, GroupId)>,
+}
+
+/// What this node and each of its peers know.
+#[derive(Default)]
+pub(super) struct VitalsTable(RwLock<BTreeMap<NodeId, Known>>);
+
+impl VitalsTable {
+    /// Stores what a peer has sent.
+    pub(super) fn heard(&self, from: NodeId, notice: &LeadsNotice) {
+        let vitals = Vitals {
+            sync: Duration::from_micros(notice.sync_micros),
+            is_disk_full: notice.disk_full,
+            has_failing_link: notice.failing_link,
+            has_other_data: false,
+        };
+        let differing = notice.differing.iter().map(|replica| (replica.node_id, GroupId(replica.group))).collect();
+        self.0.write().insert(from, Known { vitals, is_memory_short: notice.memory_short, differing });
+    }
+
+    /// Drops what a peer has sent, because its link has broken.
+    pub(super) fn forget(&self, node: NodeId) {
+        self.0.write().remove(&node);
+    }
+
+    /// The part of a notice that tells what this node knows.
+    pub(super) fn notice(&self, me: NodeId) -> LeadsNotice {
+        let Known { vitals, is_memory_short, differing } = self.0.read().get(&me).cloned().unwrap_or_default();
+        let replica = |(node_id, group): (NodeId, GroupId)| DifferingReplica { node_id, group: group.0 };
+        LeadsNotice {
+            sync_micros: vitals.sync.as_micros() as u64,
+            disk_full: vitals.is_disk_full,
+            failing_link: vitals.has_failing_link,
+            memory_short: is_memory_short,
+            differing: differing.into_iter().map(replica).collect(),
+            ..LeadsNotice::default()
+        }
+    }
+
+    pub(super) fn sync_time(&self, node: NodeId) -> Duration {
+        self.0.read().get(&node).map_or(Duration::ZERO, |known| known.vitals.sync)
+    }
+
+    /// Whether any node has found that this replica differs from its majority.
+    pub(super) fn differs(&self, node: NodeId, group: GroupId) -> bool {
+        self.0.read().values().any(|known| known.differing.contains(&(node, group)))
+    }
+
+    fn change(&self, me: NodeId, change: impl FnOnce(&mut Known)) {
+        change(self.0.write().entry(me).or_default());
+    }
+}
+
+/// What keeps a node from taking more campaigns or tracks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// This node's disk is nearly full.
+    Disk,
+    /// This node or another one is near its memory limit. Every node holds all campaigns.
+    Memory(NodeId),
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disk => f.write_str("the node's disk is nearly full. Add space, or delete finished campaigns"),
+            Self::Memory(node) => write!(
+                f,
+                "node {node} uses more than {MEMORY_SHORT_PERCENT} % of its memory limit. Raise the limit, or delete \
+                 finished campaigns"
+            ),
+        }
+    }
+}
+
+impl Shared {
+    /// Why a node is unfit to lead. Nothing is known against a node without a link.
+    pub(super) fn unfit(&self, node: NodeId) -> Option<Unfit> {
+        let (directory, all) = (self.directory.borrow().clone(), self.vitals.0.read());
+        let others = all.iter().filter(|(other, _)| **other != node && directory.nodes.contains_key(other));
+        let others: Vec<Vitals> = others.map(|(_, known)| known.vitals).collect();
+        let has_other_data = all.values().flat_map(|known| &known.differing).any(|(damaged, _)| *damaged == node);
+        let own = all.get(&node).map(|known| known.vitals).unwrap_or_default();
+        fitness::unfit(&Vitals { has_other_data, ..own }, &others)
+    }
+
+    /// How much longer than usual a replicated write may take, because of the slowest disk.
+    pub(super) fn write_allowance(&self) -> Duration {
+        let slowest = self.vitals.0.read().values().map(|known| known.vitals.sync).max();
+        fitness::write_allowance(slowest.unwrap_or_default())
+    }
+}
+
+impl Host {
+    /// Why this node is unfit to lead.
+    pub fn unfit(&self) -> Option<Unfit> {
+        self.shared.unfit(self.shared.node_id)
+    }
+
+    /// How long a sync of this node's log takes. It is zero until there have been a few.
+    pub fn sync_time(&self) -> Duration {
+        self.shared.vitals.sync_time(self.shared.node_id)
+    }
+
+    /// Whether this node is near its memory limit.
+    pub fn is_memory_short(&self) -> bool {
+        self.shared.vitals.0.read().get(&self.shared.node_id).is_some_and(|known| known.is_memory_short)
+    }
+
+    /// Why this node refuses new campaigns and tracks. A serve-only node that is short of memory refuses only its own.
+    pub fn shortage(&self) -> Option<Shortage> {
+        let Shared { node_id, directory, vitals, .. } = &**self.shared;
+        let (directory, all) = (directory.borrow().clone(), vitals.0.read());
+        let counts = |node: &NodeId| node == node_id || directory.nodes.contains_key(node);
+        let short = all.iter().find(|(node, known)| known.is_memory_short && counts(node));
+        self.disk_low().then_some(Shortage::Disk).or(short.map(|(node, _)| Shortage::Memory(*node)))
+    }
+
+    /// The replicas that this node has found to differ from their majority.
+    pub fn differing(&self) -> BTreeSet<(NodeId, ShardId)> {
+        let all = self.shared.vitals.0.read();
+        let own = all.get(&self.shared.node_id).into_iter().flat_map(|known| &known.differing);
+        own.filter_map(|(node, group)| Some((*node, group.shard()?))).collect()
+    }
+
+    /// Replaces them, and tells all nodes. The nodes with these replicas are unfit from now on.
+    pub fn set_differing(&self, replicas: &BTreeSet<(NodeId, ShardId)>) {
+        if self.differing() != *replicas {
+            let differing = replicas.iter().map(|(node, shard)| (*node, shard.group())).collect();
+            self.shared.vitals.change(self.shared.node_id, |known| known.differing = differing);
+            self.shared.peers.notify_leads();
+        }
+    }
+}
+
+/// Runs for ever.
+pub(super) async fn measure(shared: Arc<Shared>) {
+    let (mut times, mut before, mut logged) = (SyncTimes::default(), shared.log.stats(), None);
+    // Since when a write has been waiting without any sync ending.
+    let mut waiting_since: Option<Instant> = None;
+    loop {
+        let stats = shared.log.stats();
+        let (syncs, micros) = (stats.syncs - before.syncs, stats.sync_micros - before.sync_micros);
+        let is_waiting = shared.groups.all().iter().any(|group| group.log.is_writing());
+        waiting_since = waiting_since.filter(|_| syncs == 0 && is_waiting);
+        times.add(syncs, micros, waiting_since.map_or(Duration::ZERO, |since| since.elapsed()));
+        (before, waiting_since) = (stats, waiting_since.or(is_waiting.then(Instant::now)));
+
+        let clock = &shared.env.clock;
+        let is_short = |limit_bytes: u64| clock.memory_bytes() >= limit_bytes / 100 * MEMORY_SHORT_PERCENT;
+        let is_memory_short = clock.memory_limit_bytes().is_some_and(is_short);
+        let vitals = Vitals {
+            sync: times.get(),
+            is_disk_full: shared.disk.is_full(),
+            has_failing_link: shared.standing.is_failing(),
+            has_other_data: false,
+        };
+        shared.vitals.change(shared.node_id, |known| (known.vitals, known.is_memory_short) = (vitals, is_memory_short));
+        let unfit = shared.unfit(shared.node_id);
+        match (std::mem::replace(&mut logged, unfit), unfit) {
+            (before, now) if before == now => {}
+            (_, Some(why)) => tracing::warn!("this node hands over its shards, because {why}"),
+            (_, None) => tracing::info!("this node is fit to lead again"),
+        }
+        sleep(MEASURE_EVERY).await;
+    }
+}

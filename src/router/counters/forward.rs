@@ -1,0 +1,122 @@
+//! A serve-only node may leave at any time, so it counts nothing itself. It sends its samples to the nodes that stay, which
+//! count them like their own. Those nodes take turns, so that each sees a steady share of the traffic.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use andante_base::feature;
+use andante_campaign::{
+    forecast::Request,
+    slate::{Organic, SlateRule},
+};
+use andante_cluster::{NodeId, host::Host};
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep};
+
+use super::Counters;
+use crate::peer::v1::{CountRequest, CountResponse, Question, SampledRequest, SurfaceFates, question};
+
+/// A node that is killed loses the traffic of this time.
+const SEND_EVERY: Duration = Duration::from_millis(250);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// No further request is sampled while this many candidates wait. The receiver counts them in a few milliseconds.
+const CANDIDATES_MAX: usize = 16_000;
+
+/// The samples that were not sent yet.
+#[derive(Default)]
+pub(super) struct Unsent {
+    samples: Vec<SampledRequest>,
+    candidates: usize,
+}
+
+impl Unsent {
+    pub(super) fn has_room(&self) -> bool {
+        self.candidates < CANDIDATES_MAX
+    }
+
+    pub(super) fn add(&mut self, request: &Request, weight: f32, requests: u64) {
+        let SlateRule { length, cutoff, organic_depth } = request.organic.rule();
+        self.candidates += 1 + request.tracks.len() + request.skipped.len();
+        self.samples.push(SampledRequest {
+            weight,
+            requests,
+            seed: request.seed,
+            listener: request.listener,
+            surface: request.surface.to_owned(),
+            slot: request.slot,
+            market: u16::from_be_bytes(request.market).into(),
+            has_offers: request.has_offers,
+            tracks: request.tracks.to_vec(),
+            relevances: request.relevances.to_vec(),
+            typical_relevance: request.typical_relevance,
+            slate_length: length as u32,
+            slate_cutoff: cutoff,
+            organic_depth: organic_depth as u32,
+            skipped: request.skipped.to_vec(),
+            room: request.room as u32,
+        });
+    }
+}
+
+impl Counters {
+    /// Counts what a serve-only node has sent.
+    pub(crate) fn count_forwarded(&self, CountRequest { samples, fates }: CountRequest) -> CountResponse {
+        let is_whole = |sample: &&SampledRequest| self.rows_max > 0 && sample.tracks.len() == sample.relevances.len();
+        for sample in samples.iter().filter(is_whole) {
+            let (length, organic_depth) = (sample.slate_length as usize, sample.organic_depth as usize);
+            let organic =
+                Organic::new(SlateRule { length, cutoff: sample.slate_cutoff, organic_depth }, &sample.relevances);
+            let request = Request {
+                now_ms: self.clock.now_ms(),
+                seed: sample.seed,
+                listener: sample.listener,
+                surface: &sample.surface,
+                slot: sample.slot,
+                market: (sample.market as u16).to_be_bytes(),
+                has_offers: sample.has_offers,
+                tracks: &sample.tracks,
+                relevances: &sample.relevances,
+                typical_relevance: sample.typical_relevance,
+                organic: &organic,
+                skipped: &sample.skipped,
+                room: sample.room as usize,
+            };
+            self.add(&mut self.counts.lock(), &request, sample.weight, sample.requests);
+        }
+        for SurfaceFates { slot, counts } in fates {
+            for (own, count) in self.fates.get(slot as usize).into_iter().flatten().zip(counts) {
+                own.fetch_add(count, Relaxed);
+            }
+        }
+        CountResponse { thinning: f32::from_bits(self.thinning.load(Relaxed)) }
+    }
+
+    /// Sends the samples of a serve-only node, until the task is aborted.
+    pub async fn keep_forwarding(self: Arc<Self>, host: Arc<Host>) {
+        loop {
+            self.forwards.store(feature::level(&host.directory().borrow()) >= feature::FORWARDED_COUNTS, Relaxed);
+            self.forward(&host).await;
+            sleep(SEND_EVERY).await;
+        }
+    }
+
+    /// Sends what has been sampled since the last time. It is lost if the node that gets it does not answer.
+    pub async fn forward(&self, host: &Host) {
+        let receivers: Vec<NodeId> = host.directory().borrow().nodes.keys().copied().collect();
+        let receivers: Vec<NodeId> = receivers.into_iter().filter(|node| host.away(*node).is_none()).collect();
+        if !self.forwards.load(Relaxed) || receivers.is_empty() {
+            return;
+        }
+        let samples = std::mem::take(&mut *self.unsent.lock()).samples;
+        let fates: Vec<_> =
+            self.take_fates().map(|(slot, counts)| SurfaceFates { slot, counts: counts.into() }).collect();
+        if samples.is_empty() && fates.is_empty() {
+            return;
+        }
+        let question = Question { question: Some(question::Question::Count(CountRequest { samples, fates })) };
+        let receiver = receivers[self.turn.fetch_add(1, Relaxed) % receivers.len()];
+        let answer = host.ask(receiver, question.encode_to_vec().into(), Instant::now() + SEND_TIMEOUT).await;
+        if let Some(CountResponse { thinning }) = answer.ok().and_then(|bytes| CountResponse::decode(bytes).ok()) {
+            self.thinning.store(thinning.max(1.0).to_bits(), Relaxed);
+        }
+    }
+}
