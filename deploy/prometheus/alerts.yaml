@@ -435,7 +435,7 @@ groups:
       - alert: AndanteIngestLosesPlays
         # Rows without a token are left out, because most plays are not promoted.
         expr: |
-          sum by (job, instance) (rate(andante_ingest_rows_total{result=~"bad|refused|too_late"}[1h]))
+          sum by (job, instance) (rate(andante_ingest_rows_total{result=~"bad|refused|too_late|unknown"}[1h]))
             / sum by (job, instance) (rate(andante_ingest_rows_total{result!~"no_token|ignored"}[1h])) > 0.02
             or sum by (job, instance) (increase(andante_ingest_bad_files_total[1h])) > 0
         for: 5m

@@ -25,7 +25,7 @@ pub const ISRC_TRACKS_MAX: usize = 1_000;
 /// Bytes of a title and of an artist. Classical works have long titles and many performers.
 pub const NAME_BYTES_MAX: usize = 500;
 /// Bytes of the reason why a track is not eligible.
-const REASON_BYTES_MAX: usize = 200;
+pub const REASON_BYTES_MAX: usize = 200;
 /// The tracks that a warning names.
 const NAMED_MAX: usize = 5;
 

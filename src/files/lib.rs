@@ -6,6 +6,7 @@
 //! - [`json`] reads records by the messages of `.proto` files, [`table`] rows with a header.
 //! - [`value`] reads single values, whether they stand in a file or on the command line.
 
+pub mod compressed;
 pub mod json;
 pub mod name;
 mod number;
@@ -13,7 +14,6 @@ pub mod sheet;
 pub mod table;
 pub mod text;
 pub mod value;
-pub mod zstd;
 
 pub use json::JsonError;
 pub use table::TableError;

@@ -12,8 +12,10 @@ use super::{
 };
 
 mod cells;
+mod layout;
 
-pub use cells::Cells;
+pub use cells::{Cells, Quoting};
+pub use layout::{blank_title, is_total, is_total_word};
 
 /// The most columns of a table. A spreadsheet has no more.
 const COLUMNS_MAX: usize = 16_384;
@@ -86,6 +88,20 @@ impl Table {
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
+        let (table, mut seen) = (Self::with_any_names(input)?, HashSet::new());
+        // Numbers are no names: this may be a file without a header.
+        let mut names = table.header.iter().filter(|name| name.contains(char::is_alphabetic));
+        match names.find(|name| !seen.insert(letters(name).collect::<String>())) {
+            Some(name) => Err(TableError::RepeatedColumn { line: table.line.max(1), name: name.clone() }),
+            None => Ok(table),
+        }
+    }
+
+    /// Like [`Table::new`], for a reader that uses only some columns, and checks them with [`Table::check_unique`].
+    ///
+    /// # Errors
+    /// There is no header, or it has too many columns.
+    pub fn with_any_names(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
         let mut table = Table {
             input,
             separator: ',',
@@ -125,14 +141,19 @@ impl Table {
             return Err(table.error(format!("the header has more than {COLUMNS_MAX} columns")));
         }
         table.header = names.iter().map(|name| column_name(name)).collect();
-        let mut seen = HashSet::new();
-        for name in &table.header {
-            // Numbers are no names: this may be a file without a header.
-            if name.contains(char::is_alphabetic) && !seen.insert(letters(name).collect::<String>()) {
-                return Err(TableError::RepeatedColumn { line: table.line.max(1), name: name.clone() });
-            }
-        }
         Ok(table)
+    }
+
+    /// Checks that no other column has the name of this one.
+    ///
+    /// # Errors
+    /// One has.
+    pub fn check_unique(&self, column: usize) -> Result<(), TableError> {
+        let name = &self.header[column];
+        match self.header.iter().filter(|other| is_same(other, name)).count() {
+            1 => Ok(()),
+            _ => Err(TableError::RepeatedColumn { line: self.line.max(1), name: name.clone() }),
+        }
     }
 
     /// Lets the rows go on after a bad one. A bad row costs only its first line, so an open quote swallows no other row.
@@ -170,7 +191,7 @@ impl Table {
     fn row(&mut self, first_line: &str) -> Result<Row, TableError> {
         let line = self.line;
         let error = |detail: &str| TableError::Row { line, detail: detail.to_owned() };
-        let mut cells = Cells::new(self.separator);
+        let mut cells = Cells::new(self.separator, Quoting::Standard);
         let mut is_whole = cells.add(first_line).map_err(error)?;
         let mut bytes = first_line.len();
         while !is_whole {

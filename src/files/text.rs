@@ -7,14 +7,12 @@ use std::{
 };
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use flate2::read::MultiGzDecoder;
 
-use crate::zstd;
+use crate::compressed::Compression;
 
 /// Longest line of a table or a trace, and longest row of a table: far above a campaign with the most tracks.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
-const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Workbooks of Excel and other programs are ZIP archives.
 pub(crate) const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
@@ -136,9 +134,9 @@ pub(crate) fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
 
 /// Whether a file with these first bytes needs no decoding, so that a reader can begin anywhere in it.
 pub fn is_plain(head: &[u8]) -> bool {
-    let packed = [&GZIP[..], &ZIP].into_iter().chain(COMPRESSED.map(|(start, _)| start));
+    let packed = [&ZIP[..]].into_iter().chain(COMPRESSED.map(|(start, _)| start));
     let mut other = packed.chain([&[0xff, 0xfe][..], &[0xfe, 0xff]]);
-    !other.any(|start| head.starts_with(start)) && !zstd::is_start(head) && missing_mark(head).is_empty()
+    !other.any(|start| head.starts_with(start)) && Compression::of(head).is_none() && missing_mark(head).is_empty()
 }
 
 /// Some programs leave the mark of UTF-16 out. Data begins with an ASCII character: its zero shows the bytes' order.
@@ -162,10 +160,8 @@ pub fn decoded(input: Input<'_>) -> io::Result<Input<'_>> {
     if let Some((_, name)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
         return Err(no_text(&format!("it is compressed with {name}. Decompress it, or use gzip or Zstandard")));
     }
-    if head.starts_with(&GZIP) {
-        input = Box::new(MultiGzDecoder::new(input));
-    } else if zstd::is_start(&head) {
-        input = Box::new(zstd::Decoder::new(BufReader::new(input)));
+    if let Some(compression) = Compression::of(&head) {
+        input = compression.decode(input);
     }
     let (head, input) = peek(input)?;
     let marked = missing_mark(&head).chain(input);
@@ -279,7 +275,7 @@ mod tests {
     fn what_is_no_text_is_refused_with_the_cause() {
         let cases: [(&[u8], &str); 6] = [
             (b"BZh91AY&SY", "compressed with bzip2"),
-            (b"\x28\xb5\x2f\xfd\x04", "Zstandard data is damaged"),
+            (b"\x28\xb5\x2f\xfd\x04", "Zstandard data is cut off"),
             (b"name\nCaf\xe9 Records", "line 2: the text is neither UTF-8 nor UTF-16"),
             (b"PK\x03\x04\x14\x00", "Save the sheet as \"CSV UTF-8\""),
             (b"\x7fELF\x00\x00", "binary data, not text"),

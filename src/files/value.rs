@@ -109,8 +109,9 @@ pub fn fold(text: &str) -> String {
         return text.to_ascii_lowercase().replace('\'', "");
     }
     let mut folded = String::with_capacity(text.len());
-    for c in text.nfkd().flat_map(char::to_lowercase).filter(|c| !is_combining_mark(*c)) {
+    for c in text.nfkd().flat_map(char::to_lowercase) {
         match c {
+            _ if is_combining_mark(c) && is_accent(c, folded.chars().next_back().unwrap_or(' ')) => {}
             '\'' | '’' => {}
             'ß' => folded += "ss",
             'æ' => folded += "ae",
@@ -124,6 +125,17 @@ pub fn fold(text: &str) -> String {
         }
     }
     folded
+}
+
+/// Whether people leave this mark out when they type. In most other scripts, a mark is a vowel or changes a consonant.
+fn is_accent(mark: char, letter: char) -> bool {
+    let is_latin_or_greek = letter < '\u{400}';
+    let is_hebrew_or_arabic = matches!(mark, '\u{591}'..='\u{6ff}');
+    // The Cyrillic ё is usually typed without its dots.
+    is_latin_or_greek
+        || is_hebrew_or_arabic
+        || !(letter.is_alphabetic() || is_combining_mark(letter))
+        || (letter, mark) == ('\u{435}', '\u{308}')
 }
 
 /// The normal form of an ISRC, such as `SEABC2700001` for `isrc: se-abc-27-00001`. It is `None` for any other text.
@@ -230,6 +242,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn folding_drops_accents_but_no_vowel_or_consonant() {
+        for (one, other) in
+            [("Rosé", "rose"), ("Ἀλέξης", "αλεξης"), ("Ёлка", "елка"), ("İlhan", "ilhan"), ("ｺﾞｰｽﾄ", "ゴースト")]
+        {
+            assert_eq!(fold(one), fold(other));
+        }
+        for (one, other) in [("मीरा", "मोर"), ("राज", "राजू"), ("ゴースト", "コースト"), ("Мой", "Мои"), ("ไม้", "ไม่")]
+        {
+            assert_ne!(fold(one), fold(other));
+        }
+    }
 
     #[test]
     fn whole_numbers_are_read_as_programs_and_people_write_them() {

@@ -22,6 +22,7 @@ pub mod terms;
 pub mod threads;
 pub mod time;
 pub mod titles;
+pub mod track_list;
 pub mod typed;
 pub mod version;
 pub mod wording;

@@ -1,6 +1,9 @@
 //! Cuts the rows of a log into batches, and notices a mapping that cannot be right.
 
-use std::{mem::replace, sync::Arc};
+use std::{
+    mem::{replace, take},
+    sync::Arc,
+};
 
 use andante_api::{
     EVENTS_MAX,
@@ -31,6 +34,8 @@ pub(crate) type Rows<T> = Vec<(u64, T)>;
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) file: Arc<str>,
+    /// The rows up to this line were read before, with another mapping or for an earlier state of the cluster.
+    pub(crate) repeated_lines: u64,
     /// The reports that leave their token billable.
     pub(crate) ongoing: Rows<OutcomeEvent>,
     pub(crate) last: Rows<OutcomeEvent>,
@@ -87,9 +92,9 @@ impl Batcher {
     }
 
     /// The next rows are from this file.
-    pub(crate) fn begin(&mut self, file: &str) {
+    pub(crate) fn begin(&mut self, file: &str, repeated_lines: u64) {
         self.flush();
-        self.batch.file = file.into();
+        (self.batch.file, self.batch.repeated_lines) = (file.into(), repeated_lines);
     }
 
     pub(crate) fn add(&mut self, line: u64, entry: Entry) {
@@ -129,23 +134,28 @@ impl Batcher {
         }
     }
 
-    pub(crate) fn reject_file(&mut self, why: String) {
+    pub(crate) fn reject_file(&mut self, event: &'static str, why: String) {
         let message = format!("{}: {why}", self.batch.file);
         self.first_bad_file.get_or_insert_with(|| message.clone());
-        self.monitor.tell("bad_file", true, message);
+        self.monitor.tell(event, true, message);
         self.batch.counts.bad_files += 1;
         self.batch.rejects.push(Reject::of_bad_file(why));
     }
 
-    /// Replaces the progress that follows the rows so far.
+    /// Adds to the progress that follows the rows so far.
     pub(crate) fn record(&mut self, record: Record) {
-        self.batch.record = Some(record);
+        match (&mut self.batch.record, record) {
+            (Some(Record::Append(earlier) | Record::Replace(earlier)), Record::Append(bytes)) => earlier.extend(bytes),
+            (earlier, record) => *earlier = Some(record),
+        }
     }
 
     /// Passes the batch on, and blocks while the queue is full.
     pub(crate) fn flush(&mut self) {
         if self.rows > 0 || self.batch.record.is_some() || !self.batch.rejects.is_empty() {
-            let next = Batch { file: Arc::clone(&self.batch.file), ..Batch::default() };
+            let (file, repeated_lines) = (Arc::clone(&self.batch.file), self.batch.repeated_lines);
+            let next = Batch { file, repeated_lines, ..Batch::default() };
+            self.batch.counts.other_words = take(&mut self.mapping.caught.lock());
             (self.rows, self.reject_bytes) = (0, 0);
             // The reader learns of a closed queue through `is_open`.
             let _closed = self.queue.blocking_send(replace(&mut self.batch, next));

@@ -100,8 +100,14 @@ fn warn(collected: &Collected, rejects: &Path, monitor: &Monitor) {
     if let Some(first) = &collected.first_reject {
         monitor.warn("rejected", || format!("rows were rejected into {}, such as {first}", rejects.display()));
     }
+    let advice = "Read the log sooner, or give the campaigns a longer late window";
+    if collected.counts.of(Tally::Unknown) > 0 {
+        let plays = monitor.counts().of(Tally::Unknown);
+        let what =
+            format!("plays are so old that the cluster no longer knows whether they have billed ({plays} so far)");
+        monitor.warn("unknown", || format!("{what}. Unless they were reported before, they are lost. {advice}"));
+    }
     if collected.counts.of(Tally::TooLate) > 0 {
-        let advice = "Read the log sooner, or give the campaigns a longer late window";
         let plays = monitor.counts().of(Tally::TooLate);
         monitor.warn("too_late", || format!("plays arrive too late to bill ({plays} so far). {advice}"));
     }

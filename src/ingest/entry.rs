@@ -129,14 +129,18 @@ pub(crate) fn shown(text: &str) -> String {
 type Fault = (Option<Part>, String);
 
 fn read(mapping: &Mapping, cells: &Cells<'_>) -> Result<Entry, Fault> {
-    let cell = |part: Part| &cells[part as usize];
+    let partition = |part: Part| Some(Cell::Text(mapping.partitions[part as usize].as_deref()?.into()));
+    let cell = |part: Part| match &cells[part as usize] {
+        Cell::Absent if let Some(cell) = partition(part) => Cow::Owned(cell),
+        cell => Cow::Borrowed(cell),
+    };
     let of = |part: Part| move |why: String| (Some(part), why);
-    let action = || mapping.every_row.map_or_else(|| action(mapping, cell(Part::Kind)), Ok);
+    let action = || mapping.every_row.map_or_else(|| action(mapping, &cell(Part::Kind)), Ok);
     let reversal = |text: &str| text.parse().map(Entry::Reversal).map_err(|why| (None, why));
-    let Some(token_text) = cell(Part::Token).text() else {
-        return match cell(Part::Id).text() {
+    let Some(token_text) = cells[Part::Token as usize].text() else {
+        return match cells[Part::Id as usize].text() {
             Some(id) if action() == Ok(Action::Reverse) => reversal(&id),
-            _ => Ok(Entry::NoToken { has_field: *cell(Part::Token) != Cell::Absent }),
+            _ => Ok(Entry::NoToken { has_field: cells[Part::Token as usize] != Cell::Absent }),
         };
     };
     let (kind, is_always_last) = match action().map_err(of(Part::Kind))? {
@@ -151,9 +155,9 @@ fn read(mapping: &Mapping, cells: &Cells<'_>) -> Result<Entry, Fault> {
         return Err((None, format!("{} is a placement id, but a report needs the token", shown(&token_text))));
     }
     let token = token(&token_text).ok_or_else(|| (None, no_token(&token_text)))?;
-    let new_listener = flag(cell(Part::NewListener)).map_err(of(Part::NewListener))?;
-    let last = is_always_last || flag(cell(Part::Last)).map_err(of(Part::Last))?;
-    let stream_ms = match length_ms(cell(Part::Length), mapping.unit_ms) {
+    let new_listener = flag(&cell(Part::NewListener)).map_err(of(Part::NewListener))?;
+    let last = is_always_last || flag(&cell(Part::Last)).map_err(of(Part::Last))?;
+    let stream_ms = match length_ms(&cell(Part::Length), mapping.unit_ms) {
         // Many logs have a length such as -1 in the rows that need none.
         length if !needs_length(kind, last) => length.ok().flatten().unwrap_or(0),
         Ok(Some(length_ms)) => length_ms,

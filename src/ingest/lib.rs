@@ -29,7 +29,7 @@ pub use entry::{Play, needs_length};
 pub use error::IngestError;
 pub use mapping::{Mapping, MappingOptions};
 pub use metrics::METRICS;
-pub use monitor::{Counts, Monitor, Notice, Tally};
+pub use monitor::{Counts, FileCounts, Monitor, Notice, Tally, Words};
 pub use run::{IngestOptions, Source, ingest};
 pub use scan::ScanOptions;
 pub use whole::{WholeFileError, read_outcomes, read_reversals};

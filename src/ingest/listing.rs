@@ -1,6 +1,7 @@
 //! Lists and opens the files of a directory or a bucket. All of it blocks, so it runs on the reader's thread.
 
 use std::{
+    collections::{HashSet, VecDeque},
     fs::{self, File, Metadata},
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt as _,
@@ -61,6 +62,26 @@ impl From<ObjectMeta> for Version {
     }
 }
 
+/// What a listing finds. Names are relative to the source.
+pub(crate) enum Found {
+    File(String, Version),
+    /// Its name does not match the patterns.
+    OtherName(String, Version),
+    /// It is temporary, or not a regular file.
+    Temporary,
+    /// It may have plays, but cannot be opened for this reason.
+    Unreadable(String, String),
+}
+
+/// The folders of one listing.
+struct Walk<'a> {
+    found: &'a mut dyn FnMut(Found),
+    /// The device and the inode of each folder that needs no further visit.
+    visited: HashSet<(u64, u64)>,
+    /// The linked folders with their names. They come last, so that a folder keeps its own name if it has one.
+    links: VecDeque<(PathBuf, String)>,
+}
+
 /// A place with files.
 pub(crate) struct Shelf {
     pub(crate) target: Target,
@@ -79,48 +100,74 @@ impl Shelf {
         matches!(self.target, Target::Directory(_)) && self.only.is_none()
     }
 
-    /// Calls `found` with the relative path of each file. After an error, some files may be missing.
-    pub(crate) fn list(&self, found: &mut dyn FnMut(String, Version)) -> Result<(), StoreError> {
+    /// Calls `found` for each file. After an error, some files may be missing.
+    pub(crate) fn list(&self, found: &mut dyn FnMut(Found)) -> Result<(), StoreError> {
         match (&self.target, &self.only) {
             (_, Some(path)) => {
                 let file = path.metadata().map_err(io_error(path))?;
-                found(path.display().to_string(), Version::from(&file));
+                found(Found::File(path.display().to_string(), Version::from(&file)));
                 Ok(())
             }
-            (Target::Directory(root), None) => self.walk(root, "", found),
+            (Target::Directory(root), None) => {
+                // A link leads neither to the state nor to a folder that contains the whole source.
+                let real = root.canonicalize().map_err(io_error(root))?;
+                let barred = real.ancestors().skip(1).chain(self.own.iter().map(PathBuf::as_path));
+                let visited = barred.filter_map(|path| path.metadata().ok()).map(|it| (it.dev(), it.ino())).collect();
+                let mut walk = Walk { found, visited, links: [(root.clone(), String::new())].into() };
+                let mut result = Ok(());
+                while let Some((folder, prefix)) = walk.links.pop_front() {
+                    result = result.and(self.walk(&folder, &prefix, &mut walk));
+                }
+                result
+            }
             (Target::Bucket(bucket), None) => self.runtime.block_on(self.list_objects(bucket, found)),
         }
     }
 
     /// Continues after a folder that cannot be read, and returns the first error.
-    fn walk(&self, folder: &Path, prefix: &str, found: &mut dyn FnMut(String, Version)) -> Result<(), StoreError> {
-        let entries = match fs::read_dir(folder) {
+    fn walk(&self, folder: &Path, prefix: &str, walk: &mut Walk<'_>) -> Result<(), StoreError> {
+        let entries = match folder.metadata().and_then(|about| Ok((about, fs::read_dir(folder)?))) {
+            Ok((about, _)) if !walk.visited.insert((about.dev(), about.ino())) => return Ok(()),
+            Ok((_, entries)) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound && !prefix.is_empty() => return Ok(()),
-            entries => entries.map_err(io_error(folder))?,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && !prefix.is_empty() => {
+                (walk.found)(Found::Unreadable(prefix.to_owned(), error.to_string()));
+                return Ok(());
+            }
+            Err(error) => return Err(io_error(folder)(error)),
         };
         let mut result = Ok(());
         for entry in entries {
             let entry = entry.map_err(io_error(folder))?;
-            let (path, name) = (entry.path(), entry.file_name());
-            if is_hidden(&name.to_string_lossy()) || self.is_own(&path) {
+            let (path, own_name) = (entry.path(), entry.file_name());
+            if self.is_own(&path) {
                 continue;
             }
-            let Some(name) = name.to_str() else {
-                result = result.and(Err(io_error(&path)(io::Error::other("the name is not UTF-8, so rename it"))));
-                continue;
-            };
-            // A link to a folder is not followed, because it may lead in a circle.
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                result = result.and(self.walk(&path, &format!("{prefix}{name}/"), found));
-            } else if self.is_wanted(name) {
-                match path.metadata() {
-                    Ok(file) if file.is_file() => found(format!("{prefix}{name}"), Version::from(&file)),
-                    Err(error) if error.kind() != ErrorKind::NotFound => {
-                        result = result.and(Err(io_error(&path)(error)))
-                    }
-                    _ => {}
+            let (own, is_link) = (own_name.to_string_lossy(), entry.file_type().is_ok_and(|kind| kind.is_symlink()));
+            let name = format!("{prefix}{own}");
+            let found = match path.metadata() {
+                _ if is_hidden(&own) => Found::Temporary,
+                _ if own_name.to_str().is_none() => {
+                    Found::Unreadable(name, "its name is not UTF-8, so rename it".into())
                 }
-            }
+                Ok(file) if file.is_file() => self.file(name, Version::from(&file)),
+                Ok(other) if !other.is_dir() => Found::Temporary,
+                Ok(_) if is_link => {
+                    walk.links.push_back((path, name + "/"));
+                    continue;
+                }
+                Ok(_) => {
+                    result = result.and(self.walk(&path, &(name + "/"), walk));
+                    continue;
+                }
+                Err(error) if is_link => Found::Unreadable(name, format!("it is a link that leads nowhere ({error})")),
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                Err(error) => {
+                    result = result.and(Err(io_error(&path)(error)));
+                    continue;
+                }
+            };
+            (walk.found)(found);
         }
         result
     }
@@ -134,26 +181,38 @@ impl Shelf {
             .any(|rest| matches!(rest, [] | [b'.' | b'-', b'0'..=b'9', ..]))
     }
 
-    fn is_wanted(&self, name: &str) -> bool {
-        self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, name))
+    fn file(&self, name: String, version: Version) -> Found {
+        let own = name.rsplit('/').next().unwrap_or_default();
+        let is_wanted = self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, own));
+        if is_wanted { Found::File(name, version) } else { Found::OtherName(name, version) }
     }
 
-    async fn list_objects(&self, bucket: &Bucket, found: &mut dyn FnMut(String, Version)) -> Result<(), StoreError> {
+    async fn list_objects(&self, bucket: &Bucket, found: &mut dyn FnMut(Found)) -> Result<(), StoreError> {
+        let relative =
+            |key: &str| key.strip_prefix(bucket.prefix.as_ref()).unwrap_or(key).trim_start_matches('/').to_owned();
+        let object_of = |name: String, version| match name.split('/').any(is_hidden) {
+            true => Found::Temporary,
+            false => self.file(name, version),
+        };
         let (mut objects, mut is_empty) = (bucket.store.list(Some(&bucket.prefix)), true);
         while let Some(object) = objects.try_next().await.map_err(failed("listing", &bucket.url))? {
             is_empty = false;
-            let key = object.location.as_ref();
-            let name = key.strip_prefix(bucket.prefix.as_ref()).unwrap_or(key).trim_start_matches('/').to_owned();
-            if !name.split('/').any(is_hidden) && self.is_wanted(object.location.filename().unwrap_or_default()) {
-                found(name, object.into());
-            }
+            found(object_of(relative(object.location.as_ref()), object.into()));
+        }
+        for key in bucket.odd_keys.take() {
+            let why =
+                "its key has an empty part, a control character or a space at its end. Copy it to an ordinary key";
+            found(match object_of(relative(&key), Version::default()) {
+                Found::File(name, _) => Found::Unreadable(name, why.to_owned()),
+                other => other,
+            });
         }
         // The prefix may be the key of a single object.
         if is_empty
             && !bucket.prefix.as_ref().is_empty()
             && let Ok(object) = bucket.store.head(&bucket.prefix).await
         {
-            found(String::new(), object.into());
+            found(Found::File(String::new(), object.into()));
         }
         Ok(())
     }
@@ -218,10 +277,15 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StoreError + '_ {
     |source| StoreError::Io { path: path.to_owned(), source }
 }
 
-/// Whether a file or a folder is not part of the log, such as `_SUCCESS`, `_temporary` or `.plays.csv.x8Zq`.
+/// Whether a file or a folder is not part of the log, such as `_SUCCESS`, `_temporary` or `.plays.csv.x8Zq`. A partition
+/// such as `_day=1` is.
 fn is_hidden(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
-    name.starts_with(['.', '_']) || name == "lost+found" || TEMPORARY.iter().any(|end| lower.ends_with(end))
+    let is_dotted = name.starts_with('.') && name != "." && name != "..";
+    is_dotted
+        || name.starts_with('_') && !name.contains('=')
+        || name == "lost+found"
+        || TEMPORARY.iter().any(|end| lower.ends_with(end))
 }
 
 /// In a pattern, `*` stands for any text.

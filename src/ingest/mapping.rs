@@ -1,11 +1,17 @@
 //! Says which fields of a log hold the parts of a report, and what the log's words for kinds mean.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1::OutcomeKind};
 use andante_files::{name::is_same, value::clean};
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
+use crate::monitor::Words;
+
+/// What data lakes write into a folder's name for a missing value.
+const NO_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
 /// The word that stands for all words without a meaning of their own.
 const ANY_WORD: &str = "*";
 /// Other names of fields in a log that has only reversals.
@@ -130,6 +136,10 @@ pub struct Mapping {
     pub(crate) fields: Vec<Field>,
     words: Vec<(String, Action)>,
     other_words: Option<Action>,
+    /// The words that have got that meaning since they were last taken. Clones share them.
+    pub(crate) caught: Arc<Mutex<Words>>,
+    /// The values that a file's path gives to the rows that lack a part.
+    pub(crate) partitions: [Option<String>; PARTS],
     pub(crate) every_row: Option<Action>,
     /// The milliseconds in one unit of the length, if the user has named the unit.
     pub(crate) unit_ms: Option<u64>,
@@ -168,15 +178,34 @@ impl Mapping {
                 return Err(format!("--reason: must have 1 to {REVERSAL_REASON_BYTES_MAX} bytes, but has {bytes}"));
             }
         }
-        words.extend(
-            ACTIONS.iter().filter(|(_, action)| *action != Action::Ignore).map(|&(name, to)| (name.into(), to)),
-        );
-        for ((name, action), number) in ACTIONS[..API_KINDS].iter().zip(1..) {
-            words.extend([format!("outcome-kind-{name}"), format!("{number}")].map(|word| (word, *action)));
+        // A log's own numbers mean something else than the API's, and `*` takes all that the user has not named.
+        if other_words.is_none() {
+            let known = ACTIONS.iter().filter(|(_, action)| *action != Action::Ignore);
+            words.extend(known.map(|&(name, action)| (name.into(), action)));
+            for ((name, action), number) in ACTIONS[..API_KINDS].iter().zip(1..) {
+                words.push((format!("outcome-kind-{name}"), *action));
+                words.extend(options.kinds.is_empty().then(|| (format!("{number}"), *action)));
+            }
         }
         let digest = xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(options).expect("the options are JSON"));
         let (fields, unit_ms) = (fields(options, every_row)?, unit_ms(options)?);
-        Ok(Self { fields, words, other_words, every_row, unit_ms, reason, is_whole_file: false, digest })
+        let (caught, partitions, is_whole_file) = Default::default();
+        Ok(Self { fields, words, other_words, caught, partitions, every_row, unit_ms, reason, is_whole_file, digest })
+    }
+
+    /// The mapping for one file. Each folder with a name like `kind=STREAM` gives its rows a field.
+    pub(crate) fn for_path(&self, path: &str) -> Self {
+        let mut mapping = self.clone();
+        let folders = path.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
+        for (name, value) in
+            folders.filter_map(|folder| folder.split_once('=')).filter(|(_, value)| *value != NO_PARTITION)
+        {
+            for field in self.fields.iter().filter(|field| is_same(&field.path, name)) {
+                mapping.partitions[field.part as usize] =
+                    Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
+            }
+        }
+        mapping
     }
 
     /// The name of a part's field, for messages.
@@ -191,7 +220,15 @@ impl Mapping {
 
     pub(crate) fn action(&self, word: &str) -> Option<Action> {
         let own = self.words.iter().find(|(known, _)| below(known, word) == Some(""));
-        own.map(|(_, action)| *action).or(self.other_words)
+        own.map(|(_, action)| *action).or_else(|| self.other_words.inspect(|_| self.caught.lock().add(word, 1)))
+    }
+
+    /// Whether this word could be the start of a longer one with another meaning.
+    pub(crate) fn may_be_cut(&self, word: &str) -> bool {
+        let is_longer =
+            |known: &str| known.len() > word.len() && known.get(..word.len()).is_some_and(|start| is_same(start, word));
+        self.words.iter().any(|(known, _)| is_longer(known))
+            || self.other_words.is_some() && word.bytes().all(|byte| byte.is_ascii_digit())
     }
 
     /// Finds the parts among the columns of a table.
@@ -212,7 +249,7 @@ impl Mapping {
         let has = |part: Part| columns.iter().any(|column| column.part == part);
         let is_missing = |field: &&Field| match field.part {
             Part::Token => !has(Part::Token) && !has(Part::Id),
-            part => field.is_required && !self.is_whole_file && !has(part),
+            part => field.is_required && !self.is_whole_file && !has(part) && self.partitions[part as usize].is_none(),
         };
         self.fields.iter().find(is_missing).map_or(Ok(columns), Err)
     }
@@ -252,7 +289,11 @@ fn unit_ms(options: &MappingOptions) -> Result<Option<u64>, String> {
     let names_its_unit = |path: &str| {
         let name = path.rsplit('.').next().unwrap_or(path);
         let lower = name.to_lowercase();
-        lower.contains("milli") || name.ends_with("Ms") || lower.split(['_', '-', ' ']).any(|word| word == "ms")
+        let begins_with_it = name.strip_prefix("ms").is_some_and(|rest| rest.starts_with(char::is_uppercase));
+        begins_with_it
+            || lower.contains("milli")
+            || name.ends_with("Ms")
+            || lower.split(['_', '-', ' ']).any(|word| word == "ms")
     };
     match (options.length_unit.as_deref(), options.length_field.as_deref()) {
         (Some("ms"), _) => Ok(Some(1)),

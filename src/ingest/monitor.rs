@@ -1,6 +1,11 @@
 //! Counts what happens to the rows, passes messages on, and waits through outages.
 
-use std::{collections::HashMap, ops::AddAssign, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::AddAssign,
+    sync::Arc,
+    time::Duration,
+};
 
 use andante_env::Backoff;
 use parking_lot::Mutex;
@@ -34,12 +39,51 @@ tallies! {
     Released = "released", "not billed, and never will be";
     Reversed = "reversed", "credited now";
     Expired = "expired", "too late to be counted, but could not have billed";
+    Repeated = "repeated", "read before, and the cluster no longer knows its token";
     NoToken = "no_token", "skipped, because the row has no token";
     Ignored = "ignored", "skipped, because its kind is ignored";
     Bad = "bad", "rejected, because the row is invalid";
     Refused = "refused", "rejected, because the cluster refused it";
     TooLate = "too_late", "rejected, because it came too late to bill";
     Unfunded = "unfunded", "rejected, because it came late and no money was left";
+    Unknown = "unknown", "rejected, because it is too old to tell whether it has billed before";
+}
+
+/// The words that `*` has caught, with their rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Words(pub BTreeMap<String, u64>);
+
+impl Words {
+    /// Further words count together, under this name.
+    const OTHERS: &str = "…";
+    const MAX: usize = 100;
+    const BYTES_MAX: usize = 100;
+
+    pub(crate) fn add(&mut self, word: &str, rows: u64) {
+        let word = &word[..word.floor_char_boundary(Self::BYTES_MAX)];
+        let word = if self.0.len() < Self::MAX || self.0.contains_key(word) { word } else { Self::OTHERS };
+        match self.0.get_mut(word) {
+            Some(count) => *count += rows,
+            None => drop(self.0.insert(word.to_owned(), rows)),
+        }
+    }
+}
+
+/// What became of the files of a directory or a bucket at the latest look. Each file counts exactly once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
+pub struct FileCounts {
+    /// It had new rows, which were read to its end.
+    pub read: u64,
+    /// All its content had been read before, possibly under another name.
+    pub known: u64,
+    /// Its writer has not finished it, so a later look reads the rest.
+    pub unfinished: u64,
+    /// It could not be read to its end.
+    pub rejected: u64,
+    /// It is temporary, or not a regular file. A temporary folder counts as one.
+    pub temporary: u64,
+    /// Its name does not match the patterns.
+    pub other_name: u64,
 }
 
 /// What a run has done so far. A row counts once its reject and its progress are durable.
@@ -52,6 +96,8 @@ pub struct Counts {
     pub credited_micros: u64,
     /// The files that could not be read to their end.
     pub bad_files: u64,
+    /// The words in the kind field that had the meaning of `*`.
+    pub other_words: Words,
 }
 
 impl Counts {
@@ -67,7 +113,7 @@ impl Counts {
 
     /// The entries in the file of rejects.
     pub fn rejects(&self) -> u64 {
-        let rejected = [Tally::Bad, Tally::Refused, Tally::TooLate, Tally::Unfunded];
+        let rejected = [Tally::Bad, Tally::Refused, Tally::TooLate, Tally::Unfunded, Tally::Unknown];
         rejected.map(|tally| self.of(tally)).iter().sum::<u64>() + self.bad_files
     }
 
@@ -82,6 +128,7 @@ impl AddAssign<&Counts> for Counts {
         self.billed_micros = self.billed_micros.saturating_add(other.billed_micros);
         self.credited_micros = self.credited_micros.saturating_add(other.credited_micros);
         self.bad_files += other.bad_files;
+        other.other_words.0.iter().for_each(|(word, rows)| self.other_words.add(word, *rows));
     }
 }
 
@@ -99,6 +146,7 @@ pub struct Notice {
 #[derive(Default)]
 pub(crate) struct Seen {
     pub(crate) counts: Counts,
+    pub(crate) files: Option<FileCounts>,
     /// The bytes of the files that are known and not yet read.
     pub(crate) backlog_bytes: u64,
     /// The tasks that wait for an outage to end, and since when any of them has.
@@ -123,6 +171,11 @@ impl Monitor {
     /// The figures so far.
     pub fn counts(&self) -> Counts {
         self.seen.lock().counts.clone()
+    }
+
+    /// What became of the files, once a directory or a bucket has been read.
+    pub fn files(&self) -> Option<FileCounts> {
+        self.seen.lock().files
     }
 
     /// The bytes of the files that are known and not yet read.

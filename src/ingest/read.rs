@@ -1,5 +1,6 @@
 //! Reads the rows of a log in constant memory, whatever its format.
 
+mod arrow;
 pub(crate) mod content;
 mod json;
 mod layout;
@@ -13,8 +14,12 @@ mod tests;
 
 use std::io::{self, Read as _};
 
-use andante_files::text::{self, Input};
+use andante_files::{
+    compressed::Compression,
+    text::{self, Input},
+};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::{
     content::Content,
@@ -34,6 +39,39 @@ pub(crate) struct Position {
     pub(crate) lines: u64,
     /// Whether it follows a `\r`, so that a `\n` after it ends no further line.
     pub(crate) after_return: bool,
+    /// A hash of all lines before it, by which a copy is recognised. It is 0 in Parquet and in the state of version 0.5.
+    #[serde(default)]
+    pub(crate) hash: u64,
+    /// That hash at the end of the file's first few kilobytes, or 0 before that place.
+    #[serde(default)]
+    pub(crate) opening: u64,
+}
+
+impl Position {
+    /// The same lines mean something else in another partition.
+    fn start(mapping: &Mapping) -> Self {
+        Self { hash: xxh3_64(&serde_json::to_vec(&mapping.partitions).expect("they are JSON")), ..Self::default() }
+    }
+}
+
+/// Where and how a reader begins.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Start<'a> {
+    pub(crate) position: Position,
+    /// The table's header at that position. At the start of a file, it applies only if the file has none.
+    pub(crate) header: Option<&'a str>,
+    pub(crate) ending: Ending,
+}
+
+/// Whether more may follow the end of a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// A writer is at work, so a last row without a line end is left for later.
+    Open,
+    /// The file has not changed for a while, but it still can.
+    Idle,
+    #[default]
+    Final,
 }
 
 /// Takes the rows of a log.
@@ -41,9 +79,9 @@ pub(crate) trait Sink {
     /// Takes the row that begins on this line, counted from 1.
     fn row(&mut self, line: u64, entry: Entry);
 
-    /// Learns that it has all rows before a position, and that the reader may now wait for input. Returns whether the
-    /// reader should continue.
-    fn pause(&mut self, position: Position) -> bool;
+    /// Learns that it has all rows before a position, which header applies there, and that the reader may now wait for
+    /// input. Returns whether the reader should continue.
+    fn pause(&mut self, position: Position, header: Option<&str>) -> bool;
 }
 
 /// Why a reader has not reached the end of a log.
@@ -59,50 +97,78 @@ pub(crate) enum Unfinished {
 
 impl From<io::Error> for Unfinished {
     fn from(error: io::Error) -> Self {
-        match error.kind() {
-            io::ErrorKind::InvalidData => Self::Unreadable(error.to_string()),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput => {
-                Self::Cut(format!("its compressed data is damaged or cut off ({error})"))
-            }
-            _ => Self::Cut(error.to_string()),
+        if error.kind() == io::ErrorKind::InvalidData {
+            Self::Unreadable(error.to_string())
+        } else {
+            Self::Cut(error.to_string())
         }
     }
 }
 
-/// Reads a file from a position on. Unless it `is_complete`, a last row without a line end is left for later.
+/// Reads the rows of a file.
 pub(crate) fn file(
     content: &Content,
-    from: Position,
-    is_complete: bool,
+    start: Start<'_>,
     mapping: &Mapping,
     sink: &mut dyn Sink,
 ) -> Result<(), Unfinished> {
-    let (head, input) = text::peek(Box::new(content.reader(0)))?;
+    let head = text::peek(Box::new(content.reader(0)))?.0;
     if head == PARQUET {
-        return parquet::read(content, from.lines, mapping, sink);
+        return parquet::read(content, start.position.lines, mapping, sink);
     }
-    let mut lines = Lines::new(decoded(input)?, Position::default());
-    let mut layout = Layout::detect(&mut lines, is_complete, mapping, (from.offset == 0).then_some(&mut *sink))?;
-    if from.offset > 0 {
+    // A checksum follows its rows, and a damaged row must not bill.
+    let damaged_at = Compression::of(&head).and_then(|way| way.find_damage(Box::new(content.reader(0))));
+    let open = || decoded(Box::new(content.reader(0).take(damaged_at.unwrap_or(u64::MAX))));
+    let Start { position: from, header, ending } = start;
+    let ended = (|| {
+        if from.offset == 0 {
+            let mut lines = Lines::new(open()?, Position::start(mapping));
+            let layout = Layout::detect(&mut lines, start, mapping, Some(&mut *sink))?;
+            return rows(lines, layout, ending, sink);
+        }
+        let mut layout = match header.and_then(|header| Layout::of_header(header, ending, mapping)) {
+            Some(layout) => layout,
+            None => Layout::detect(&mut Lines::new(open()?, Position::default()), start, mapping, None)?,
+        };
+        layout.restart();
         let rest: Input<'_> = if text::is_plain(&head) {
             Box::new(content.reader(from.offset))
         } else {
-            drop(lines);
-            let mut again = decoded(Box::new(content.reader(0)))?;
+            let mut again = open()?;
             io::copy(&mut again.by_ref().take(from.offset), &mut io::sink())?;
             again
         };
-        lines = Lines::new(rest, from);
-        layout.restart();
+        rows(Lines::new(rest, from), layout, ending, sink)
+    })();
+    match damaged_at.filter(|_| ended != Err(Unfinished::Stopped)) {
+        Some(at) => {
+            Err(Unfinished::Cut(format!("its compressed data is damaged, so nothing after byte {at} was read")))
+        }
+        None => ended,
     }
-    rows(lines, layout, is_complete, sink)
+}
+
+/// Passes the position after each line of a file to `goes_on`, until that returns false. Returns whether it did.
+pub(crate) fn positions(content: &Content, mapping: &Mapping, mut goes_on: impl FnMut(Position) -> bool) -> bool {
+    let Ok(input) = decoded(Box::new(content.reader(0))) else { return false };
+    let mut lines = Lines::new(input, Position::start(mapping));
+    loop {
+        match lines.next() {
+            Ok(Next::Piece(_)) => {}
+            Ok(Next::Pause) => continue,
+            Ok(Next::End) | Err(_) => return false,
+        }
+        if !goes_on(lines.position()) {
+            return true;
+        }
+    }
 }
 
 /// Reads a stream to its end.
 pub(crate) fn stream(input: Input<'_>, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
     let mut lines = Lines::new(decoded(input)?, Position::default());
-    let layout = Layout::detect(&mut lines, true, mapping, Some(&mut *sink))?;
-    rows(lines, layout, true, sink)
+    let layout = Layout::detect(&mut lines, Start::default(), mapping, Some(&mut *sink))?;
+    rows(lines, layout, Ending::Final, sink)
 }
 
 /// Plain text is passed on untouched, so that offsets in it are offsets in the file.
@@ -119,37 +185,38 @@ fn decoded(input: Input<'_>) -> Result<Input<'_>, Unfinished> {
     Err(Unfinished::Unreadable(why.to_owned()))
 }
 
-fn rows(
-    mut lines: Lines<'_>,
-    mut layout: Layout<'_>,
-    is_complete: bool,
-    sink: &mut dyn Sink,
-) -> Result<(), Unfinished> {
+fn rows(mut lines: Lines<'_>, mut layout: Layout<'_>, ending: Ending, sink: &mut dyn Sink) -> Result<(), Unfinished> {
     let mut done = if layout.is_between_rows() { lines.line_start() } else { Position::default() };
+    let mut header = layout.header();
     let ended = loop {
         match lines.next() {
             Ok(Next::Piece(piece)) if piece.end == End::Input && layout.take_if_whole(&piece, sink) => {
                 done = lines.position();
             }
-            Ok(Next::Piece(piece)) if piece.end == End::Input && !is_complete => break Err(unended()),
+            Ok(Next::Piece(piece)) if piece.end == End::Input && ending == Ending::Open => break Err(unended()),
             Ok(Next::Piece(piece)) => {
                 layout.feed(&piece, sink);
                 // A line without an end may still grow, and is then read again.
                 if piece.end == End::Line && layout.is_between_rows() {
-                    done = lines.position();
+                    (done, header) = (lines.position(), layout.header());
                 }
             }
-            Ok(Next::Pause) if sink.pause(done) => {}
+            Ok(Next::Pause) if sink.pause(done, header.as_deref()) => {}
             Ok(Next::Pause) => return Err(Unfinished::Stopped),
-            Ok(Next::End) if !is_complete && !layout.is_between_rows() => break Err(unended()),
+            Ok(Next::End) if ending == Ending::Open && !layout.is_between_rows() => break Err(unended()),
             Ok(Next::End) => {
                 layout.finish(sink);
                 break Ok(());
             }
-            Err(error) => break Err(error.into()),
+            Err(error) => {
+                if ending != Ending::Open {
+                    layout.finish(sink);
+                }
+                break Err(error.into());
+            }
         }
     };
-    sink.pause(done);
+    sink.pause(done, header.as_deref());
     ended
 }
 

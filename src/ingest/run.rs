@@ -1,7 +1,7 @@
 //! Joins the reader, the sender and the committer.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::VecDeque,
     fs::File,
     mem::take,
     path::{Path, PathBuf},
@@ -29,9 +29,9 @@ use crate::{
     entry::Entry,
     listing::Shelf,
     read::{self, Position, Sink, Unfinished},
-    scan::Scanner,
+    scan::{AskEpoch, Scanner},
     send::{Order, Sender},
-    state::{self, State},
+    state::{self, Epoch, State},
 };
 
 /// The batches that are being sent, and those that may wait before and after that.
@@ -91,13 +91,14 @@ pub async fn ingest(
     let files = Arc::new(Files { rejects, state });
     files.check()?;
     let reason = mapping.reason.clone().unwrap_or_default();
+    let ask_epoch = files.state.is_some().then(|| epoch_of(client.clone()));
     let sender = Arc::new(Sender { client, monitor: monitor.clone(), patience, reason });
     let (queue, unsent) = mpsc::channel(BATCHES_WAITING);
     let batcher = Batcher::new(queue, monitor.clone(), Arc::new(mapping));
     // The reader also stops if this future fails or is dropped.
     let reading = stop.child_token();
     let _stops_reader = reading.clone().drop_guard();
-    let reader = spawn_blocking(reader(source, batcher, &files, patience, reading)?);
+    let reader = spawn_blocking(reader(source, batcher, &files, ask_epoch, patience, reading)?);
     let (finished, uncommitted) = mpsc::channel(BATCHES_WAITING * BATCHES_AT_ONCE);
     let committer = AbortOnDropHandle::new(tokio::spawn(commit(uncommitted, files, monitor, patience)));
     let sent = send_all(unsent, &sender, finished, &stop).await;
@@ -121,12 +122,23 @@ async fn lock(folder: &Path, may_stand_by: bool, monitor: &Monitor) -> Result<Fi
     }
 }
 
+fn epoch_of(client: Client) -> AskEpoch {
+    Box::new(move || {
+        let client = client.clone();
+        Box::pin(async move {
+            let info = client.server_info().await?;
+            Ok(Epoch { cluster_id: info.cluster_id, incarnation: info.incarnation, recovery: info.recovery })
+        })
+    })
+}
+
 type Reader = Box<dyn FnOnce() -> Result<(), IngestError> + Send>;
 
 fn reader(
     source: Source,
     batcher: Batcher,
     files: &Files,
+    ask_epoch: Option<AskEpoch>,
     patience: Option<Duration>,
     stop: CancellationToken,
 ) -> Result<Reader, IngestError> {
@@ -143,7 +155,8 @@ fn reader(
         return Err(IngestError::State("--state must not be the directory of the log itself".to_owned()));
     }
     let shelf = Shelf { target, only, patterns: options.patterns.clone(), own, runtime: Handle::current() };
-    let scanner = Scanner { shelf, state, options, patience, stop, batcher, paused: HashMap::new() };
+    let (paused, refused, foreign) = Default::default();
+    let scanner = Scanner { shelf, state, options, patience, stop, batcher, paused, refused, foreign, ask_epoch };
     Ok(Box::new(move || scanner.run()))
 }
 
@@ -202,7 +215,7 @@ struct Pipe {
 
 impl Pipe {
     fn read(mut self, name: &str, input: Input<'_>) -> Result<(), IngestError> {
-        self.batcher.begin(name);
+        self.batcher.begin(name, 0);
         let mapping = Arc::clone(&self.batcher.mapping);
         match read::stream(input, &mapping, &mut self) {
             Ok(()) => self.batcher.conclude(),
@@ -220,7 +233,7 @@ impl Sink for Pipe {
     }
 
     /// The next line may be a long time coming, so the rows at hand are sent now.
-    fn pause(&mut self, _: Position) -> bool {
+    fn pause(&mut self, _: Position, _: Option<&str>) -> bool {
         self.batcher.flush();
         !self.stop.is_cancelled()
     }

@@ -1,41 +1,38 @@
 //! Finds the files that have new rows and reads them, in the order in which they were written.
 
+mod file;
+#[cfg(test)]
+mod model_tests;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::HashMap,
-    io::{self, Read as _},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
+use andante_client::CallError;
 use andante_env::{Clock as _, SystemClock};
 use andante_store::StoreError;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use xxhash_rust::xxh3::xxh3_64;
 
+use self::file::Fate;
 use crate::{
-    IngestError,
+    FileCounts, IngestError,
     batch::Batcher,
-    entry::Entry,
-    listing::{Shelf, Version},
+    listing::{Found, Shelf, Version},
     monitor::Outage,
-    read::{self, Position, Sink, Unfinished, content::Content},
-    state::{Progress, State},
+    state::{Epoch, Progress, State, stem},
 };
 
 /// One pass reads at most this many files, so that their list stays small.
 const PASS_FILES_MAX: usize = 20_000;
-/// A fingerprint covers this many bytes at each end of a file.
-const FINGERPRINT_BYTES: u64 = 4 << 10;
 /// Work that brings no rows, such as a listing, takes at most one part in this many of the time.
 const IDLE_SHARE: u32 = 10;
-/// A rejected file that keeps changing is read at most this often.
-const REJECTED_PAUSE: Duration = Duration::from_secs(60);
-/// The progress within a file is recorded at most this often.
-const RECORD_EVERY: Duration = Duration::from_millis(100);
+/// A file that cannot be opened is tried and rejected again after this time.
+const REFUSED_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// Asks the cluster for its epoch.
+pub(crate) type AskEpoch = Box<dyn Fn() -> BoxFuture<'static, Result<Epoch, CallError>> + Send>;
 
 /// How a directory or a bucket is read.
 #[derive(Debug, Clone, Default)]
@@ -57,6 +54,12 @@ pub(crate) struct Scanner {
     pub(crate) batcher: Batcher,
     /// The files that are not read for now, with the end of their pause. `None` lasts for the whole run.
     pub(crate) paused: HashMap<String, Option<Instant>>,
+    /// The files that could not be opened, with the time of that.
+    pub(crate) refused: HashMap<String, Instant>,
+    /// The files with other names that have turned out to be no copies of a log.
+    pub(crate) foreign: HashMap<String, Version>,
+    /// It is `None` if no progress is kept.
+    pub(crate) ask_epoch: Option<AskEpoch>,
 }
 
 /// A file that may have new rows.
@@ -65,6 +68,8 @@ struct Due {
     version: Version,
     /// What was read of it before, under this name or another.
     earlier: Option<Progress>,
+    /// Whether its name does not match the patterns, so that it is read only if it continues a file that did.
+    has_other_name: bool,
 }
 
 impl Due {
@@ -78,6 +83,8 @@ impl Due {
 #[derive(Default)]
 struct Pass {
     listed_files: u64,
+    /// The files that need no reading.
+    files: FileCounts,
     /// Whether files were left for the next pass.
     has_more: bool,
     listing_took: Duration,
@@ -91,10 +98,13 @@ impl Scanner {
         self.batcher.has_matched = self.state.has_reports();
         self.batcher.record(self.state.snapshot());
         let (monitor, runtime) = (self.batcher.monitor.clone(), self.shelf.runtime.clone());
-        let (mut outage, mut is_first) = (None, true);
-        while self.is_running() {
-            let pass = self.pass();
-            if is_first && pass.listed_files == 0 && pass.failure.is_none() {
+        if self.state.has_new_mapping {
+            monitor.tell("reading_again", false, "The mapping has changed, so the files are read again.".to_owned());
+        }
+        let (mut outage, mut is_first, mut files) = (None, true, FileCounts::default());
+        while self.follow_epoch()? {
+            let pass = self.pass(&mut files);
+            if is_first && pass.listed_files == pass.files.other_name && pass.failure.is_none() {
                 monitor.tell(
                     "no_files",
                     self.options.every.is_none(),
@@ -118,6 +128,7 @@ impl Scanner {
             match self.options.every {
                 _ if pass.has_more => {}
                 Some(every) => {
+                    files = FileCounts::default();
                     let pause = async { sleep(every.max(pass.listing_took * IDLE_SHARE)).await };
                     runtime.block_on(self.stop.run_until_cancelled(pause));
                 }
@@ -131,22 +142,69 @@ impl Scanner {
         self.batcher.is_open() && !self.stop.is_cancelled()
     }
 
-    fn pass(&mut self) -> Pass {
+    /// Lets the files be read again if the cluster may have lost their plays. Returns whether the run goes on.
+    fn follow_epoch(&mut self) -> Result<bool, IngestError> {
+        let Some(ask) = self.ask_epoch.as_ref().filter(|_| self.is_running()) else { return Ok(self.is_running()) };
+        let (monitor, patience) = (self.batcher.monitor.clone(), self.patience);
+        let asking = async {
+            let mut outage = Outage::new(&monitor, patience);
+            loop {
+                match ask().await {
+                    Ok(epoch) => return Ok(epoch),
+                    Err(error @ CallError::Refused(_)) => return Err(IngestError::from(error)),
+                    Err(error) => outage.wait(format!("the cluster does not answer: {error}")).await?,
+                }
+            }
+        };
+        let epoch = self.shelf.runtime.block_on(self.stop.run_until_cancelled(asking)).transpose()?;
+        if let Some((journal, has_lost)) = epoch.and_then(|epoch| self.state.set_epoch(epoch)) {
+            self.batcher.record(journal);
+            if has_lost {
+                self.paused.clear();
+                let message = "The cluster was recovered or restored, so the files are read again.";
+                monitor.tell("reading_again", false, message.to_owned());
+            }
+        }
+        Ok(self.is_running())
+    }
+
+    /// Lists the files and reads those that are due. `files` has the counts of the earlier passes of the same look.
+    fn pass(&mut self, files: &mut FileCounts) -> Pass {
         let mut pass = Pass::default();
-        let (due, mut unread_ms) = self.list(&mut pass);
+        let (due, mut unread_ms) = self.list(&mut pass, files);
         for file in due {
             if !self.is_running() {
                 return pass;
             }
-            let (arrived_ms, bytes) = (file.version.arrived_ms, file.unread_bytes());
-            let is_done = self.read(file).unwrap_or_else(|error| {
-                pass.failure.get_or_insert(error);
-                false
-            });
-            unread_ms = if is_done { unread_ms } else { unread_ms.min(arrived_ms) };
+            let (name, arrived_ms, bytes) = (file.name.clone(), file.version.arrived_ms, file.unread_bytes());
+            let fate = match self.read(file) {
+                Ok(fate) => fate,
+                Err(error) if is_refusal(&error) => {
+                    self.refuse(name, error.to_string(), files);
+                    Fate::Known
+                }
+                Err(error) => {
+                    pass.failure.get_or_insert(error);
+                    Fate::Interrupted
+                }
+            };
+            match fate {
+                Fate::Read => files.read += 1,
+                Fate::Rejected => files.rejected += 1,
+                Fate::Foreign => pass.files.other_name += 1,
+                Fate::Unfinished => files.unfinished += 1,
+                Fate::Known | Fate::Interrupted => {}
+            }
+            if matches!(fate, Fate::Unfinished | Fate::Interrupted) {
+                unread_ms = unread_ms.min(arrived_ms);
+            }
             let mut seen = self.batcher.monitor.seen.lock();
             seen.backlog_bytes = seen.backlog_bytes.saturating_sub(bytes);
         }
+        let FileCounts { temporary, other_name, .. } = pass.files;
+        let known = pass.listed_files.saturating_sub(files.read + files.unfinished + files.rejected + other_name);
+        let counts = FileCounts { known, temporary, other_name, ..*files };
+        self.batcher.monitor.seen.lock().files = self.shelf.only.is_none().then_some(counts);
         self.batcher.flush();
         if let Some(journal) = self.state.compact(SystemClock::default().now_ms(), unread_ms) {
             self.batcher.record(journal);
@@ -155,11 +213,21 @@ impl Scanner {
         pass
     }
 
+    /// Rejects a file that cannot be opened. It gets no progress, so it is read once somebody has repaired it.
+    fn refuse(&mut self, name: String, why: String, files: &mut FileCounts) {
+        self.batcher.begin(&self.shelf.shown(&name), 0);
+        self.batcher.reject_file("bad_file", why);
+        self.refused.insert(name, Instant::now());
+        files.rejected += 1;
+    }
+
     /// Returns the files to read now, and the earliest arrival of those that are left for later.
-    fn list(&mut self, pass: &mut Pass) -> (Vec<Due>, u64) {
+    fn list(&mut self, pass: &mut Pass, counts: &mut FileCounts) -> (Vec<Due>, u64) {
         let began = Instant::now();
         self.paused.retain(|_, until| until.is_none_or(|until| until > began));
-        let State { files, head, .. } = &self.state;
+        self.refused.retain(|_, at| began - *at < REFUSED_PAUSE);
+        let (mut foreign, mut unreadable) = (HashMap::new(), Vec::new());
+        let State { files, head, index, .. } = &self.state;
         // A log that was rotated has kept its inode.
         let by_inode: HashMap<&str, &Progress> =
             files.values().filter(|_| self.shelf.has_growing_files()).map(|file| (&*file.version.id, file)).collect();
@@ -170,8 +238,27 @@ impl Scanner {
                 (pass.has_more, *unread_ms) = (true, later.version.arrived_ms.min(*unread_ms));
             }
         };
-        let listed = self.shelf.list(&mut |name, version| {
-            pass.listed_files += 1;
+        let listed = self.shelf.list(&mut |found| {
+            pass.listed_files += u64::from(!matches!(found, Found::Temporary));
+            let (name, version, has_other_name) = match found {
+                Found::Temporary => return pass.files.temporary += 1,
+                Found::File(name, _) | Found::Unreadable(name, _) if self.refused.contains_key(&name) => return,
+                Found::Unreadable(name, why) => return unreadable.push((name, why)),
+                Found::File(name, version) => (name, version, false),
+                Found::OtherName(name, version) => {
+                    let is_related = by_inode.contains_key(&*version.id) || index.stems.contains_key(&stem(&name));
+                    let is_foreign = self.foreign.get(&name) == Some(&version);
+                    if is_foreign
+                        || !is_related
+                        || !self.shelf.has_growing_files()
+                        || version.arrived_ms <= head.horizon_ms
+                    {
+                        foreign.extend(is_foreign.then_some((name, version)));
+                        return pass.files.other_name += 1;
+                    }
+                    (name, version, true)
+                }
+            };
             let own = files.get(&name);
             if own.is_some_and(|own| own.is_done && own.version == version) {
                 return;
@@ -184,7 +271,7 @@ impl Scanner {
             }
             let earlier =
                 own.filter(|own| own.version.id == version.id).or_else(|| by_inode.get(&*version.id).copied());
-            due.push(Due { name, version, earlier: earlier.cloned() });
+            due.push(Due { name, version, earlier: earlier.cloned(), has_other_name });
             backlog_bytes += due[due.len() - 1].unread_bytes();
             if due.len() == 2 * PASS_FILES_MAX {
                 keep_oldest(&mut due, &mut unread_ms);
@@ -192,131 +279,33 @@ impl Scanner {
         });
         keep_oldest(&mut due, &mut unread_ms);
         self.batcher.monitor.seen.lock().backlog_bytes = backlog_bytes;
-        (pass.listing_took, pass.failure) = (began.elapsed(), listed.err());
+        (pass.listing_took, pass.failure, self.foreign) = (began.elapsed(), listed.err(), foreign);
+        let known_old_files = head.old_files;
+        unreadable.into_iter().for_each(|(name, why)| self.refuse(name, why, counts));
         if pass.failure.is_some() {
             // A file that the listing has missed may be of any age.
             return (due, 0);
         }
-        if old_files > head.old_files {
+        if old_files > known_old_files {
             let message = format!(
                 "{} new files were skipped, because they are older than all files in the progress record. To read \
                  them, touch them or upload them again",
-                old_files - head.old_files
+                old_files - known_old_files
             );
-            self.batcher.monitor.tell("old_files", true, message);
+            self.batcher.begin(&self.shelf.target.to_string(), 0);
+            self.batcher.reject_file("old_files", message);
+            counts.rejected += old_files - known_old_files;
         }
-        if old_files != head.old_files {
+        if old_files != known_old_files {
             self.batcher.flush();
             self.batcher.record(self.state.set_old_files(old_files));
         }
         (due, unread_ms)
     }
-
-    /// Reads the new rows of a file, and returns whether it needs no further reading.
-    fn read(&mut self, Due { name, version, earlier }: Due) -> Result<bool, StoreError> {
-        let Some((content, version)) = self.shelf.open(&name, version)? else { return Ok(true) };
-        let shown = self.shelf.shown(&name);
-        let age = Duration::from_millis(SystemClock::default().now_ms().abs_diff(version.modified_ms));
-        let is_complete = !self.shelf.has_growing_files() || age >= self.options.complete_after;
-        let mut progress = self.resume(&content, version, earlier).map_err(|error| {
-            content.take_failure().unwrap_or_else(|| StoreError::Io { path: shown.clone().into(), source: error })
-        })?;
-        self.batcher.begin(&shown);
-        let (mapping, began) = (Arc::clone(&self.batcher.mapping), Instant::now());
-        let (from, mut first_row) = (progress.position, None);
-        let ended = if progress.is_done {
-            Ok(())
-        } else {
-            let mut sink = FileSink {
-                scanner: self,
-                name: &name,
-                progress: &mut progress,
-                first_row: &mut first_row,
-                recorded: began,
-            };
-            read::file(&content, from, is_complete, &mapping, &mut sink)
-        };
-        // A compressed file that grows is decompressed from its start each time.
-        let mut pause = Some(began + first_row.unwrap_or_else(Instant::now).duration_since(began) * IDLE_SHARE);
-        let failure = content.take_failure();
-        match ended {
-            _ if failure.is_some() => pause = None,
-            Ok(()) => progress.is_done = true,
-            Err(Unfinished::Stopped) => {}
-            Err(Unfinished::Cut(why)) if !is_complete => {
-                if self.options.every.is_none() {
-                    let message = format!("{shown} seems to be unfinished, because {why}. A later run reads the rest");
-                    self.batcher.monitor.tell("unfinished", true, message);
-                }
-            }
-            Err(Unfinished::Cut(why) | Unfinished::Unreadable(why)) => {
-                self.batcher.reject_file(why);
-                (progress.is_done, progress.has_bad_rows) = (true, true);
-                pause = Some(began + REJECTED_PAUSE);
-            }
-        }
-        match self.options.every {
-            Some(_) => self.paused.extend(pause.map(|until| (name.clone(), Some(until)))),
-            None => self.paused.extend((failure.is_none() && !progress.is_done).then(|| (name.clone(), None))),
-        }
-        if self.options.every.is_some() && self.batcher.mismatch().is_some() {
-            self.batcher.warn_of_dry_rows();
-        }
-        self.record(&name, &progress);
-        self.batcher.flush();
-        failure.map_or(Ok(progress.is_done), Err)
-    }
-
-    /// Continues the earlier progress if the file is the same or has only grown. Otherwise it was replaced.
-    fn resume(&self, content: &Content, version: Version, earlier: Option<Progress>) -> io::Result<Progress> {
-        let is_on_disk = matches!(self.shelf.target, andante_store::Target::Directory(_));
-        let fingerprint_at = |size| if is_on_disk { fingerprint(content, size) } else { Ok(0) };
-        let mut progress = Progress::default();
-        if let Some(earlier) = earlier.filter(|earlier| earlier.version.id == version.id) {
-            let is_same = (earlier.version.size, earlier.version.modified_ms) == (version.size, version.modified_ms);
-            let has_grown = is_on_disk && earlier.version.size < version.size;
-            if (is_same || has_grown) && fingerprint_at(earlier.version.size)? == earlier.fingerprint {
-                progress = Progress { is_done: earlier.is_done && is_same, ..earlier };
-            }
-        }
-        Ok(Progress { fingerprint: fingerprint_at(version.size)?, version, ..progress })
-    }
-
-    fn record(&mut self, name: &str, progress: &Progress) {
-        if self.state.files.get(name) != Some(progress) {
-            self.batcher.record(self.state.set(name, progress.clone()));
-        }
-    }
 }
 
-fn fingerprint(content: &Content, size: u64) -> io::Result<u64> {
-    let (mut ends, bytes) = (Vec::new(), size.min(FINGERPRINT_BYTES));
-    content.reader(0).take(bytes).chain(content.reader(size - bytes).take(bytes)).read_to_end(&mut ends)?;
-    Ok(xxh3_64(&ends))
-}
-
-struct FileSink<'a> {
-    scanner: &'a mut Scanner,
-    name: &'a str,
-    progress: &'a mut Progress,
-    first_row: &'a mut Option<Instant>,
-    recorded: Instant,
-}
-
-impl Sink for FileSink<'_> {
-    fn row(&mut self, line: u64, entry: Entry) {
-        self.first_row.get_or_insert_with(Instant::now);
-        self.progress.has_reports |= matches!(entry, Entry::Outcome(_) | Entry::Reversal(_));
-        self.progress.has_bad_rows |= matches!(entry, Entry::Bad(_));
-        self.scanner.batcher.add(line, entry);
-    }
-
-    fn pause(&mut self, position: Position) -> bool {
-        self.progress.position = position;
-        if self.recorded.elapsed() >= RECORD_EVERY {
-            self.scanner.record(self.name, self.progress);
-            self.recorded = Instant::now();
-        }
-        self.scanner.is_running()
-    }
+/// Whether an error concerns only one file, and would be the same at once again.
+fn is_refusal(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied)
+        || error.is_final()
 }

@@ -83,10 +83,10 @@ impl Sender {
         hurry: &CancellationToken,
     ) -> Result<(), IngestError> {
         let settle = |line, event: OutcomeEvent, result: Reported| {
-            let tally = tally(&event, &result);
+            let tally = tally(&event, &result, line <= batch.repeated_lines);
             batch.counts.count(tally);
             batch.counts.billed_micros = batch.counts.billed_micros.saturating_add(result.billed_micros);
-            if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded) {
+            if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded | Tally::Unknown) {
                 batch.rejects.push(Reject::of_outcome(line, &event, result.status, result.detail));
             }
         };
@@ -152,7 +152,7 @@ impl Sender {
     }
 }
 
-fn tally(event: &OutcomeEvent, result: &Reported) -> Tally {
+fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool) -> Tally {
     let is_play = needs_length(event.kind(), event.last);
     let may_bill = is_play || event.kind() == OutcomeKind::Impression;
     match result.status {
@@ -164,7 +164,9 @@ fn tally(event: &OutcomeEvent, result: &Reported) -> Tally {
         OutcomeStatus::RefusedClosed | OutcomeStatus::ClosedUnknown if !may_bill => Tally::Expired,
         // In a late window, every impression of a campaign that pays for streams gets this status.
         OutcomeStatus::ClosedUnknown if !is_play => Tally::Expired,
-        OutcomeStatus::RefusedClosed | OutcomeStatus::ClosedUnknown => Tally::TooLate,
+        OutcomeStatus::ClosedUnknown | OutcomeStatus::InvalidToken if is_repeated => Tally::Repeated,
+        OutcomeStatus::ClosedUnknown => Tally::Unknown,
+        OutcomeStatus::RefusedClosed => Tally::TooLate,
         _ => Tally::Refused,
     }
 }
@@ -177,13 +179,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_report_that_could_have_billed_is_too_late() {
+    fn only_a_report_that_could_have_billed_and_surely_has_not_is_too_late() {
         use OutcomeStatus::{ClosedUnknown, InvalidToken, RefusedClosed};
         let length = Duration::from_secs(40);
         for (event, status, late, expected) in [
             (event::playing(&[], length), RefusedClosed, false, Tally::TooLate),
             (event::playing(&[], length), RefusedClosed, true, Tally::Unfunded),
-            (event::skipped(&[], length), ClosedUnknown, false, Tally::TooLate),
+            (event::skipped(&[], length), ClosedUnknown, false, Tally::Unknown),
             (event::impression(&[]), RefusedClosed, false, Tally::TooLate),
             (event::impression(&[]), ClosedUnknown, false, Tally::Expired),
             (event::saved(&[]), RefusedClosed, false, Tally::Expired),
@@ -193,7 +195,9 @@ mod tests {
             let (detail, placement_id) = (String::new(), String::new());
             let result =
                 Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
-            assert_eq!(tally(&event, &result), expected, "{event:?} {status:?}");
+            assert_eq!(tally(&event, &result, false), expected, "{event:?} {status:?}");
+            let again = if [Tally::Unknown, Tally::Refused].contains(&expected) { Tally::Repeated } else { expected };
+            assert_eq!(tally(&event, &result, true), again, "{event:?} {status:?}");
         }
     }
 

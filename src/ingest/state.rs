@@ -3,13 +3,15 @@
 //! The record is a journal of JSON lines, in which a later line about a file replaces an earlier one. Any line may be
 //! lost, because that only repeats rows. The journal is written anew when most of its lines are outdated.
 //!
-//! Only the newest files have a line. A file without one counts as read if it arrived before the *horizon*.
+//! Only the newest files have a line. A file without one counts as read if it arrived before the *horizon*. When a name gets
+//! other content, the former content keeps a line, because a copy of it may still turn up.
 
 use std::{
     collections::HashMap,
     fs::{self, File},
     io::{self, BufRead as _, BufReader},
     path::Path,
+    sync::Arc,
 };
 
 use andante_store::StoreError;
@@ -23,6 +25,9 @@ const FILES_KEPT: usize = 20_000;
 /// The horizon stays this far in the past. A bucket dates an object by the start of its upload, and clocks differ.
 const HORIZON_AGE_MS: u64 = 86_400_000;
 
+/// The lines about former contents have names that begin like this. No file has such a name.
+const FORMER: &str = "\0";
+
 /// How far one file has been read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
@@ -34,6 +39,52 @@ pub(crate) struct Progress {
     pub(crate) is_done: bool,
     pub(crate) has_reports: bool,
     pub(crate) has_bad_rows: bool,
+    /// A table's header at that position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) header: Option<String>,
+    /// The lines that had been read before the source was read again.
+    #[serde(default)]
+    pub(crate) repeated_lines: u64,
+}
+
+/// What changes when a cluster may have lost outcomes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epoch {
+    pub(crate) cluster_id: String,
+    pub(crate) incarnation: u32,
+    pub(crate) recovery: u64,
+}
+
+/// Finds earlier progress by the content or the name of a file.
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    /// For the hash of each recorded position, the header there.
+    pub(crate) ends: HashMap<u64, Option<Arc<str>>>,
+    /// For each opening, the furthest offset of a file with it.
+    pub(crate) openings: HashMap<u64, u64>,
+    /// For each [`stem`], the latest header.
+    pub(crate) stems: HashMap<String, Option<Arc<str>>>,
+}
+
+impl Index {
+    fn add(&mut self, name: &str, Progress { position, header, .. }: &Progress) {
+        let latest = self.stems.entry(stem(name)).or_default();
+        if header.is_some() && latest.as_deref() != header.as_deref() {
+            *latest = header.as_deref().map(Arc::from);
+        }
+        if position.offset > 0 && position.hash != 0 {
+            self.ends.insert(position.hash, latest.clone().filter(|_| header.is_some()));
+            let furthest = self.openings.entry(position.opening).or_default();
+            *furthest = position.offset.max(*furthest);
+        }
+    }
+}
+
+/// What all rotations of a log have in common: the folder, and the name without numbers, dates and compression.
+pub(crate) fn stem(name: &str) -> String {
+    let (folder, own) = name.rsplit_once('/').unwrap_or(("", name));
+    let own = [".gz", ".zst"].iter().find_map(|ending| own.strip_suffix(ending)).unwrap_or(own);
+    folder.chars().chain(['/']).chain(own.chars().filter(|c| c.is_alphabetic())).collect()
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +94,8 @@ pub(crate) struct Head {
     pub(crate) horizon_ms: u64,
     /// The source has at most this many files before the horizon, unless some were added with an old date.
     pub(crate) old_files: u64,
+    #[serde(default)]
+    epoch: Option<Epoch>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,12 +115,15 @@ pub(crate) enum Record {
 pub(crate) struct State {
     pub(crate) head: Head,
     pub(crate) files: HashMap<String, Progress>,
+    pub(crate) index: Index,
+    /// Whether the mapping has changed since the last run.
+    pub(crate) has_new_mapping: bool,
     /// The lines that were appended since the journal was last replaced.
     appended: usize,
 }
 
 impl State {
-    /// Loads the state in a folder, or begins a new one. Files that an earlier mapping could not use are read again.
+    /// Loads the state in a folder, or begins a new one. With another mapping, all files are read again.
     pub(crate) fn load(folder: &Path, source: String, mapping: u64) -> Result<Self, IngestError> {
         let path = folder.join(JOURNAL);
         let failed = |source| StoreError::Io { path: path.clone(), source };
@@ -94,14 +150,47 @@ impl State {
             )));
         }
         if state.head.mapping != mapping {
-            state.files.retain(|_, file| file.has_reports && !file.has_bad_rows);
-            state.head.mapping = mapping;
+            state.rewind();
+            (state.head.mapping, state.has_new_mapping) = (mapping, state.has_reports());
         }
         // Until something matches, every run says again what is wrong.
         if !state.has_reports() {
             state.files.clear();
         }
+        state.build_index();
         Ok(state)
+    }
+
+    /// Lets all files that have a line be read again.
+    fn rewind(&mut self) {
+        self.files.retain(|name, _| !name.starts_with(FORMER));
+        for file in self.files.values_mut() {
+            file.repeated_lines = file.repeated_lines.max(file.position.lines + 1);
+            (file.position, file.is_done, file.has_bad_rows) = (Position::default(), false, false);
+        }
+    }
+
+    fn build_index(&mut self) {
+        let mut files = Vec::from_iter(&self.files);
+        files.sort_by_key(|(_, file)| file.version.modified_ms);
+        self.index = Index::default();
+        files.into_iter().for_each(|(name, file)| self.index.add(name, file));
+    }
+
+    /// Notes the cluster's epoch. Returns a new journal if it has changed, and whether the files must then be read again.
+    pub(crate) fn set_epoch(&mut self, now: Epoch) -> Option<(Record, bool)> {
+        let has_lost = match &self.head.epoch {
+            None => false,
+            Some(was) if was.cluster_id != now.cluster_id => true,
+            // A node that is behind, or that runs an older program, gives lower numbers.
+            Some(was) if now.incarnation > was.incarnation || now.recovery > was.recovery => true,
+            Some(_) => return None,
+        };
+        self.head.epoch = Some(now);
+        if has_lost {
+            self.rewind();
+        }
+        Some((self.snapshot(), has_lost))
     }
 
     pub(crate) fn has_reports(&self) -> bool {
@@ -109,9 +198,18 @@ impl State {
     }
 
     pub(crate) fn set(&mut self, name: &str, progress: Progress) -> Record {
+        self.index.add(name, &progress);
         self.files.insert(name.to_owned(), progress.clone());
         self.appended += 1;
         Record::Append(bytes([Line::File(name.to_owned(), progress)]))
+    }
+
+    /// Keeps the progress of a name whose content is about to be replaced.
+    pub(crate) fn retire(&mut self, name: &str) -> Option<Record> {
+        let mut former =
+            self.files.get(name).filter(|file| file.position.offset > 0 && file.position.hash != 0)?.clone();
+        former.version.id.clear();
+        Some(self.set(&format!("{FORMER}{}", former.position.hash), former))
     }
 
     pub(crate) fn set_old_files(&mut self, old_files: u64) -> Record {
@@ -133,14 +231,15 @@ impl State {
             let wanted_ms = *arrivals.select_nth_unstable(newest_forgotten).1;
             let horizon_ms = wanted_ms.min(now_ms.saturating_sub(HORIZON_AGE_MS)).min(unread_ms.saturating_sub(1));
             self.head.horizon_ms = self.head.horizon_ms.max(horizon_ms);
-            self.files.retain(|_, file| file.version.arrived_ms > horizon_ms);
-            self.head.old_files += (arrivals.len() - self.files.len()) as u64;
+            let forgotten = self.files.extract_if(|_, file| file.version.arrived_ms <= horizon_ms);
+            self.head.old_files += forgotten.filter(|(name, _)| !name.starts_with(FORMER)).count() as u64;
         }
         Some(self.snapshot())
     }
 
     pub(crate) fn snapshot(&mut self) -> Record {
         self.appended = 0;
+        self.build_index();
         let files = self.files.iter().map(|(name, progress)| Line::File(name.clone(), progress.clone()));
         Record::Replace(bytes([Line::Head(self.head.clone())].into_iter().chain(files)))
     }
@@ -194,6 +293,23 @@ mod tests {
     }
 
     #[test]
+    fn only_a_recovery_a_restore_or_another_cluster_lets_the_files_be_read_again() {
+        let mut state = State::default();
+        for ((cluster_id, incarnation, recovery), expected) in [
+            (("a", 1, 0), false),
+            (("a", 1, 100), true),
+            (("a", 1, 0), false),
+            (("a", 1, 100), false),
+            (("a", 2, 100), true),
+            (("b", 1, 0), true),
+        ] {
+            state.set("plays", read_at(1));
+            state.set_epoch(Epoch { cluster_id: cluster_id.into(), incarnation, recovery });
+            assert_eq!(!state.files["plays"].is_done, expected, "{cluster_id} {incarnation} {recovery}");
+        }
+    }
+
+    #[test]
     fn a_journal_survives_a_torn_line_and_belongs_to_one_source() {
         let folder = tempfile::tempdir().expect("a folder");
         let load = |source: &str, mapping| State::load(folder.path(), source.to_owned(), mapping);
@@ -205,7 +321,8 @@ mod tests {
             records.map(|(Record::Append(bytes) | Record::Replace(bytes))| bytes).join(&b"{\"file\":[\"c\n"[..]);
         fs::write(folder.path().join(JOURNAL), written).expect("writes");
         assert_eq!(load("logs", 1).expect("loads").files, state.files);
-        assert_eq!(load("logs", 2).expect("loads").files, HashMap::from([("a".to_owned(), read_at(2))]));
+        let remapped = load("logs", 2).expect("loads");
+        assert!(remapped.has_new_mapping && remapped.files.values().all(|file| !file.is_done && !file.has_bad_rows));
         assert!(load("other", 1).expect_err("is refused").to_string().contains("has the progress of logs"));
 
         let held = lock(folder.path()).expect("locks");

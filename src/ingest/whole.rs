@@ -8,7 +8,7 @@ use andante_files::{FileError, text};
 use crate::{
     entry::{Bad, Entry, Play},
     mapping::{Mapping, MappingOptions},
-    read::{self, PARQUET, Position, Sink, Unfinished, content::Content},
+    read::{self, PARQUET, Position, Sink, Start, Unfinished, content::Content},
 };
 
 /// The most text of a file. It holds some 700,000 tokens.
@@ -55,7 +55,7 @@ fn read(path: &Path, options: &MappingOptions) -> Result<Vec<(u64, Entry)>, Whol
     mapping.is_whole_file = true;
     let mut all = All::default();
     let ended = match parquet(path) {
-        Some(content) => read::file(&content, Position::default(), true, &mapping, &mut all),
+        Some(content) => read::file(&content, Start::default(), &mapping, &mut all),
         None => match text::read(path, FILE_BYTES_MAX) {
             Ok(text) => read::stream(Box::new(text.as_bytes()), &mapping, &mut all),
             Err(error @ FileError::TooLarge { .. }) => {
@@ -106,7 +106,7 @@ impl Sink for All {
         }
     }
 
-    fn pause(&mut self, _: Position) -> bool {
+    fn pause(&mut self, _: Position, _: Option<&str>) -> bool {
         self.mistakes.len() < MISTAKES_MAX && self.rows.len() <= ROWS_MAX
     }
 }

@@ -18,6 +18,7 @@
 
 mod accounts;
 pub mod advice;
+mod artists;
 mod attention;
 mod backup;
 mod bars;

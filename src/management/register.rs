@@ -163,20 +163,12 @@ impl Register {
         tracks.map(|track| (track.id.clone(), track.clone())).collect()
     }
 
-    /// The first `limit` tracks of an owner in the order of their ids, whether or not they are eligible. With an artist,
-    /// only that artist's tracks count, whatever their case and accents.
+    /// The first `limit` tracks of an owner in the order of their ids, whether or not they are eligible.
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn tracks_of(
-        &self,
-        owner: &str,
-        artist: Option<&str>,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Vec<Track>, ReadError> {
-        let artist = artist.unwrap_or_default().to_owned();
-        let filter = TrackFilter { owners: vec![owner.to_owned()], artist, ..TrackFilter::default() };
+    pub async fn tracks_of(&self, owner: &str, limit: usize, deadline: Instant) -> Result<Vec<Track>, ReadError> {
+        let filter = TrackFilter { owners: vec![owner.to_owned()], ..TrackFilter::default() };
         let (mut tracks, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next.filter(|_| tracks.len() < limit) {
             if Instant::now() >= deadline {

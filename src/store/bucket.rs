@@ -5,7 +5,7 @@ use std::{error::Error, iter::successors, sync::Arc};
 use object_store::{ObjectStore, client::HttpError, path::Path as Key};
 
 use crate::{
-    StoreError,
+    OddKeys, StoreError,
     service::{self, BucketOptions, NO_CREDENTIALS},
 };
 
@@ -22,6 +22,8 @@ pub struct Bucket {
     pub url: String,
     /// The URL of the service, unless it is Amazon's or Google's. It contains no secrets.
     pub endpoint: Option<String>,
+    /// The keys that its listings have left out.
+    pub odd_keys: OddKeys,
 }
 
 impl Bucket {
@@ -34,10 +36,10 @@ impl Bucket {
         }
         let prefix =
             Key::parse(prefix.trim_matches('/')).map_err(|error| invalid(format!("the prefix is invalid: {error}")))?;
-        let (store, endpoint) =
-            if scheme == "gs" { service::google(bucket, options) } else { service::s3(bucket, options) }?;
+        let (connect, odd_keys) = (if scheme == "gs" { service::google } else { service::s3 }, OddKeys::default());
+        let (store, endpoint) = connect(bucket, options, odd_keys.clone())?;
         let url = format!("{scheme}://{bucket}/{prefix}").trim_end_matches('/').to_owned();
-        Ok(Self { store, prefix, url, endpoint })
+        Ok(Self { store, prefix, url, endpoint, odd_keys })
     }
 }
 

@@ -144,8 +144,13 @@ mod tests {
     #[tokio::test]
     async fn a_directory_and_a_bucket_behave_alike() -> Result<(), StoreError> {
         let dir = tempfile::tempdir().expect("a folder");
-        let bucket =
-            Bucket { store: Arc::new(InMemory::new()), prefix: "a".into(), url: "s3://b".into(), endpoint: None };
+        let bucket = Bucket {
+            store: Arc::new(InMemory::new()),
+            prefix: "a".into(),
+            url: "s3://b".into(),
+            endpoint: None,
+            odd_keys: Default::default(),
+        };
         for target in [Target::Directory(dir.path().join("new")), Target::Bucket(bucket)] {
             assert_eq!(target.add_file("f/1", "lost".into(), &["anchor"]).await?, None);
             assert!(!target.replace_file("f/1", "lost".into(), "anchor").await?);

@@ -15,5 +15,6 @@ mod target;
 
 pub use bucket::{Bucket, failed};
 pub use error::StoreError;
+pub use listing::OddKeys;
 pub use service::BucketOptions;
 pub use target::{Target, normalize};

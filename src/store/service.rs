@@ -13,7 +13,7 @@ use object_store::{
 use crate::{
     StoreError,
     credentials::{CredentialsFile, DEFAULT_PROFILE},
-    listing::OrdinaryKeys,
+    listing::{OddKeys, OrdinaryKeys},
 };
 
 /// A request fails if no answer arrives for this long. It is enough to upload one part at 64 KiB per second.
@@ -125,7 +125,7 @@ fn invalid(error: object_store::Error) -> StoreError {
 }
 
 /// Configures a bucket of Amazon S3 or a compatible store. It opens no connection.
-pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, StoreError> {
+pub(crate) fn s3(bucket: &str, options: &BucketOptions, odd_keys: OddKeys) -> Result<Connected, StoreError> {
     let endpoint = options.endpoint(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])?;
     let region = options.region.clone().filter(|region| !region.is_empty());
     let region = region.or_else(|| options.variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
@@ -135,7 +135,7 @@ pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Sto
     // request.
     let defaults = AmazonS3Builder::new()
         .with_client_options(client_options())
-        .with_http_connector(OrdinaryKeys)
+        .with_http_connector(OrdinaryKeys { odd_keys, accepts_gzip: false })
         .with_retry(retries())
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true);
@@ -159,10 +159,10 @@ pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Sto
 }
 
 /// Configures a bucket of Google Cloud Storage. It opens no connection.
-pub(crate) fn google(bucket: &str, options: &BucketOptions) -> Result<Connected, StoreError> {
+pub(crate) fn google(bucket: &str, options: &BucketOptions, odd_keys: OddKeys) -> Result<Connected, StoreError> {
     let endpoint = options.endpoint(&["GOOGLE_BASE_URL"])?;
     let defaults = GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_retry(retries());
-    let defaults = defaults.with_http_connector(OrdinaryKeys);
+    let defaults = defaults.with_http_connector(OrdinaryKeys { odd_keys, accepts_gzip: true });
     let settings = options.settings("GOOGLE_");
     let mut builder =
         settings.fold(defaults, |builder, (key, value)| builder.with_config(key, value)).with_bucket_name(bucket);

@@ -67,7 +67,9 @@ fn what_ails_a_node_is_named_with_what_comes_next() {
     }
     let pid = cluster.members[1].pid().expect("it runs");
     let slow = inject::Injection::attach(pid, "fsync,fdatasync:delay_exit=200000");
-    named(&cluster, "troubles", &format!("({}) is slow", cluster.members[1].peer), JOIN);
+    let slow_disk = format!("({}) is slow", cluster.members[1].peer);
+    cluster.until_status("the slow disk", |status| status.troubles.iter().any(|one| one.text.contains(&slow_disk)));
+    named(&cluster, "troubles", "It leads nothing while other disks are quicker", JOIN);
     drop(slow);
 }
 

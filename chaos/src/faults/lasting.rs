@@ -125,8 +125,9 @@ impl Check {
 
     fn stop(&mut self, world: &mut World, node: usize) {
         let Some(node_id) = world.nodes[node].running().map(|running| running.info().node_id) else { return };
-        let allows = |status: GetClusterStatusResponse| why_not_stop(&status, Some(node_id)).is_none();
-        self.was_allowed = world.sabotage.latest_status().is_some_and(allows);
+        let obstacle = world.sabotage.latest_status().map(|status| why_not_stop(&status, Some(node_id)));
+        world.witness.line(world.now_ms(), &format!("`can-stop {node_id}` has found {obstacle:?}"));
+        self.was_allowed = obstacle == Some(None);
         self.waiting.insert(None, None);
         for (_, running) in world.running() {
             for shard in world.replicas_on(&running) {

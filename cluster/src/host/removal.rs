@@ -27,6 +27,13 @@ pub(super) fn recoveries(directory: &Directory) -> Vec<Recovery> {
     stored.unwrap_or_default().recoveries
 }
 
+impl super::Host {
+    /// A number that increases with each forced recovery, and is 0 without one.
+    pub fn recovery(&self) -> u64 {
+        recoveries(&self.directory().borrow()).last().map_or(0, |recovery| recovery.last_node_id)
+    }
+}
+
 /// The recovery that removed a node, if one did.
 pub(super) fn recovery_of(directory: &Directory, node: NodeId) -> Option<Recovery> {
     recoveries(directory).into_iter().find(|recovery| node <= recovery.last_node_id && node != recovery.kept_node_id)

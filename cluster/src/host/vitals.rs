@@ -13,11 +13,13 @@ use tokio::time::{Instant, sleep};
 use super::{Host, shared::Shared};
 use crate::{
     GroupId, NodeId, ShardId,
-    placement::fitness::{self, SyncTimes, Unfit, Vitals},
+    placement::fitness::{self, SLOW_SYNC, SyncTimes, Unfit, Vitals},
     proto::{DifferingReplica, LeadsNotice},
 };
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// A slow disk counts against its node only after this time. By then it is known whether the other disks are slow too.
+const SLOW_FOR: Duration = Duration::from_secs(3);
 /// Memory is short from this share of the limit on, in percent. The rest is needed for snapshots and for a start.
 const MEMORY_SHORT_PERCENT: u64 = 85;
 
@@ -25,9 +27,23 @@ const MEMORY_SHORT_PERCENT: u64 = 85;
 #[derive(Debug, Clone, Default)]
 struct Known {
     vitals: Vitals,
+    slow_since: Option<Instant>,
     is_memory_short: bool,
     /// The replicas that it has found to differ from their majority, on any node.
     differing: BTreeSet<(NodeId, GroupId)>,
+}
+
+impl Known {
+    fn set(&mut self, vitals: Vitals, is_memory_short: bool) {
+        self.slow_since = (vitals.sync >= SLOW_SYNC).then(|| self.slow_since.unwrap_or_else(Instant::now));
+        (self.vitals, self.is_memory_short) = (vitals, is_memory_short);
+    }
+
+    /// The vitals by which the node itself is judged.
+    fn lasting(&self) -> Vitals {
+        let is_lasting = self.slow_since.is_some_and(|since| since.elapsed() >= SLOW_FOR);
+        Vitals { sync: if is_lasting { self.vitals.sync } else { Duration::ZERO }, ..self.vitals }
+    }
 }
 
 /// What this node and each of its peers know.
@@ -44,7 +60,10 @@ impl VitalsTable {
             has_other_data: false,
         };
         let differing = notice.differing.iter().map(|replica| (replica.node_id, GroupId(replica.group))).collect();
-        self.0.write().insert(from, Known { vitals, is_memory_short: notice.memory_short, differing });
+        self.change(from, |known| {
+            known.set(vitals, notice.memory_short);
+            known.differing = differing;
+        });
     }
 
     /// Drops what a peer has sent, because its link has broken.
@@ -54,7 +73,7 @@ impl VitalsTable {
 
     /// The part of a notice that tells what this node knows.
     pub(super) fn notice(&self, me: NodeId) -> LeadsNotice {
-        let Known { vitals, is_memory_short, differing } = self.0.read().get(&me).cloned().unwrap_or_default();
+        let Known { vitals, is_memory_short, differing, .. } = self.0.read().get(&me).cloned().unwrap_or_default();
         let replica = |(node_id, group): (NodeId, GroupId)| DifferingReplica { node_id, group: group.0 };
         LeadsNotice {
             sync_micros: vitals.sync.as_micros() as u64,
@@ -75,8 +94,8 @@ impl VitalsTable {
         self.0.read().values().any(|known| known.differing.contains(&(node, group)))
     }
 
-    fn change(&self, me: NodeId, change: impl FnOnce(&mut Known)) {
-        change(self.0.write().entry(me).or_default());
+    fn change(&self, node: NodeId, change: impl FnOnce(&mut Known)) {
+        change(self.0.write().entry(node).or_default());
     }
 }
 
@@ -109,7 +128,7 @@ impl Shared {
         let others = all.iter().filter(|(other, _)| **other != node && directory.nodes.contains_key(other));
         let others: Vec<Vitals> = others.map(|(_, known)| known.vitals).collect();
         let has_other_data = all.values().flat_map(|known| &known.differing).any(|(damaged, _)| *damaged == node);
-        let own = all.get(&node).map(|known| known.vitals).unwrap_or_default();
+        let own = all.get(&node).map(Known::lasting).unwrap_or_default();
         fitness::unfit(&Vitals { has_other_data, ..own }, &others)
     }
 
@@ -184,7 +203,7 @@ pub(super) async fn measure(shared: Arc<Shared>) {
             has_failing_link: shared.standing.is_failing(),
             has_other_data: false,
         };
-        shared.vitals.change(shared.node_id, |known| (known.vitals, known.is_memory_short) = (vitals, is_memory_short));
+        shared.vitals.change(shared.node_id, |known| known.set(vitals, is_memory_short));
         let unfit = shared.unfit(shared.node_id);
         match (std::mem::replace(&mut logged, unfit), unfit) {
             (before, now) if before == now => {}

@@ -72,6 +72,11 @@ pub fn write_allowance(sync: Duration) -> Duration {
     if sync < SLOW_SYNC / 2 { Duration::ZERO } else { sync.min(AWAITED_SYNC_MAX) * SYNCS_OF_A_WRITE }
 }
 
+/// Whether a disk with this time for a sync is slow, but has not stalled.
+pub fn is_only_slow(sync: Duration) -> bool {
+    (SLOW_SYNC..AWAITED_SYNC_MAX).contains(&sync)
+}
+
 /// Estimates the time of a sync. An idle disk keeps its latest estimate.
 #[derive(Debug, Default)]
 pub struct SyncTimes(VecDeque<Duration>);

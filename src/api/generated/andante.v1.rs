@@ -12001,7 +12001,8 @@ pub struct SelectionChange {
     #[prost(message, optional, tag = "10")]
     pub surfaces: ::core::option::Option<OptInList>,
     /// Also names all tracks of these artists, at most 1,000. For a REMOVE, those are the selected tracks. Otherwise they
-    /// are the owner's eligible tracks in the register.
+    /// are the owner's eligible tracks in the register. An exact name wins. A name that differs in case or accents counts
+    /// if it fits only one artist, and is refused if it fits several. A warning names the artist's collaborations.
     #[prost(string, repeated, tag = "5")]
     pub artists: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Like `artists`, for all artists.
@@ -12377,7 +12378,9 @@ pub struct OptInRecord {
 pub enum SelectionAction {
     /// Never valid.
     Unspecified = 0,
-    /// They become the whole selection. If a refused entry may have meant a selected track, no track is removed.
+    /// They become the whole selection. If a refused entry may have meant a selected track, no track is removed. If most
+    /// entries are not in the register although it has tracks of the owner, or if most have spaces, the unknown ones are
+    /// refused.
     Replace = 1,
     /// They are added to the selection.
     Add = 2,
@@ -15108,6 +15111,10 @@ pub struct GetServerInfoResponse {
     /// the longest time are listed. Programs below feature level 5 leave it empty.
     #[prost(string, repeated, tag = "20")]
     pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A number that increases with each forced recovery, and is 0 without one. Outcomes that were acknowledged before a
+    /// recovery may be lost. Programs below feature level 6 leave it 0.
+    #[prost(uint64, tag = "21")]
+    pub recovery: u64,
 }
 /// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

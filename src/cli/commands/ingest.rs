@@ -138,7 +138,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         never = view.show_progress(&monitor, has_end, &stop) => match never {},
     };
     let counts = monitor.counts();
-    view.finish(&counts, ended.is_ok())?;
+    view.finish(&counts, monitor.files().filter(|_| has_end), ended.is_ok())?;
     ended?;
     Ok(ExitCode::from(match stop.is_cancelled() {
         true if has_end => INTERRUPTED,

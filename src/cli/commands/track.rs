@@ -1,8 +1,8 @@
 //! `andante track`.
 
-mod file;
 mod import;
 mod list;
+mod rights;
 
 use std::process::ExitCode;
 

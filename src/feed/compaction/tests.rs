@@ -38,7 +38,13 @@ fn buckets() -> [Target; 2] {
     };
     [slow, ThrottleConfig::default()].map(|delays| {
         let store = Arc::new(ThrottledStore::new(memory.clone(), delays));
-        Target::Bucket(Bucket { store, prefix: "export".into(), url: "s3://music/export".into(), endpoint: None })
+        Target::Bucket(Bucket {
+            store,
+            prefix: "export".into(),
+            url: "s3://music/export".into(),
+            endpoint: None,
+            odd_keys: Default::default(),
+        })
     })
 }
 

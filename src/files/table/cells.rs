@@ -14,11 +14,23 @@ enum At {
     Quoted,
     /// After a quote in a quoted field: its end, or the first half of a quote in the text.
     Closed,
+    /// After a backslash in a quoted field.
+    Escaped,
+}
+
+/// How a program writes a quote that is part of a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quoting {
+    /// It doubles the quote within a quoted field, as RFC 4180 says.
+    Standard,
+    /// It puts a backslash before it, as Spark does.
+    Backslash,
 }
 
 /// The fields of a row, line by line.
 pub struct Cells {
     separator: char,
+    quoting: Quoting,
     fields: Vec<String>,
     field: String,
     at: At,
@@ -26,8 +38,8 @@ pub struct Cells {
 
 impl Cells {
     /// Begins a row.
-    pub fn new(separator: char) -> Self {
-        Cells { separator, fields: Vec::new(), field: String::new(), at: At::Start }
+    pub fn new(separator: char, quoting: Quoting) -> Self {
+        Cells { separator, quoting, fields: Vec::new(), field: String::new(), at: At::Start }
     }
 
     /// Adds a line. Whether the row is whole: otherwise a quoted field goes on in the next line.
@@ -38,7 +50,8 @@ impl Cells {
         for c in line.chars() {
             self.at = match (self.at, c) {
                 (At::Quoted, '"') => At::Closed,
-                (At::Closed, '"') => {
+                (At::Quoted, '\\') if self.quoting == Quoting::Backslash => At::Escaped,
+                (At::Closed, '"') | (At::Escaped, _) => {
                     self.field.push(c);
                     At::Quoted
                 }
@@ -59,12 +72,17 @@ impl Cells {
                 }
             };
         }
-        if self.at == At::Quoted {
+        if matches!(self.at, At::Quoted | At::Escaped) {
             self.field.push('\n');
             return Ok(false);
         }
         self.end_field();
         Ok(true)
+    }
+
+    /// The number of fields that have ended so far.
+    pub fn count(&self) -> usize {
+        self.fields.len()
     }
 
     fn end_field(&mut self) {

@@ -22,6 +22,7 @@ mod write;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::column::TRACK_ID_NAMES;
 pub use self::{
     amount::may_be_same,
     column::mapping,

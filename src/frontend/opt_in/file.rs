@@ -3,31 +3,34 @@
 //! A row that cannot be read is sent without its track. The node then refuses it as it does any other bad entry, and
 //! keeps a replacement from withdrawing the track that the row may have meant.
 
-use std::{collections::BTreeMap, io::Cursor, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
-use andante_api::v1::{OptInTrack, RefusedTrack, SelectionDifference};
+use andante_api::v1::{GetTracksRequest, OptInTrack, RefusedTrack, SelectionDifference, Track};
+use andante_client::{CallError, Client};
 use andante_files::{
-    TableError,
     name::is_same,
     sheet::{self, Choice, Sheet, Trait, Traits},
-    table::{Row, TITLE_LINES_MAX, Table},
+    table::{Row, TITLE_LINES_MAX, blank_title},
+    value,
 };
 
-use crate::{campaign::sheet::cell, failure::Failure, input::unread, look::first_of};
+use crate::{
+    failure::Failure,
+    input::unread,
+    look::first_of,
+    track_list::{self, ARTIST, ID, ISRC, Reading, described, each_row, exact},
+};
 
 /// The largest file, which has room for 100,000 rows of a catalogue with many columns.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The most rows, which is what a call can have.
 const ROWS_MAX: usize = 200_000;
-/// The most text in which a header is looked for.
-const HEADER_BYTES_MAX: usize = 64 << 10;
+/// The names in one lookup. An ISRC can stand for many tracks.
+const NAMES_AT_ONCE: usize = 1_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
-/// The names of columns. A column `track` often has titles, so it counts only if the table has no id and no ISRC.
-const IDS: [&str; 5] = ["track_id", "track_ids", "track_uri", "uri", "id"];
-const ISRCS: [&str; 3] = ["isrc", "isrc_code", "track_isrc"];
+/// A column with one of these names often has titles, so it counts only if the table has no id and no ISRC.
 const TRACKS: [&str; 2] = ["track", "tracks"];
-const ARTISTS: [&str; 6] = ["artist", "artist_name", "track_artist", "main_artist", "primary_artist", "artists"];
 
 /// The tracks of a file.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub struct Listed {
     lines: Vec<u64>,
     /// Why a row could not be read, by its position.
     problems: BTreeMap<u64, String>,
+    /// The position and the ISRC of each row that has one beside its id.
+    isrcs: Vec<(usize, String)>,
 }
 
 /// The positions of a table's columns.
@@ -64,51 +69,37 @@ impl Listed {
 
     /// Which sheet of a workbook to read.
     pub fn choice(name: Option<String>) -> Choice {
-        let columns: Vec<String> = IDS.iter().chain(&ISRCS).chain(&TRACKS).map(ToString::to_string).collect();
+        let columns: Vec<String> = track_list::names([ID, ISRC]).into_iter().chain(TRACKS.map(str::to_owned)).collect();
         Choice { name, key_columns: columns.clone(), other_columns: columns }
     }
 
     /// Finds the tracks in a sheet, or says why it has none.
-    pub fn of(Sheet { text, note, traits }: Sheet) -> Result<Self, String> {
+    pub fn of(Sheet { mut text, note, traits }: Sheet) -> Result<Self, String> {
         let mut listed = Self { notes: Vec::from_iter(note), ..Self::default() };
-        // The table's line numbers are those of the file, plus `added` for a header that the file lacks.
-        let (text, added) = match header_line(&text) {
-            Some(line) => {
-                if text.lines().take(line).any(|title| title.contains(char::is_alphanumeric) && !title.contains("sep="))
-                {
-                    listed
-                        .notes
-                        .push(format!("the header is on line {}, so the lines above it were skipped", line + 1));
-                }
-                ("\n".repeat(line) + text.splitn(line + 1, '\n').last().unwrap_or_default(), 0)
-            }
-            None => {
-                check_plain(&text)?;
-                listed.notes.push("the file has no header, so each line was read as one track".to_owned());
-                (format!("track\n{text}"), 1)
-            }
-        };
-        let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
-        let (columns, header) =
-            (Columns::of(&table).ok_or("the header has no column of tracks")?, table.header().to_vec());
-        let is_unused =
-            |at: &usize| !columns.tracks.contains(at) && columns.artist != Some(*at) && !header[*at].is_empty();
+        let title = blank_title(&mut text, |header| Columns::of(header).map_or(0, |columns| columns.all().len()));
+        let added = u64::from(title.is_none());
+        if title.is_none() {
+            check_plain(&text)?;
+            listed.notes.push("the file has no header, so each line was read as one track".to_owned());
+            text.insert_str(0, "track\n");
+        }
+        listed.notes.extend(title.flatten());
+        let table = track_list::open(text)?;
+        let header = table.header().to_vec();
+        let columns = Columns::of(&header).ok_or("the header has no column of tracks")?;
+        let is_unused = |at: &usize| !columns.all().contains(at) && !header[*at].is_empty();
         let unused: Vec<String> = (0..header.len()).filter(is_unused).map(|at| header[at].clone()).collect();
         if !unused.is_empty() {
             let (used, unused) = (&header[columns.tracks[0]], first_of(&unused, COLUMNS_NAMED));
             listed.notes.push(format!("the tracks are in the column {used}. These columns were not read: {unused}"));
         }
-        for row in table.skipping_bad_rows() {
-            match row {
-                Ok(row) if is_same(&row.fields[columns.tracks[0]], &header[columns.tracks[0]]) => {}
-                Ok(row) if is_total(&row) => {
-                    listed.notes.push(format!("line {} was skipped as a total", row.line - added))
-                }
-                Ok(row) => listed.add(row.line - added, columns.entry(&row, &traits, row.line - added))?,
-                Err(TableError::Row { line, detail }) => listed.add(line - added, Err(detail))?,
-                Err(error) => return Err(error.to_string()),
-            }
-        }
+        let mut notes = std::mem::take(&mut listed.notes);
+        each_row(table, (&columns.all(), added), &mut notes, |line, row| {
+            let isrc = row.as_ref().ok().and_then(|row| columns.isrc_beside_id(row));
+            listed.isrcs.extend(isrc.map(|isrc| (listed.tracks.len(), isrc)));
+            listed.add(line, row.and_then(|row| columns.entry(&row, &traits)))
+        })?;
+        listed.notes = notes;
         if listed.tracks.is_empty() { Err("the file has no tracks".to_owned()) } else { Ok(listed) }
     }
 
@@ -119,6 +110,36 @@ impl Listed {
         let entry = entry.map_err(|why| self.problems.insert(self.tracks.len() as u64, why));
         self.tracks.push(entry.unwrap_or_default());
         self.lines.push(line);
+        Ok(())
+    }
+
+    /// Refuses each row whose id and ISRC belong to different tracks in the register. A label's sheet often has its own
+    /// numbers under `ID`.
+    pub async fn check_isrcs(&mut self, client: &Client) -> Result<(), CallError> {
+        let look_up =
+            async |names: Vec<String>| Ok::<_, CallError>(client.get_tracks(GetTracksRequest { names }).await?.tracks);
+        for rows in std::mem::take(&mut self.isrcs).chunks(NAMES_AT_ONCE) {
+            let rows: Vec<_> = rows.iter().filter(|(at, _)| !self.tracks[*at].track.is_empty()).collect();
+            let by_id = look_up(rows.iter().map(|(at, _)| self.tracks[*at].track.clone()).collect()).await?;
+            let by_id: BTreeMap<&str, &Track> = by_id.iter().map(|track| (track.track_id.as_str(), track)).collect();
+            let isrc_of = |id: &str| by_id.get(id).map(|track| track.isrc.as_str()).unwrap_or_default();
+            let doubtful: Vec<_> =
+                rows.into_iter().filter(|(at, isrc)| isrc_of(&self.tracks[*at].track) != isrc).collect();
+            let by_isrc = look_up(doubtful.iter().map(|(_, isrc)| isrc.clone()).collect()).await?;
+            let by_isrc: BTreeMap<&str, &str> = by_isrc.iter().map(|track| (&*track.isrc, &*track.track_id)).collect();
+            for (at, isrc) in doubtful {
+                let id = &self.tracks[*at].track;
+                let what = match (by_isrc.get(isrc.as_str()), isrc_of(id)) {
+                    _ if value::isrc(id).as_ref() == Some(isrc) => continue,
+                    (Some(other), _) => format!("the ISRC {isrc} belongs to the track {other:?} and not to {id:?}"),
+                    (None, "") => continue,
+                    (None, other) => format!("the track {id:?} has the ISRC {other} and not {isrc}"),
+                };
+                let why = format!("in the register, {what}. If the ids are your own numbers, delete their column");
+                self.problems.insert(*at as u64, why);
+                self.tracks[*at] = OptInTrack::default();
+            }
+        }
         Ok(())
     }
 
@@ -137,53 +158,37 @@ impl Listed {
 }
 
 impl Columns {
-    fn of(table: &Table) -> Option<Self> {
-        let find = |names: &[&str]| names.iter().find_map(|name| table.column(name));
-        let mut tracks: Vec<usize> = find(&IDS).into_iter().chain(find(&ISRCS)).collect();
+    fn of(header: &[String]) -> Option<Self> {
+        let columns = Reading::default().columns(header);
+        let mut tracks: Vec<usize> = [columns[ID], columns[ISRC]].into_iter().flatten().collect();
         if tracks.is_empty() {
-            tracks.push(find(&TRACKS)?);
+            tracks.push(header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)))?);
         }
-        Some(Self { tracks, artist: find(&ARTISTS) })
+        Some(Self { tracks, artist: columns[ARTIST] })
     }
 
-    fn entry(&self, row: &Row, traits: &Traits, line: u64) -> Result<OptInTrack, String> {
-        let text = |at: usize| {
-            let mut text = row.fields[at].as_str();
-            for one in traits.of(line, at) {
-                match one {
-                    Trait::Shown(shown) => text = shown,
-                    Trait::Struck => {
-                        return Err("the row is struck through. Delete it, or remove that format".to_owned());
-                    }
-                    Trait::Uncalculated => {
-                        return Err("a formula has no result. Open the workbook and save it".to_owned());
-                    }
-                    Trait::Time => return Err(format!("a spreadsheet has turned a text into the date {text}")),
-                    _ => {}
-                }
-            }
-            cell::read(text).map(Into::into)
-        };
+    fn all(&self) -> Vec<usize> {
+        self.tracks.iter().copied().chain(self.artist).collect()
+    }
+
+    fn isrc_beside_id(&self, row: &Row) -> Option<String> {
+        let [id, isrc] = self.tracks[..] else { return None };
+        value::isrc(&row.fields[isrc]).filter(|_| !row.fields[id].is_empty())
+    }
+
+    fn entry(&self, row: &Row, traits: &Traits) -> Result<OptInTrack, String> {
         let at = self.tracks.iter().copied().find(|at| !row.fields[*at].is_empty());
-        let track: String = at.map(text).transpose()?.unwrap_or_default();
+        if at.into_iter().chain(self.artist).any(|at| traits.has(row.line, at, &Trait::Struck)) {
+            return Err("the row is struck through. Delete it, or remove that format".to_owned());
+        }
+        let track = at.map(|at| exact(row, at, traits)).transpose()?.unwrap_or_default();
         if track.contains([',', ';', '\t', '\n']) {
             return Err("the cell seems to have several tracks. Give each one a row of its own".to_owned());
         }
-        Ok(OptInTrack { track, artist: self.artist.map(text).transpose()?.unwrap_or_default() })
+        let mut artist = self.artist.and_then(|at| described(row, at, traits).ok()).unwrap_or_default();
+        artist.truncate(artist.floor_char_boundary(andante_base::register::NAME_BYTES_MAX));
+        Ok(OptInTrack { track, artist })
     }
-}
-
-/// The position of the header among the first lines. It is the line with the most known columns.
-fn header_line(text: &str) -> Option<usize> {
-    let head = &text[..text.floor_char_boundary(HEADER_BYTES_MAX)];
-    let lines: Vec<&str> = head.split_inclusive('\n').collect();
-    let known = |at: usize| {
-        // The header goes on in the next lines if a name has a line break.
-        let columns = Columns::of(&Table::new(Box::new(Cursor::new(lines[at..].concat()))).ok()?)?;
-        let is_own = lines[at].contains(char::is_alphanumeric) && !lines[at].contains("sep=");
-        is_own.then(|| (columns.tracks.len() + usize::from(columns.artist.is_some()), at))
-    };
-    (0..lines.len().min(TITLE_LINES_MAX)).rev().filter_map(known).max_by_key(|(count, _)| *count).map(|(_, at)| at)
 }
 
 /// Refuses a text without a header unless it is a list of single tracks.
@@ -197,12 +202,6 @@ fn check_plain(text: &str) -> Result<(), String> {
         return Err("the table has no column of tracks. Name one `track_id` or `isrc` in its first row".to_owned());
     }
     Ok(())
-}
-
-fn is_total(row: &Row) -> bool {
-    let first = row.fields.iter().find(|field| !field.is_empty()).map_or("", |field| field.trim_end_matches(':'));
-    let has_no_other_text = row.fields.iter().filter(|field| field.contains(char::is_alphabetic)).count() == 1;
-    has_no_other_text && ["total", "totals", "grand total", "sum"].iter().any(|word| first.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

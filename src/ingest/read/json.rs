@@ -69,8 +69,7 @@ impl<'a> Json<'a> {
             return false;
         }
         let text = piece.text();
-        let Ok(cells) = object::cells(self.mapping, &text) else { return false };
-        let entry = Entry::new(self.mapping, &cells, || text.to_string());
+        let Ok(entry) = object::entry(self.mapping, &text) else { return false };
         let may_be_request = self.mapping.is_whole_file && matches!(entry, Entry::NoToken { .. } | Entry::Bad(_));
         if !may_be_request {
             sink.row(piece.line, entry);
@@ -172,7 +171,7 @@ impl<'a> Json<'a> {
         } else if text.starts_with('"') {
             serde_json::from_str::<String>(&text).map(|token| Entry::of_token(self.mapping, &token))
         } else {
-            object::cells(self.mapping, &text).map(|cells| Entry::new(self.mapping, &cells, || text.to_string()))
+            object::entry(self.mapping, &text)
         };
         match read {
             Ok(Entry::NoToken { .. }) if row.is_rest => {}

@@ -1,23 +1,20 @@
 //! Recognises JSON, a table or a bare list by its first lines. The name of a file does not matter.
 
-use std::{io::Cursor, mem::take};
+use std::{mem::take, rc::Rc};
 
-use andante_files::{
-    table::{TITLE_LINES_MAX, Table, TableError},
-    value,
-};
+use andante_files::{table::TITLE_LINES_MAX, value};
 
 use super::{
-    Sink, Unfinished,
+    Ending, Sink, Start, Unfinished,
     json::Json,
     lines::{End, Lines, Next, Piece},
     object,
-    table::Rows,
+    table::{Header, Rows, is_play},
     unended,
 };
 use crate::{
-    entry::{Entry, Play, shown},
-    mapping::{Field, Mapping, Part},
+    entry::{Entry, shown},
+    mapping::{Mapping, Part},
 };
 
 const LIST_SEPARATORS: [char; 5] = [',', ';', '"', ' ', '\t'];
@@ -36,21 +33,23 @@ impl<'a> Layout<'a> {
     /// Reads lines until the layout is clear. The rows among them go to the sink, if there is one.
     pub(super) fn detect(
         lines: &mut Lines<'_>,
-        is_complete: bool,
+        start: Start<'_>,
         mapping: &'a Mapping,
         sink: Option<&mut dyn Sink>,
     ) -> Result<Self, Unfinished> {
         let (mut search, mut held) = (HeaderSearch::default(), Vec::new());
+        // A log that was rotated may have no header of its own.
+        let earlier = || Self::of_header(start.header?, start.ending, mapping);
         let mut layout = loop {
             let piece = match lines.next()? {
                 Next::Pause => continue,
                 Next::End if held.is_empty() => return Ok(Self::Empty),
-                Next::End => return Err(search.failure(mapping)),
+                Next::End => break earlier().ok_or_else(|| search.failure(mapping))?,
                 Next::Piece(piece) if piece.bytes.trim_ascii().is_empty() => continue,
                 Next::Piece(piece) => piece.into_owned(),
             };
             let text = piece.text().into_owned();
-            if piece.end == End::Input && !is_complete && object::cells(mapping, &text).is_err() {
+            if piece.end == End::Input && start.ending == Ending::Open && object::cells(mapping, &text).is_err() {
                 return Err(unended());
             }
             let is_first = held.is_empty();
@@ -66,19 +65,28 @@ impl<'a> Layout<'a> {
             {
                 break Self::List(mapping, String::new());
             }
-            // Lines above the header are skipped only if they have no token, because their plays would be lost.
-            search.has_passed_plays |= words.iter().any(|word| is_play(word));
-            if let Some(rows) = search.look_at(text, mapping)? {
-                return Ok(Self::Table(rows));
+            if let Some(header) = search.look_at(text, mapping)? {
+                return Ok(Self::Table(Rows::new(mapping, header, start.ending)));
             }
-            if held.len() == TITLE_LINES_MAX {
-                return Err(search.failure(mapping));
+            // Lines above the header are skipped only if they have no token, because their plays would be lost.
+            if held.len() == TITLE_LINES_MAX || words.iter().any(|word| is_play(word)) {
+                break earlier().ok_or_else(|| search.failure(mapping))?;
             }
         };
         if let Some(sink) = sink {
             held.iter().for_each(|piece| layout.feed(piece, sink));
         }
         Ok(layout)
+    }
+
+    /// The table below this header, if the mapping fits it.
+    pub(super) fn of_header(text: &str, ending: Ending, mapping: &'a Mapping) -> Option<Self> {
+        Some(Self::Table(Rows::new(mapping, Header::new(text, mapping)?, ending)))
+    }
+
+    /// The header of a table's next rows.
+    pub(super) fn header(&self) -> Option<Rc<str>> {
+        if let Self::Table(rows) = self { Some(rows.header()) } else { None }
     }
 
     /// Prepares for input that begins between two rows.
@@ -126,10 +134,6 @@ impl<'a> Layout<'a> {
     }
 }
 
-fn is_play(word: &str) -> bool {
-    word.parse::<Play>().is_ok()
-}
-
 fn is_json(line: &str) -> bool {
     let line = line.trim_start_matches(|c: char| c.is_whitespace() || c == '\0');
     let list = line.strip_prefix('[').map(str::trim_start);
@@ -143,17 +147,17 @@ fn entries(text: &str) -> Vec<String> {
 
 #[derive(Default)]
 struct HeaderSearch {
-    has_passed_plays: bool,
+    /// Whether a line has had JSON after other text.
+    has_prefix: bool,
     /// The start of a header in which a name has a line break.
     open: Option<String>,
     /// The names in the line that looks most like a header.
     widest: Vec<String>,
-    /// Why a line with the token's column is no header.
-    fault: Option<String>,
 }
 
 impl HeaderSearch {
-    fn look_at<'a>(&mut self, line: String, mapping: &'a Mapping) -> Result<Option<Rows<'a>>, Unfinished> {
+    fn look_at<'a>(&mut self, line: String, mapping: &'a Mapping) -> Result<Option<Header<'a>>, Unfinished> {
+        self.has_prefix |= line.contains("{\"") && line.trim_end().ends_with('}');
         let is_unpaired = line.matches('"').count() % 2 == 1;
         let header = match self.open.take() {
             Some(open) if is_unpaired => open + "\n" + &line,
@@ -167,42 +171,30 @@ impl HeaderSearch {
             }
             None => line,
         };
-        if self.has_passed_plays {
-            return Ok(None);
-        }
-        let table = match Table::new(Box::new(Cursor::new(header.clone()))) {
-            Ok(table) => table,
-            Err(error) => {
-                self.fault = match error {
-                    TableError::RepeatedColumn { name, .. } => Some(format!("the header names `{name}` twice")),
-                    TableError::Io { .. } | TableError::Row { .. } => None,
-                };
-                return Ok(None);
-            }
-        };
-        match mapping.columns(table.header()) {
-            Ok(columns) => return Ok(Some(Rows::new(mapping, &table, columns, header))),
-            Err(field) if field.part != Part::Token => return Err(no_column(field, table.header())),
-            Err(_) if table.header().len() > self.widest.len() => self.widest = table.header().to_vec(),
+        let Some(header) = Header::new(&header, mapping) else { return Ok(None) };
+        match &header.columns {
+            Ok(_) => return Ok(Some(header)),
+            Err(why) if header.has_token => return Err(Unfinished::Unreadable(why.clone())),
+            Err(_) if header.names.len() > self.widest.len() => self.widest = header.names,
             Err(_) => {}
         }
         Ok(None)
     }
 
-    fn failure(self, mapping: &Mapping) -> Unfinished {
+    fn failure(&self, mapping: &Mapping) -> Unfinished {
         let header = format!("a header with the column `{}`", mapping.name(Part::Token));
         let needed = match mapping.only_reverses() {
             true => format!("JSON, one token on each line, or {header} or `{}`", mapping.name(Part::Id)),
             false => format!("JSON, or {header}"),
         };
-        Unfinished::Unreadable(match self.fault {
-            Some(why) => why,
-            None if self.widest.is_empty() => format!("the file needs {needed}"),
-            None => format!("the file needs {needed}. Its columns are {}", shown(&self.widest.join(", "))),
+        Unfinished::Unreadable(match &self.widest[..] {
+            _ if self.has_prefix => {
+                "its lines have other text before their JSON, as container runtimes and Fluentd write it. Let the log \
+                 shipper write only the JSON"
+                    .to_owned()
+            }
+            [] | [_] => format!("the file needs {needed} within its first {TITLE_LINES_MAX} lines"),
+            names => format!("the file needs {needed}. Its columns are {}", shown(&names.join(", "))),
         })
     }
-}
-
-pub(super) fn no_column(field: &Field, names: &[String]) -> Unfinished {
-    Unfinished::Unreadable(format!("it has no column `{}`. Its columns are {}", field.path, shown(&names.join(", "))))
 }

@@ -4,10 +4,15 @@ use std::{borrow::Cow, io};
 
 use andante_files::text::{Input, LINE_BYTES_MAX};
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::Position;
 
 /// The size of the buffer while no line is longer.
 const BUFFER_BYTES: usize = 128 << 10;
+/// The opening of a file has at least these lines and bytes. That is more than any title and header.
+const OPENING_LINES: u64 = 32;
+const OPENING_BYTES: u64 = 4 << 10;
 /// Joined files have a byte-order mark at the start of a line.
 const MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -88,6 +93,13 @@ impl<'a> Lines<'a> {
                 self.position.after_return = false;
                 self.line_start = self.position;
             }
+            // A writer that keeps its offset leaves zeros at the start of a file that was truncated.
+            if self.buffer[self.start..self.end].first() == Some(&0) && self.position == self.line_start {
+                let zeros = self.buffer[self.start..self.end].iter().take_while(|byte| **byte == 0).count();
+                self.start += zeros;
+                self.position.offset += zeros as u64;
+                self.line_start = self.position;
+            }
             let waiting = self.end - self.start;
             match memchr::memchr2(b'\n', b'\r', &self.buffer[self.start..self.end]) {
                 Some(bytes) => return Ok(self.take(bytes, End::Line)),
@@ -108,7 +120,13 @@ impl<'a> Lines<'a> {
         let (start, used) = (self.start, bytes + usize::from(end == End::Line));
         self.start += used;
         self.position.offset += used as u64;
+        if bytes > 0 {
+            self.position.hash = xxh3_64_with_seed(&self.buffer[start..start + bytes], self.position.hash);
+        }
         if end == End::Line {
+            if self.position.opening == 0 && line >= OPENING_LINES && self.position.offset >= OPENING_BYTES {
+                self.position.opening = self.position.hash;
+            }
             self.position.lines = line;
             self.position.after_return = self.buffer[start + bytes] == b'\r';
             self.line_start = self.position;

@@ -9,9 +9,33 @@ use serde::{
 use serde_json::value::RawValue;
 
 use crate::{
-    entry::{Cell, Cells},
+    entry::{Cell, Cells, Entry},
     mapping::{Field, Mapping, below},
 };
+
+/// What Python and Java write for the numbers that JSON lacks.
+const NO_NUMBERS: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
+
+/// What a row means that is one JSON object.
+pub(super) fn entry(mapping: &Mapping, text: &str) -> serde_json::Result<Entry> {
+    let read = |json: &str| cells(mapping, json).map(|cells| Entry::new(mapping, &cells, || text.to_owned()));
+    read(text).or_else(|error| match NO_NUMBERS.iter().any(|word| text.contains(word)) {
+        true => read(&with_nulls(text)),
+        false => Err(error),
+    })
+}
+
+/// Replaces [`NO_NUMBERS`] outside of strings.
+fn with_nulls(mut text: &str) -> String {
+    let (mut json, mut in_string, mut is_escaped) = (String::new(), false, false);
+    while let Some(c) = text.chars().next() {
+        let after_word = NO_NUMBERS.iter().find_map(|word| text.strip_prefix(word)).filter(|_| !in_string);
+        json += if after_word.is_some() { "null" } else { &text[..c.len_utf8()] };
+        text = after_word.unwrap_or(&text[c.len_utf8()..]);
+        (in_string, is_escaped) = (in_string != (c == '"' && !is_escaped), c == '\\' && !is_escaped);
+    }
+    json
+}
 
 /// The cells of a row that is one JSON object.
 pub(super) fn cells<'a>(mapping: &Mapping, text: &'a str) -> serde_json::Result<Cells<'a>> {

@@ -3,21 +3,22 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parquet::{
-    basic::ConvertedType,
+    basic::{ConvertedType, LogicalType, TimeUnit},
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
     data_type::{ByteArray, DataType},
     errors::{ParquetError, Result},
-    file::metadata::{ParquetMetaDataReader, RowGroupMetaData},
-    schema::types::ColumnDescPtr,
+    file::metadata::{FileMetaData, ParquetMetaDataReader, RowGroupMetaData},
+    schema::types::{ColumnDescPtr, ColumnDescriptor},
 };
 use serde_json::{Map, Value};
 
-use super::{Position, Sink, Unfinished, content::Content, layout::no_column, object, pages};
+use super::{Position, Sink, Unfinished, arrow, content::Content, object, pages, table::no_column};
 use crate::{
     entry::{Cell, Cells, Entry},
-    mapping::{Column, Mapping},
+    mapping::{Column, Mapping, Part},
 };
 
+const DAY_MS: u64 = 86_400_000;
 const ROWS_AT_ONCE: usize = 1_024;
 
 /// Reads the rows after the first `skipped` ones.
@@ -33,12 +34,29 @@ fn read_groups(content: &Content, skipped: u64, mapping: &Mapping, sink: &mut dy
         footer.map_err(|error| Unfinished::Cut(format!("its Parquet footer is missing or damaged ({error})")))?;
     let schema = footer.file_metadata().schema_descr();
     let names: Vec<String> = schema.columns().iter().map(|column| column.path().string()).collect();
-    let columns = mapping.columns(&names).map_err(|field| no_column(field, &names))?;
+    let columns = mapping.columns(&names).map_err(|field| Unfinished::Unreadable(no_column(field, &names)))?;
     if let Some(column) = columns.iter().find(|column| schema.column(column.index).max_rep_level() > 0) {
         return Err(Unfinished::Unreadable(format!("the column `{}` is in a list or a map", names[column.index])));
     }
-    let mut reader = Reader { content, mapping, columns, names, passed: 0, skipped };
+    let length = columns.iter().find(|column| column.part == Part::Length);
+    let exponent = length.and_then(|length| unit_exponent(footer.file_metadata(), &schema.column(length.index)));
+    let mut mapping = mapping.clone();
+    mapping.unit_ms = exponent.map(|_| 1).or(mapping.unit_ms);
+    let mut reader = Reader { content, mapping: &mapping, columns, names, exponent, passed: 0, skipped };
     footer.row_groups().iter().try_for_each(|group| reader.group(group, sink))
+}
+
+/// If the file knows the unit of a column, returns the power of ten that turns its numbers into milliseconds.
+fn unit_exponent(file: &FileMetaData, column: &ColumnDescriptor) -> Option<i32> {
+    match (column.logical_type_ref(), column.converted_type()) {
+        (Some(LogicalType::Time(time)), _) if time.unit == TimeUnit::NANOS => Some(-6),
+        (_, ConvertedType::TIME_MICROS) => Some(-3),
+        (_, ConvertedType::TIME_MILLIS | ConvertedType::INTERVAL) => Some(0),
+        _ => {
+            let schema = file.key_value_metadata()?.iter().find(|entry| entry.key == arrow::KEY)?;
+            arrow::duration_exponent(schema.value.as_deref()?, column.path().parts())
+        }
+    }
 }
 
 impl From<ParquetError> for Unfinished {
@@ -52,6 +70,8 @@ struct Reader<'a> {
     mapping: &'a Mapping,
     columns: Vec<Column<'a>>,
     names: Vec<String>,
+    /// See [`unit_exponent`]. It applies to the length.
+    exponent: Option<i32>,
     /// The rows of the file before the next one.
     passed: u64,
     skipped: u64,
@@ -66,14 +86,15 @@ impl Reader<'_> {
             return Ok(());
         }
         let mut chunks = Vec::new();
-        for chunk in self.columns.iter().map(|column| group.column(column.index)) {
+        for (part, chunk) in self.columns.iter().map(|column| (column.part, group.column(column.index))) {
             if !pages::is_supported(chunk.compression()) {
                 let name = format!("{:?}", chunk.compression_codec());
                 let why = format!("its columns are compressed with {name}. Write it with Snappy, gzip or Zstandard");
                 return Err(Unfinished::Unreadable(why));
             }
             let reader = get_column_reader(chunk.column_descr_ptr(), pages::open(self.content, chunk, rows)?);
-            chunks.push(Chunk { column: chunk.column_descr_ptr(), reader });
+            let exponent = self.exponent.filter(|_| part == Part::Length);
+            chunks.push(Chunk { column: chunk.column_descr_ptr(), exponent, reader });
         }
         while self.passed < end {
             let count = ROWS_AT_ONCE.min((end - self.passed) as usize);
@@ -84,7 +105,7 @@ impl Reader<'_> {
                     sink.row(self.passed, self.entry(&values, row));
                 }
             }
-            if !sink.pause(Position { lines: self.passed.max(self.skipped), ..Position::default() }) {
+            if !sink.pause(Position { lines: self.passed.max(self.skipped), ..Position::default() }, None) {
                 return Err(Unfinished::Stopped);
             }
         }
@@ -135,17 +156,24 @@ impl Stored {
 /// One column of one row group.
 struct Chunk {
     column: ColumnDescPtr,
+    exponent: Option<i32>,
     reader: ColumnReader,
 }
 
 impl Chunk {
     fn next(&mut self, count: usize) -> Result<Vec<Stored>> {
         let scale = (self.column.converted_type() == ConvertedType::DECIMAL).then(|| self.column.type_scale());
-        let whole = |number: i128| match scale {
-            Some(scale @ 1..) => Stored::Number(format!("{number}e-{scale}")),
-            _ => Stored::Number(number.to_string()),
+        let whole = |number: i128| match self.exponent.or(scale.map(i32::wrapping_neg)) {
+            None | Some(0) => Stored::Number(number.to_string()),
+            Some(exponent) => Stored::Number(format!("{number}e{exponent}")),
         };
+        let is_interval = self.column.converted_type() == ConvertedType::INTERVAL;
         let bytes = |bytes: ByteArray| match bytes.data() {
+            // An interval has months, days and milliseconds.
+            &[0, 0, 0, 0, a, b, c, d, e, f, g, h] if is_interval => {
+                let [days, ms] = [[a, b, c, d], [e, f, g, h]].map(|part| u64::from(u32::from_le_bytes(part)));
+                whole((days * DAY_MS + ms).into())
+            }
             // A decimal is a big-endian number in two's complement.
             [first, rest @ ..] if scale.is_some() => {
                 whole(rest.iter().fold(i128::from(first.cast_signed()), |high, low| high << 8 | i128::from(*low)))

@@ -1,104 +1,258 @@
 //! Reads the rows of a table below its header, and continues after a broken one.
+//!
+//! A row is read by RFC 4180 first, so a quoted field may hold any text. Only if that gives no row is its first line read
+//! in the other usual ways, and the lines after it anew.
 
+use std::{collections::VecDeque, io::Cursor, mem::take, rc::Rc};
+
+use andante_api::v1::OutcomeKind;
 use andante_files::{
-    table::{self, Table},
+    name::is_same,
+    table::{self, Quoting, Table},
     text::LINE_BYTES_MAX,
 };
 
 use super::{
-    Sink,
+    Ending, Sink,
     lines::{End, Piece, too_long},
     object,
 };
 use crate::{
-    entry::{Cell, Cells, Entry},
-    mapping::{Column, Mapping},
+    entry::{Cell, Cells, Entry, Play, shown},
+    mapping::{Column, Field, Mapping, Part, below},
 };
 
 const NEVER_CLOSED: &str = "a quote is opened and never closed";
+const HOLDS_ROWS: &str = "a quoted field holds what look like further rows, so a quote may be missing";
+/// A stray quote holds back at most this many lines of a live log.
+const ROW_LINES_MAX: usize = 1_000;
+
+/// A line that names the columns.
+pub(super) struct Header<'a> {
+    text: Rc<str>,
+    separator: char,
+    pub(super) names: Vec<String>,
+    pub(super) has_token: bool,
+    /// The mapped columns, or why the rows cannot be read.
+    pub(super) columns: Result<Vec<Column<'a>>, String>,
+}
+
+impl<'a> Header<'a> {
+    pub(super) fn new(text: &str, mapping: &'a Mapping) -> Option<Self> {
+        let table = Table::with_any_names(Box::new(Cursor::new(text.to_owned()))).ok()?;
+        let (names, found) = (table.header().to_vec(), mapping.columns(table.header()));
+        let has_token = found.as_ref().err().is_none_or(|missing| missing.part != Part::Token);
+        let columns = found.map_err(|field| no_column(field, &names)).and_then(|columns| {
+            match columns.iter().find(|column| table.check_unique(column.index).is_err()) {
+                Some(column) => Err(format!("the header names `{}` twice", names[column.index])),
+                None => Ok(columns),
+            }
+        });
+        Some(Self { text: text.into(), separator: table.separator(), names, has_token, columns })
+    }
+}
+
+pub(super) fn no_column(field: &Field, names: &[String]) -> String {
+    format!("it has no column `{}`. Its columns are {}", field.path, shown(&names.join(", ")))
+}
 
 pub(super) struct Rows<'a> {
     mapping: &'a Mapping,
-    columns: Vec<Column<'a>>,
-    separator: char,
-    width: usize,
-    /// Files that were joined repeat their header.
-    header: String,
-    open: Option<Open>,
-}
-
-/// A row whose quoted field continues on the next line.
-struct Open {
-    line: u64,
-    text: String,
+    header: Header<'a>,
+    ending: Ending,
+    /// The lines of a row whose quoted field goes on, and its fields so far.
+    open: Vec<Piece<'static>>,
+    open_bytes: usize,
     cells: table::Cells,
+    /// The lines that a broken row has given back.
+    unread: VecDeque<Piece<'static>>,
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(mapping: &'a Mapping, table: &Table, columns: Vec<Column<'a>>, header: String) -> Self {
-        Self { mapping, columns, separator: table.separator(), width: table.header().len(), header, open: None }
+    pub(super) fn new(mapping: &'a Mapping, header: Header<'a>, ending: Ending) -> Self {
+        let cells = table::Cells::new(header.separator, Quoting::Standard);
+        Self { mapping, header, ending, open: Vec::new(), open_bytes: 0, cells, unread: VecDeque::new() }
+    }
+
+    pub(super) fn header(&self) -> Rc<str> {
+        Rc::clone(&self.header.text)
     }
 
     pub(super) fn is_between_rows(&self) -> bool {
-        self.open.is_none()
+        self.open.is_empty()
     }
 
     pub(super) fn feed(&mut self, piece: &Piece<'_>, sink: &mut dyn Sink) {
-        if !piece.begins_line {
-            return;
-        }
-        let text = piece.text();
-        let is_cut = |open: &Open| {
-            open.text.len() + text.len() >= LINE_BYTES_MAX || (!self.mapping.is_whole_file && self.is_row(&text))
-        };
-        if self.open.as_ref().is_some_and(is_cut) {
+        if piece.end == End::Limit && piece.begins_line {
             self.finish(sink);
-        }
-        let mut open = match self.open.take() {
-            Some(open) => open,
-            None if piece.end == End::Limit => return sink.row(piece.line, Entry::bad(too_long(), &text)),
-            None if text == self.header => return,
-            None if !text.contains('"') => {
-                return self.row(piece.line, &text.split(self.separator).collect::<Vec<_>>(), &text, sink);
-            }
-            None => Open { line: piece.line, text: String::new(), cells: table::Cells::new(self.separator) },
-        };
-        open.text.extend([&*text, "\n"]);
-        match open.cells.add(&text) {
-            Ok(true) => self.row(open.line, &open.cells.fields(), &open.text, sink),
-            Ok(false) => self.open = Some(open),
-            Err(why) => sink.row(open.line, Entry::bad(why, &open.text)),
+            sink.row(piece.line, Entry::bad(too_long(), &piece.text()));
+        } else if piece.begins_line {
+            self.line(piece, sink);
+            self.read_again(sink);
         }
     }
 
     pub(super) fn finish(&mut self, sink: &mut dyn Sink) {
-        if let Some(open) = self.open.take() {
-            sink.row(open.line, Entry::bad(NEVER_CLOSED, &open.text));
+        while !self.open.is_empty() {
+            self.give_up(NEVER_CLOSED, sink);
+            self.read_again(sink);
         }
     }
 
-    /// Whether a line is a complete row. The row before it was then cut off inside a quoted field.
-    fn is_row(&self, text: &str) -> bool {
-        let mut cells = table::Cells::new(self.separator);
-        text.matches('"').count().is_multiple_of(2) && cells.add(text) == Ok(true) && cells.fields().len() == self.width
+    fn read_again(&mut self, sink: &mut dyn Sink) {
+        while let Some(piece) = self.unread.pop_front() {
+            self.line(&piece, sink);
+        }
     }
 
-    fn row(&self, line: u64, fields: &[impl AsRef<str>], text: &str, sink: &mut dyn Sink) {
-        let is_empty = |field: &dyn AsRef<str>| field.as_ref().trim().is_empty();
-        if fields.iter().all(|field| is_empty(field)) {
+    fn line(&mut self, piece: &Piece<'_>, sink: &mut dyn Sink) {
+        let (text, separator, width) = (piece.text(), self.header.separator, self.header.names.len());
+        if self.open.is_empty() {
+            if !text.contains('"') {
+                return self.row(piece.line, piece.end, &text.split(separator).collect::<Vec<_>>(), &text, sink);
+            }
+            (self.cells, self.open_bytes) = (table::Cells::new(separator, Quoting::Standard), 0);
+        }
+        self.open.push(piece.clone().into_owned());
+        self.open_bytes += text.len();
+        match self.cells.add(&text) {
+            Ok(true) => self.close(piece.end, sink),
+            Ok(false)
+                if self.cells.count() < width
+                    && self.open.len() < ROW_LINES_MAX
+                    && self.open_bytes < LINE_BYTES_MAX => {}
+            Err(why) if self.open.len() == 1 => self.give_up(why, sink),
+            Ok(false) | Err(_) => self.give_up(NEVER_CLOSED, sink),
+        }
+    }
+
+    /// Ends a row whose quotes are all closed.
+    fn close(&mut self, end: End, sink: &mut dyn Sink) {
+        let (separator, width) = (self.header.separator, self.header.names.len());
+        let fields = std::mem::replace(&mut self.cells, table::Cells::new(separator, Quoting::Standard)).fields();
+        if !self.fits(&fields) && !fields.iter().all(String::is_empty) {
+            let why = table::wrong_width(separator, width, fields.len());
+            return self.give_up(if self.open.len() == 1 { &why } else { NEVER_CLOSED }, sink);
+        }
+        let is_doubtful = self.may_hold_rows(&fields);
+        // Most programs write text with tabs without any quoting.
+        if is_doubtful && separator == '\t' {
+            return self.give_up(NEVER_CLOSED, sink);
+        }
+        let lines = take(&mut self.open);
+        let text = lines.iter().map(Piece::text).collect::<Vec<_>>().join("\n");
+        match is_doubtful {
+            true => sink.row(lines[0].line, Entry::bad(HOLDS_ROWS, &text)),
+            false => self.row(lines[0].line, end, &fields, &text, sink),
+        }
+    }
+
+    /// Two stray quotes in different rows look like one field. That matters if plays between them would vanish, or if a play
+    /// would get the values of another row.
+    fn may_hold_rows(&self, fields: &[String]) -> bool {
+        let [first, .., last] = &self.open[..] else { return false };
+        let Header { separator, columns, .. } = &self.header;
+        let is_row = |piece: &Piece<'_>| self.fits(&piece.text().split(*separator).collect::<Vec<_>>());
+        let has_play = |text: &str| text.split([*separator, '\n']).any(is_play);
+        let matters = |(at, field): (usize, &String)| {
+            let mixes =
+                || columns.iter().flatten().any(|column| column.index > at) && is_row(first) && has_play(&first.text());
+            field.contains('\n') && (has_play(field) || mixes())
+        };
+        is_row(last) && fields.iter().enumerate().any(matters)
+    }
+
+    /// Reads the first line of the open row with backslashes or without quoting, and gives the other lines back.
+    fn give_up(&mut self, why: &str, sink: &mut dyn Sink) {
+        self.open.drain(1..).rev().for_each(|piece| self.unread.push_front(piece));
+        let (piece, separator) = (self.open.remove(0), self.header.separator);
+        let (text, mut cells) = (piece.text(), table::Cells::new(separator, Quoting::Backslash));
+        let escaped = (cells.add(&text) == Ok(true)).then(|| cells.fields());
+        // In a row that was cut off within quotes, separators of that text could pass for those of the row.
+        let is_cut = separator != '\t' && text.matches('"').count() % 2 == 1;
+        let plain = (!is_cut).then(|| text.split(separator).map(str::to_owned).collect());
+        match escaped.into_iter().chain(plain).find(|fields| self.fits(fields)) {
+            Some(fields) => self.row(piece.line, piece.end, &fields, &text, sink),
+            None if self.adopts(&text) => {}
+            None => sink.row(piece.line, Entry::bad(why, &text)),
+        }
+    }
+
+    /// Some programs end each row with a separator.
+    fn fits(&self, fields: &[impl AsRef<str>]) -> bool {
+        fields.get(self.header.names.len()..).is_some_and(|more| more.iter().all(is_empty))
+    }
+
+    fn row(&mut self, line: u64, end: End, fields: &[impl AsRef<str>], text: &str, sink: &mut dyn Sink) {
+        let token = self.mapping.name(Part::Token);
+        let names_token = fields.iter().any(|field| below(token, field.as_ref().trim()).is_some());
+        if fields.iter().all(is_empty) || names_token && self.adopts(text) {
             return;
         }
-        // Some programs end each row with a separator.
-        if fields.len() < self.width || !fields[self.width..].iter().all(|field| is_empty(field)) {
-            return sink.row(line, Entry::bad(table::wrong_width(self.separator, self.width, fields.len()), text));
+        match self.entry(fields, end == End::Input && self.ending != Ending::Final, text) {
+            Entry::Bad(_) if self.adopts(text) => {}
+            entry => sink.row(line, entry),
         }
+    }
+
+    /// Takes a line as the header from now on, if it has most of the present one's names or all the mapped ones. A row whose
+    /// titles are such names still has a token or a number.
+    fn adopts(&mut self, text: &str) -> bool {
+        let Header { names, columns, separator, .. } = &self.header;
+        let is_value = |cell: &str| {
+            let cell = cell.trim_matches(['"', ' ']);
+            !names.iter().any(|name| is_same(name, cell))
+                && (cell.parse::<f64>().is_ok() || cell.contains(char::is_uppercase) && is_play(cell))
+        };
+        if text != &*self.header.text && text.split(*separator).any(is_value) {
+            return false;
+        }
+        let is_new = |new: &Header<'_>| {
+            let is_kept = |old: &&String| !old.is_empty() && new.names.iter().any(|name| is_same(name, old));
+            let has_all = |columns: &Vec<Column<'_>>| {
+                columns.len() > 1 && columns.iter().all(|column| is_kept(&&names[column.index]))
+            };
+            2 * names.iter().filter(is_kept).count() > names.len() || columns.as_ref().is_ok_and(has_all)
+        };
+        Header::new(text, self.mapping).filter(is_new).map(|new| self.header = new).is_some()
+    }
+
+    fn entry(&self, fields: &[impl AsRef<str>], may_be_cut: bool, text: &str) -> Entry {
+        let Header { separator, names, columns, .. } = &self.header;
+        let columns = match columns {
+            Ok(_) if !self.fits(fields) => {
+                return Entry::bad(table::wrong_width(*separator, names.len(), fields.len()), text);
+            }
+            Ok(columns) => columns,
+            Err(why) => return Entry::bad(format!("the file has got a new header, and {why}"), text),
+        };
         let mut cells = Cells::default();
-        for column in &self.columns {
+        for column in columns {
             match object::descend(Cell::Text(fields[column.index].as_ref().into()), column.inner) {
                 Ok(cell) => cells[column.part as usize] = cell,
-                Err(error) => return sink.row(line, Entry::bad(object::why(&error), text)),
+                Err(error) => return Entry::bad(object::why(&error), text),
             }
         }
-        sink.row(line, Entry::new(self.mapping, &cells, || text.to_owned()));
+        let last_column = columns.iter().find(|column| may_be_cut && column.index + 1 == fields.len());
+        let is_cut = |cell: &Cell<'_>| cell.text().is_some_and(|word| self.mapping.may_be_cut(&word));
+        match (Entry::new(self.mapping, &cells, || text.to_owned()), last_column.map(|column| column.part)) {
+            // The play has lasted at least this long. The row is read again if it grows.
+            (Entry::Outcome(mut event), Some(Part::Length)) if event.last && event.kind() != OutcomeKind::NotUsed => {
+                (event.kind, event.last) = (OutcomeKind::Stream.into(), false);
+                Entry::Outcome(event)
+            }
+            (Entry::Outcome(_) | Entry::Reversal(_), Some(Part::Kind)) if is_cut(&cells[Part::Kind as usize]) => {
+                Entry::bad("the row has no line end, so its kind may be cut off", text)
+            }
+            (entry, _) => entry,
+        }
     }
+}
+
+fn is_empty(field: &impl AsRef<str>) -> bool {
+    field.as_ref().trim().is_empty()
+}
+
+pub(super) fn is_play(word: &str) -> bool {
+    word.parse::<Play>().is_ok()
 }

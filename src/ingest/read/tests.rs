@@ -31,6 +31,7 @@ const TOKEN: [u8; 64] = {
 struct Seen {
     rows: Vec<(u64, String)>,
     pauses: Vec<(Position, usize)>,
+    header: Option<String>,
 }
 
 impl Sink for Seen {
@@ -51,7 +52,8 @@ impl Sink for Seen {
         self.rows.push((line, meaning));
     }
 
-    fn pause(&mut self, position: Position) -> bool {
+    fn pause(&mut self, position: Position, header: Option<&str>) -> bool {
+        self.header = header.map(str::to_owned);
         self.pauses.push((position, self.rows.len()));
         true
     }
@@ -79,7 +81,8 @@ fn read_from(bytes: &[u8], from: Position, is_complete: bool, options: Value) ->
         block_bytes,
         Box::new(move |range| Ok(bytes.slice(range.start as usize..range.end as usize))),
     );
-    let ended = file(&content, from, is_complete, &mapping(options).expect("is valid"), &mut seen);
+    let start = Start { position: from, header: None, ending: if is_complete { Ending::Final } else { Ending::Open } };
+    let ended = file(&content, start, &mapping(options).expect("is valid"), &mut seen);
     (seen, ended)
 }
 
@@ -134,7 +137,7 @@ fn a_broken_row_takes_no_other_row_with_it() {
 
     let table = format!(
         "Plays of March\n\nnote,token,kind\n\"a\nb\",<T>,save\n\"cut\nx,<T>,save\nx,<T>\nnote,token,kind\n{long}\n,,\n\
-         \"a\"b,<T>,save\nx,\\N,\n\"q\",<T>,save,\n\"open"
+         \"a\"b\",<T>,save\nx,\\N,\n\"q\",<T>,save,\n\"open"
     );
     let expected =
         [(4, "SAVE 0"), (6, "bad never closed"), (7, "SAVE 0"), (8, "bad expected 3 fields"), (10, "bad longer")];
@@ -142,6 +145,85 @@ fn a_broken_row_takes_no_other_row_with_it() {
     assert_means(&table, json!({}), &[&expected[..], &more].concat());
     let nested = "kind;payload\nsave;\"{\"\"promo\"\": \"\"<T>\"\"}\"\nsave;\n";
     assert_means(nested, json!({"token_field": "payload.promo"}), &[(2, "SAVE 0"), (3, "no token")]);
+}
+
+#[test]
+fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
+    let (head, long) = ("token,kind,stream_ms,title", "context_traits_subscription_plan_renewal_day");
+    for (text, rows) in [
+        (format!("{head}\n<T>,stream,7,\"x\n<T>,stream,8,y\nz\"\n<T>,stream,7,\"a\nsun, sea, sand, salt\"\n"), [2, 5]),
+        (format!("{head}\n<T>,stream,7,\"12\\\" Mix, live\"\n<T>,stream,7,\"Tides\" (Live)\n"), [2, 3]),
+        (format!("{head}\n<T>,stream,7,\"Heroes\n<T>,stream,7,Mix 12\"\n").replace(',', "\t"), [2, 3]),
+        (format!("{head},id,_id,{long}\n<T>,stream,7,Token,kind,stream_ms,title\n<T>,stream,7,,,,\n"), [2, 3]),
+        (format!("{head}\n<T>,stream,7,a\ntitle;stream_ms;kind;token;new\n9;7;stream;<T>;\n"), [2, 4]),
+        (
+            "{\"token\": \"<T>\", \"kind\": 2, \"stream_ms\": 7, \"a\": [NaN, -Infinity, \"\\\"NaN\"]}\n".repeat(2),
+            [1, 2],
+        ),
+    ] {
+        assert_means(&text, json!({}), &rows.map(|line| (line, "STREAM 7")));
+    }
+    let mixed = "token,title,kind,stream_ms\n<T>,\"Heroes,stream,4\n,Mix 12\",stream,187000\n";
+    assert_means(mixed, json!({}), &[(2, "bad further rows")]);
+    assert_means("token,kind,a,b\ntoken,event,a,b\n<T>,save,,\n", json!({}), &[(3, "bad new header")]);
+}
+
+#[test]
+fn a_row_without_a_line_end_releases_no_token_while_its_file_can_grow() {
+    for (text, options, expected) in [
+        ("token,stream_ms\n<T>,18", json!({"as": "last-skip"}), "STREAM 18"),
+        ("stream_ms,token\n18,<T>", json!({"as": "last-skip"}), "SKIP 18 last"),
+        ("token,kind\n<T>,5", json!({"kinds": {"5": "not-used", "51": "save"}}), "bad the row has no line end"),
+        ("token,kind\n<T>,not-used", json!({}), "NOT_USED 0"),
+    ] {
+        let (bytes, mut seen) = (Bytes::from(filled(text)), Seen::default());
+        let content =
+            Content::new(bytes.len() as u64, 1_000, Box::new(move |range| Ok(bytes.slice(range.start as usize..))));
+        let start = Start { ending: Ending::Idle, ..Start::default() };
+        assert_eq!(file(&content, start, &mapping(options).expect("is valid"), &mut seen), Ok(()));
+        assert!(matches!(&seen.rows[..], [(2, meaning)] if meaning.starts_with(expected)), "{text}: {:?}", seen.rows);
+    }
+}
+
+#[test]
+fn no_row_of_a_compressed_part_with_a_wrong_checksum_is_passed_on() {
+    for pack in [gzip, zstd] {
+        let mut bytes =
+            [filled("token,kind\n<T>,save\n"), filled("<T>,skip\n")].map(|text| pack(text.as_bytes())).concat();
+        *bytes.last_mut().expect("has bytes") ^= 1;
+        let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
+        assert_eq!(seen.rows, [(2, "SAVE 0".to_owned())]);
+        assert!(matches!(&ended, Err(Unfinished::Cut(why)) if why.contains("damaged")), "{ended:?}");
+    }
+}
+
+/// pyarrow has written the sample. Each of its columns has 187.5 seconds, in another unit.
+#[test]
+fn a_length_has_the_unit_that_its_parquet_file_gives_it() {
+    for (column, expected) in
+        [("s", 187_000), ("ms", 187_500), ("us", 187_500), ("inner.ns", 187_500), ("time", 187_500)]
+    {
+        let options = json!({"length_field": column, "length_unit": "s", "as": "stream"});
+        let (seen, ended) = read_from(include_bytes!("samples/durations.parquet"), Position::default(), true, options);
+        assert_eq!((ended, seen.rows), (Ok(()), vec![(1, format!("STREAM {expected}"))]), "{column}");
+    }
+}
+
+#[test]
+fn a_parquet_page_with_a_wrong_count_or_checksum_is_refused() {
+    let (sample, options) = (include_bytes!("samples/durations.parquet"), json!({"as": "save"}));
+    // The first page is the dictionary of the tokens, and these bytes precede its count of 1.
+    let count_at = 2 + memchr::memmem::find(sample, b"\x3c\x15\x02").expect("has a dictionary");
+    let counted = [&sample[..count_at], b"\x7e", &sample[count_at + 1..]].concat();
+    let mut flipped = sample.to_vec();
+    flipped[memchr::memmem::find(sample, &TOKEN).expect("has the token") + 9] ^= 1;
+    for (bytes, cause) in [(counted, "Parquet data"), (flipped, "checksum")] {
+        let (seen, ended) = read_from(&bytes, Position::default(), true, options.clone());
+        assert!(
+            seen.rows.is_empty() && matches!(&ended, Err(Unfinished::Unreadable(why)) if why.contains(cause)),
+            "{ended:?}"
+        );
+    }
 }
 
 #[test]
@@ -155,7 +237,8 @@ fn lists_may_be_longer_than_a_line_may_be() {
 
 #[test]
 fn what_is_no_log_is_refused_with_its_cause() {
-    let cases: [(Vec<u8>, &str); 8] = [
+    let cases: [(Vec<u8>, &str); 9] = [
+        (filled("2027-01-05T10:00:00Z stdout F {\"token\": \"<T>\"}\n").into(), "other text before their JSON"),
         (b"promo,event\nx,y\n".into(), "a header with the column `token`. Its columns are \"promo, event\""),
         (b"token,event\n".into(), "no column `kind`"),
         (b"token,kind,Kind\nx,y,z\n".into(), "names `kind` twice"),
@@ -268,6 +351,7 @@ proptest! {
         ] {
             let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
             prop_assert_eq!((ended, &seen.rows), (Ok(()), &plain));
+            prop_assert_eq!(seen.header.is_some(), log.starts_with("token"));
             for (position, before) in seen.pauses {
                 // A position may lag behind the rows that were passed on, but never runs ahead.
                 let rest = read_from(&bytes, position, true, json!({})).0.rows;

@@ -18,7 +18,6 @@ use andante_campaign::{
     proto::{Spec, Update},
     version::Version,
 };
-use andante_files::value::fold;
 
 use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
 
@@ -37,7 +36,7 @@ pub struct Change {
     pub tracks: BTreeMap<String, String>,
     /// The tracks that a replacement leaves as they are, because their entries were refused.
     pub kept: BTreeSet<String>,
-    /// The artists whose tracks a removal names too, as [`fold`] writes them.
+    /// The artists whose tracks a removal names too.
     pub artists: BTreeSet<String>,
     /// Whether a removal names all tracks.
     pub removes_all: bool,
@@ -173,7 +172,7 @@ impl<'a> Draft<'a> {
         let (change, mut homes) = (self.change, Homes::new());
         for (at, carrier) in self.after.carriers.iter_mut().enumerate() {
             checkpoint().await;
-            let is_named = change.removes_all || change.artists.contains(&fold(&carrier.artist));
+            let is_named = change.removes_all || change.artists.contains(&carrier.artist);
             carrier.months[month].tracks.retain(|track| {
                 let stays = match change.action {
                     SelectionAction::Remove => !is_named && !change.tracks.contains_key(track),

@@ -36,6 +36,7 @@ impl v1::server_service_server::ServerService for ServerHandler {
                 commit: info.commit.to_owned(),
                 cluster_id: hexadecimal(&info.cluster_id),
                 incarnation: api.node.incarnation(),
+                recovery: api.node.host().recovery(),
                 node_id: info.node_id,
                 boot_id: info.boot_id,
                 shards: info.shards,

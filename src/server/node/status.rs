@@ -1,7 +1,7 @@
 //! The cluster's status, from the reports of all nodes.
 
 use andante_api::v1;
-use andante_cluster::directory::Directory;
+use andante_cluster::{NodeId, directory::Directory, placement::fitness::is_only_slow};
 use andante_status::{self as status, Reports, Seen, Stuck};
 use async_recursion::async_recursion as boxed;
 use tokio::{
@@ -93,7 +93,9 @@ impl Node {
         note_differences(&self.host, &conditions);
         // A node that has just started may not have had links at the first try.
         let is_current = is_current || self.catch_up(answered).await;
-        let stuck = self.stuck(&reports, deadline).await;
+        let is_slow =
+            |node| conditions.get(&node).is_some_and(|it| is_only_slow(Duration::from_micros(it.sync_micros)));
+        let stuck = self.stuck(&reports, is_slow, deadline).await;
         let directory = self.host.directory().borrow().clone();
         let judged = status::judge(&Seen {
             directory: &directory,
@@ -110,17 +112,19 @@ impl Node {
     }
 
     /// The replicas that lack entries and don't get them. At any moment some lack a few, and have them a moment later.
-    /// None, if there is no time to find out.
-    async fn stuck(&self, reports: &Reports, deadline: Instant) -> Stuck {
+    /// None, if there is no time to find out. A node with a slow disk takes longer than the status can wait.
+    async fn stuck(&self, reports: &Reports, is_slow: impl Fn(NodeId) -> bool, deadline: Instant) -> Stuck {
         let last_look = Instant::now() + STUCK_AFTER;
-        let mut stuck = status::stuck(reports, reports);
+        let look =
+            |now: &Reports| status::stuck(reports, now).into_iter().filter(|(_, node)| !is_slow(*node)).collect();
+        let mut stuck: Stuck = look(reports);
         while !stuck.is_empty() && Instant::now() < last_look {
             if Instant::now() + LOOK_EVERY + LOOK_TIMEOUT >= deadline {
                 return Stuck::new();
             }
             sleep(LOOK_EVERY).await;
             let now = self.host.reports_without_probes(Instant::now() + LOOK_TIMEOUT).await;
-            stuck = status::stuck(reports, &now);
+            stuck = look(&now);
         }
         stuck
     }

@@ -36,7 +36,7 @@ pub(super) struct MappingArgs {
     #[arg(long, value_name = "FIELD")]
     id_field: Option<String>,
     /// What a word in the kind field means: impression, stream, last-stream, skip, last-skip, save, not-used, reversal
-    /// or ignore. The word * stands for all unknown words. You can give several.
+    /// or ignore. The word * stands for all words that you have not named. You can give several.
     #[arg(long, value_name = "WORD=KIND", value_parser = word_and_kind)]
     kind: Vec<(String, String)>,
     /// Give every row this kind, whatever its fields say.

@@ -1,12 +1,12 @@
 //! Shows the messages, the progress and the result of `andante ingest`.
 
-use std::{convert::Infallible, path::PathBuf, time::Duration};
+use std::{cmp::Reverse, convert::Infallible, path::PathBuf, time::Duration};
 
 use andante_frontend::{
-    look::{self, bar, counted, in_line, mb, money},
+    look::{self, bar, counted, first_of, in_line, mb, money},
     output::Output,
 };
-use andante_ingest::{Counts, Monitor, Notice, Tally};
+use andante_ingest::{Counts, FileCounts, Monitor, Notice, Tally};
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
@@ -18,6 +18,7 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 const SERVICE_LINE_EVERY: Duration = Duration::from_secs(60);
 /// A stop that takes longer than this gets an explanation.
 const QUICK_STOP: Duration = Duration::from_secs(1);
+const WORDS_SHOWN: usize = 20;
 
 pub(super) struct View {
     output: Output,
@@ -73,12 +74,16 @@ impl View {
     }
 
     /// Prints the result. A run that has failed before its first row has none.
-    pub(super) fn finish(&self, counts: &Counts, has_succeeded: bool) -> anyhow::Result<()> {
+    pub(super) fn finish(&self, counts: &Counts, files: Option<FileCounts>, has_succeeded: bool) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
         if !has_succeeded && counts.rows() == 0 {
             return Ok(());
         }
-        self.output.result(&self.figures("summary", counts), |_| self.summary(counts))
+        let mut figures = self.figures("summary", counts);
+        figures["files"] = json!(files);
+        self.output.result(&figures, |_| {
+            self.summary(counts) + &other_words(counts) + &files.map(of_files).unwrap_or_default()
+        })
     }
 
     fn figures(&self, event: &str, counts: &Counts) -> Value {
@@ -91,6 +96,7 @@ impl View {
             "billed_micros": counts.billed_micros,
             "credited_micros": counts.credited_micros,
             "bad_files": counts.bad_files,
+            "other_words": counts.other_words.0,
             "rejects": counts.rejects(),
             "rejects_file": self.rejects.display().to_string(),
         })
@@ -117,6 +123,30 @@ impl View {
         }
         text
     }
+}
+
+fn other_words(counts: &Counts) -> String {
+    let mut words = Vec::from_iter(&counts.other_words.0);
+    words.sort_by_key(|(_, rows)| Reverse(**rows));
+    let words: Vec<String> =
+        words.iter().map(|(word, rows)| format!("{word:?} ({})", counted(**rows, "row"))).collect();
+    if words.is_empty() { String::new() } else { format!("\nThe kind * stood for {}.", first_of(&words, WORDS_SHOWN)) }
+}
+
+/// It says nothing if all files had been read before.
+fn of_files(FileCounts { read, known, unfinished, rejected, temporary, other_name }: FileCounts) -> String {
+    let parts = [
+        (read, "read"),
+        (known, "read before"),
+        (unfinished, "unfinished"),
+        (rejected, "rejected"),
+        (temporary, "left out as temporary"),
+        (other_name, "left out by --name"),
+    ];
+    let all: u64 = parts.iter().map(|(count, _)| count).sum();
+    let parts: Vec<String> =
+        parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
+    if all == known { String::new() } else { format!("\nFound {}: {}.", counted(all, "file"), parts.join(", ")) }
 }
 
 fn progress(counts: &Counts, backlog_bytes: u64) -> String {

@@ -104,6 +104,10 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
     let read = move || file.map(|path| Listed::read(&path, sheet)).transpose();
     let mut listed = tokio::task::spawn_blocking(read).await??.unwrap_or_default();
     listed.notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
+    let client = args.common.client()?;
+    if action != SelectionAction::Remove {
+        listed.check_isrcs(&client).await?;
+    }
     listed.tracks.extend(named.into_iter().map(|track| OptInTrack { track, artist: String::new() }));
     let mut change = SelectionChange {
         owner: args.owner.unwrap_or_default(),
@@ -117,7 +121,7 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
         etag: args.etag,
         track_count: None,
     };
-    let (client, tracks) = (args.common.client()?, Arc::from(std::mem::take(&mut listed.tracks)));
+    let tracks = Arc::from(std::mem::take(&mut listed.tracks));
     let send = async |change| send(&client, change, Arc::clone(&tracks), &listed, output).await;
     let mut is_shown = false;
     if !args.dry_run && !args.yes && output.can_ask() {

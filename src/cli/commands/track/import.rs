@@ -13,6 +13,7 @@ use andante_frontend::{
     failure::Failure,
     look::{bar, counted, first_of, in_line, shortened},
     output::Output,
+    track_list::Reading,
     typed,
 };
 use andante_server::register;
@@ -20,7 +21,7 @@ use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use serde::Serialize;
 
-use super::file::Reading;
+use super::rights::RightsChanges;
 
 /// The tracks of one call, and the calls in flight. Concurrent calls share the syncs of the logs.
 const BATCH_TRACKS: usize = 4_000;
@@ -68,6 +69,8 @@ struct Imported {
     unchanged: u64,
     failed: u64,
     failures: Vec<BadRow>,
+    #[serde(flatten)]
+    rights: RightsChanges,
     notes: Vec<String>,
     dry_run: bool,
 }
@@ -148,15 +151,17 @@ async fn send(client: &Client, mut rows: &[Packed], output: Output, imported: &m
         let (batch, rest) = rows.split_at(rows.iter().take(BATCH_TRACKS).take_while(fits).count().max(1));
         let dry_run = imported.dry_run;
         calls.push(async move {
-            let tracks = batch.iter().map(|row| TrackUpdate::decode(&*row.update)).collect::<Result<_, _>>()?;
-            anyhow::Ok((batch, client.put_tracks(PutTracksRequest { tracks, dry_run }).await?))
+            let tracks: Vec<_> = batch.iter().map(|row| TrackUpdate::decode(&*row.update)).collect::<Result<_, _>>()?;
+            let rights = RightsChanges::of(client, &tracks).await?;
+            anyhow::Ok((batch, rights, client.put_tracks(PutTracksRequest { tracks, dry_run }).await?))
         });
         rows = rest;
     }
     let mut answers = stream::iter(calls).buffer_unordered(IN_FLIGHT);
     while let Some(answer) = answers.next().await {
-        let (batch, answer) = answer.inspect_err(|_| bar.finish_and_clear())?;
+        let (batch, rights, answer) = answer.inspect_err(|_| bar.finish_and_clear())?;
         bar.inc(batch.len() as u64);
+        imported.rights.add(rights);
         imported.created += answer.created;
         imported.updated += answer.updated;
         imported.unchanged += answer.unchanged;
@@ -170,9 +175,10 @@ async fn send(client: &Client, mut rows: &[Packed], output: Output, imported: &m
     Ok(())
 }
 
-fn describe(Imported { created, updated, unchanged, failed, failures, dry_run, .. }: &Imported) -> String {
+fn describe(Imported { created, updated, unchanged, failed, failures, rights, dry_run, .. }: &Imported) -> String {
     let counts = format!("{created} created, {updated} updated, {unchanged} unchanged, {failed} failed");
     let mut lines = vec![if *dry_run { format!("dry run: {counts}; nothing was changed") } else { counts }];
+    lines.extend(rights.lines());
     let shown = failures.iter().take(FAILURES_SHOWN);
     lines.extend(shown.map(|BadRow { line, reason }| format!("  line {line}, {}", in_line(reason))));
     if let more @ 1.. = failures.len().saturating_sub(FAILURES_SHOWN) {

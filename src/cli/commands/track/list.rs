@@ -15,13 +15,12 @@ use andante_frontend::{
     failure::{Failure, NOT_FOUND},
     look::{self, bar, counted, first_of, in_line},
     output::Output,
+    track_list::COLUMNS,
     typed,
 };
 use andante_server::register::READ_MAX;
 use anyhow::Context as _;
 use serde::Serialize;
-
-use super::file::COLUMNS;
 
 const UNKNOWN_SHOWN: usize = 10;
 

@@ -10,10 +10,12 @@ from __future__ import annotations
 import json
 import logging
 import math
+import re
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from threading import Event
@@ -22,8 +24,11 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from andante.client import Client
+from andante.errors import TransientError
 from andante.play_log import LogMapping
 from andante.settling import Settled, settle
+from andante.v1.server_pb2 import GetServerInfoRequest
+from andante.v1.server_pb2_grpc import ServerServiceStub
 
 BATCH_MESSAGES_MAX = 2_000
 BATCH_BYTES_MAX = 16 << 20
@@ -31,6 +36,7 @@ POLL_S = 0.2
 # A batch that takes longer than this pauses the partitions.
 PAUSE_AFTER_S = 0.5
 RETRY_S = 1.0
+COMPARE_WITHIN_S = 5.0
 # The time for the last batch after a stop. Kubernetes kills a process after 30 seconds by default.
 GRACE_S = 15.0
 # Warnings of one kind, and the progress, are logged at most this often.
@@ -39,6 +45,10 @@ LOG_EVERY_S = 60.0
 DRY_ROWS_MAX = (1_000, 100_000)
 # The guarantees depend on these settings, so a configuration cannot change them.
 FIXED_SETTINGS = {"enable.auto.commit": "false", "enable.partition.eof": "false", "acks": "all"}
+READ_AGAIN = (
+    "To read earlier messages again, stop the consumers and reset the group's offsets, for example with "
+    "`kafka-consumer-groups --reset-offsets --to-datetime`. Plays that have billed do not bill twice"
+)
 
 log = logging.getLogger("andante.kafka")
 
@@ -76,7 +86,7 @@ class PlayConsumer:
             ValueError: The rejects would be consumed again, or a setting would break the guarantees.
             KafkaException: A setting is invalid.
         """
-        if rejects in topics:
+        if any(topic == rejects or topic.startswith("^") and _matches(topic, rejects) for topic in topics):
             raise ValueError(f"the topic {rejects} cannot be both a source and the topic of rejects")
         for key, value in FIXED_SETTINGS.items():
             if settings.get(key, value) != value:
@@ -96,6 +106,9 @@ class PlayConsumer:
         self._uncommitted: dict[Partition, _Row] = {}
         self._logged_at: dict[str, float] = {}
         self._dry_rows = 0
+        # Each offset is committed with the cluster's epoch and the mapping, so that a later consumer notices a change.
+        self._epoch, self._epoch_at = "", -math.inf
+        self._compared: set[Partition] = set()
 
     def stop(self) -> None:
         """Lets `run` finish its batch and return. A signal handler may call it."""
@@ -163,6 +176,7 @@ class PlayConsumer:
 
     def _settle(self, batch: list[_Row]) -> Settled:
         """Runs on the second thread."""
+        self._follow_epoch()
         values = [row.value for row in batch]
         # A full batch means a backlog. It does not wait, so patience does not limit the throughput.
         is_full = len(batch) >= BATCH_MESSAGES_MAX or sum(len(value or b"") for value in values) >= BATCH_BYTES_MAX
@@ -176,6 +190,21 @@ class PlayConsumer:
         while rejects:
             rejects = self._produce(rejects)
         return settled
+
+    def _follow_epoch(self) -> None:
+        """Learns now and then whether the cluster was recovered or restored."""
+        if time.monotonic() - self._epoch_at >= LOG_EVERY_S:
+            with suppress(TransientError):
+                info = self._client.call(lambda node: ServerServiceStub(node).GetServerInfo, GetServerInfoRequest())
+                epoch = f"{info.cluster_id}/{info.incarnation}/{info.recovery}"
+                self._warn_of_change(self._epoch, epoch, self._mapping.digest)
+                self._epoch, self._epoch_at = epoch, time.monotonic()
+
+    def _warn_of_change(self, earlier_epoch: str, epoch: str, earlier_digest: str) -> None:
+        if earlier_epoch and epoch and earlier_epoch != epoch:
+            self._log("recovered", f"the cluster was recovered or restored, and may have lost plays. {READ_AGAIN}")
+        if earlier_digest != self._mapping.digest:
+            self._log("remapped", f"the mapping has changed, and applies only to new messages. {READ_AGAIN}")
 
     def _produce(self, rejects: list[tuple[str, str]]) -> list[tuple[str, str]]:
         """Returns the rejects that have not reached their topic."""
@@ -218,6 +247,11 @@ class PlayConsumer:
         if settled.counts["too_late"]:
             advice = "Consume sooner, or give the campaigns a longer late window"
             self._log("too_late", f"plays arrive too late to bill ({self.counts['too_late']} so far). {advice}")
+        if settled.counts["unknown"]:
+            what = "plays are so old that the cluster no longer knows whether they have billed"
+            self._log("unknown", f"{what} ({self.counts['unknown']} so far). Unless they have, consume sooner")
+        if self._mapping.other_words:
+            self._log("other_words", f"the kind * has stood for {json.dumps(self._mapping.other_words)}", logging.INFO)
         self._log("progress", f"rows so far: {json.dumps(self.counts, sort_keys=True)}", logging.INFO)
 
     def _commit(self) -> None:
@@ -226,7 +260,13 @@ class PlayConsumer:
         if not rows or not self.has_matched:
             return
         try:
-            offsets = [TopicPartition(*row.partition, row.offset + 1) for row in rows]
+            if new := [TopicPartition(*row.partition) for row in rows if row.partition not in self._compared]:
+                for earlier in self._consumer.committed(new, COMPARE_WITHIN_S):
+                    self._compared.add((earlier.topic, earlier.partition))
+                    if len(words := (earlier.metadata or "").split()) == 3 and words[0] == "andante":
+                        self._warn_of_change(words[2], self._epoch, words[1])
+            note = f"andante {self._mapping.digest} {self._epoch}"
+            offsets = [TopicPartition(*row.partition, row.offset + 1, note) for row in rows]
             for result in self._consumer.commit(offsets=offsets, asynchronous=False) or []:
                 if result.error is None:
                     del self._uncommitted[result.topic, result.partition]
@@ -245,6 +285,13 @@ class PlayConsumer:
         if time.monotonic() - self._logged_at.get(event, -math.inf) >= LOG_EVERY_S:
             self._logged_at[event] = time.monotonic()
             log.log(level, "%s", message)
+
+
+def _matches(pattern: str, topic: str) -> bool:
+    try:
+        return re.match(pattern, topic) is not None
+    except re.error as error:
+        raise ValueError(f"the pattern {pattern} is invalid: {error}") from None
 
 
 def _is_news(record: logging.LogRecord) -> bool:

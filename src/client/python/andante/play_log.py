@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import base64
 import binascii
+import hashlib
 import json
 import math
 import re
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
@@ -40,6 +42,7 @@ FLAGS = dict.fromkeys(["true", "t", "yes", "y", "1", "1.0"], True) | dict.fromke
 TOKEN_BYTES_MIN, TOKEN_BYTES_MAX = 32, 512
 REASON_BYTES_MAX = 200
 SHOWN_CHARS = 140
+OTHER_WORDS_MAX = 100
 LENGTH_MAX_MS = 2**64 - 1
 
 HEX_TOKEN = re.compile(r"(?:0x|\\x)?([0-9a-fA-F]{100,})")
@@ -78,7 +81,12 @@ class _Object(list[tuple[str, Any]]):
 
 
 class LogMapping:
-    """Says which fields of a log hold the parts of a report, and what the log's words for kinds mean."""
+    """Says which fields of a log hold the parts of a report, and what the log's words for kinds mean.
+
+    Attributes:
+        other_words: The first hundred words that have had the meaning of `*`, with their rows.
+        digest: Differs between mappings that differ.
+    """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         """Checks the options, which have the keys of a mapping file.
@@ -100,10 +108,13 @@ class LogMapping:
         if self._every_row and (options.get("kinds") or "kind_field" in options):
             raise ValueError("--as gives every row the same kind, so it cannot be used with --kind or --kind-field")
         own = {_letters(word): _kind(f"--kind {word}", kind) for word, kind in options.get("kinds", {}).items()}
-        self._words = {_letters(kind): kind for kind in KINDS if kind != "ignore"}
-        for number, kind in enumerate(API_KINDS, 1):
-            self._words |= {str(number): kind, _letters(f"outcome-kind-{kind}"): kind}
+        # A log's own numbers mean something else than the API's, and `*` takes all that the user has not named.
+        self._words = {} if "*" in own else {_letters(kind): kind for kind in KINDS if kind != "ignore"}
+        for number, kind in enumerate(() if "*" in own else API_KINDS, 1):
+            self._words |= {_letters(f"outcome-kind-{kind}"): kind} | ({} if own else {str(number): kind})
         self._words |= own
+        self.other_words: Counter[str] = Counter()
+        self.digest = hashlib.sha256(json.dumps(options, sort_keys=True).encode()).hexdigest()[:16]
         self.reason: str = options.get("reason", "").strip()
         if "reason" in options and not 1 <= len(self.reason.encode()) <= REASON_BYTES_MAX:
             raise ValueError(f"--reason: must have 1 to {REASON_BYTES_MAX} bytes")
@@ -161,7 +172,14 @@ class LogMapping:
         return event
 
     def _meaning(self, word: str | None) -> str | None:
-        return self._every_row or (self._words.get(_letters(word), self._words.get("*")) if word else None)
+        if self._every_row or not word:
+            return self._every_row
+        if kind := self._words.get(_letters(word)):
+            return kind
+        shown = word[:SHOWN_CHARS]
+        if "*" in self._words and (shown in self.other_words or len(self.other_words) < OTHER_WORDS_MAX):
+            self.other_words[shown] += 1
+        return self._words.get("*")
 
     def _flag(self, row: _Object, option: str) -> bool:
         text = _text(self._value(row, option)) or "false"
@@ -210,7 +228,7 @@ def _unit_ms(unit: str | None, path: str) -> int | None:
             raise ValueError(f"--length-unit: {_shown(unit)} is not a unit. Write ms or s")
         return 1_000 if unit == "s" else 1
     name = path.rpartition(".")[2]
-    if "milli" in name.lower() or name.endswith("Ms") or "ms" in re.split("[-_ ]", name.lower()):
+    if "milli" in name.lower() or re.search("Ms$|^ms[A-Z]", name) or "ms" in re.split("[-_ ]", name.lower()):
         return None
     raise ValueError(f"the name {_shown(path)} does not show its unit. Add --length-unit ms or --length-unit s")
 

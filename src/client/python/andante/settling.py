@@ -87,7 +87,7 @@ def settle(
         for index, event, result in _until_final(staged, client.report, wait, last_call):
             name = _result_name(event, result)
             settled.counts[name] += 1
-            if name in ("refused", "too_late", "unfunded"):
+            if name in ("refused", "too_late", "unfunded", "unknown"):
                 settled.rejects[index] = _refused(result) | _fields(event)
     _reverse(client, mapping.reason, reversals, wait, settled)
     return settled
@@ -139,9 +139,10 @@ def _result_name(event: OutcomeEvent, result: OutcomeResult) -> str:
         return ACCEPTED.get(status, "refused")
     if result.late:
         return "unfunded"
-    # In a late window, every impression of a campaign that pays for streams gets CLOSED_UNKNOWN.
-    is_lost_impression = event.kind == outcome_pb2.OUTCOME_KIND_IMPRESSION and status == "REFUSED_CLOSED"
-    return "too_late" if is_play(event) or is_lost_impression else "expired"
+    if status == "CLOSED_UNKNOWN":
+        # In a late window, every impression of a campaign that pays for streams gets this status.
+        return "unknown" if is_play(event) else "expired"
+    return "too_late" if is_play(event) or event.kind == outcome_pb2.OUTCOME_KIND_IMPRESSION else "expired"
 
 
 def _refused(result: OutcomeResult | ReversalResult) -> dict[str, Any]:

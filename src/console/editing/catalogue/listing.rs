@@ -205,23 +205,29 @@ fn matches(search: &str, text: &str) -> bool {
 
 /// The artists of the view, sorted by name. An artist that only the selection has is listed if the part is the only one.
 fn by_artist(view: &View, tracks: Vec<Track>, selected: Vec<SelectedArtist>, is_partial: bool) -> Vec<Artist> {
-    let mut artists: BTreeMap<String, Artist> = BTreeMap::new();
+    let mut artists: BTreeMap<(String, String), Artist> = BTreeMap::new();
+    let key = |name: &str| (fold(name), name.to_owned());
     for track in tracks {
         let new = || Artist { name: track.artist.clone(), ..Artist::default() };
-        let artist = artists.entry(fold(&track.artist)).or_insert_with(new);
+        let artist = artists.entry(key(&track.artist)).or_insert_with(new);
         artist.tracks.push(track);
     }
     for SelectedArtist { artist: name, this_month, next_month, .. } in selected {
-        let key = fold(&name);
+        let key = key(&name);
         if artists.contains_key(&key) || (!is_partial && matches(&view.search, &name)) {
             let artist = artists.entry(key).or_insert_with(|| Artist { name, ..Artist::default() });
             artist.selected = [artist.selected[0] + this_month, artist.selected[1] + next_month];
         }
     }
     match &view.artist {
-        Some(wanted) => artists.remove(&fold(wanted)).into_iter().collect(),
+        Some(wanted) => {
+            let wanted = key(wanted);
+            let alike = Vec::from_iter(artists.keys().filter(|(folded, _)| *folded == wanted.0).cloned());
+            let only = <[_; 1]>::try_from(alike).map_or(wanted, |[only]| only);
+            artists.remove(&only).into_iter().collect()
+        }
         None => {
-            let unnamed = artists.remove("");
+            let unnamed = artists.remove(&key(""));
             artists.into_values().chain(unnamed).collect()
         }
     }
@@ -286,8 +292,7 @@ fn track_rows(
     for track in &artist.tracks {
         rows.push(track_row(view, track, &selected.remove(&track.track_id).unwrap_or_default(), offers));
     }
-    let wanted = fold(&artist.name);
-    for state in selected.values().filter(|state| !is_partial && fold(&state.artist) == wanted) {
+    for state in selected.values().filter(|state| !is_partial && state.artist == artist.name) {
         let SelectedTrack { track_id, title, isrc, artist, .. } = state.clone();
         if matches(&view.search, &format!("{track_id} {title} {artist} {isrc}")) {
             let track = Track { track_id, title, isrc, eligible: true, ..Track::default() };

@@ -146,7 +146,7 @@ fn is_changed(text: &str) -> bool {
     text.starts_with(FORMULAS)
         || matches!(lower.as_str(), "true" | "false")
         || is_error(text)
-        || (text.contains(|c: char| c.is_ascii_digit()) && words.all(of_number))
+        || (text.contains(|c: char| c.is_ascii_digit()) && !text.contains('\'') && words.all(of_number))
 }
 
 /// `1.23E+11`: how spreadsheets show long numbers.

@@ -45,6 +45,8 @@ const DESCRIPTIVE: [&str; 12] = [
     "po_number",
     "purchase_order",
 ];
+/// The names of a column with the ids of tracks, in any file. An earlier name wins if a list of tracks has several.
+pub(crate) const TRACK_ID_NAMES: &str = "track_id track_ids id track_uri uri track_identifier song_id recording_id";
 /// What record companies and the options call the columns of settings.
 const TRADE_NAMES: [(&str, &[&str]); 7] = [
     ("track_ids", &["isrc", "isrcs", "isrc_code", "isrc_codes"]),
@@ -157,7 +159,9 @@ impl Column {
 /// All names of a setting's column.
 fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
     let of_trade = TRADE_NAMES.iter().filter(|(field, _)| *field == setting.field).flat_map(|(_, names)| *names);
-    setting.columns.iter().chain(of_trade).copied().chain([setting.field])
+    // In a table of campaigns, a bare `id` could be that of the campaign.
+    let of_tracks = TRACK_ID_NAMES.split(' ').filter(|name| setting.field == "track_ids" && name.contains('_'));
+    setting.columns.iter().chain(of_trade).copied().chain(of_tracks).chain([setting.field])
 }
 
 /// Reads `HEADER=COLUMN`, which says what a column with an unknown name holds.

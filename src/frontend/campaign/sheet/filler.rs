@@ -2,14 +2,11 @@
 
 use andante_files::{
     sheet::{Trait, Traits},
-    table::Row,
+    table::{Row, is_total_word},
 };
 
 use super::column::Column;
 
-/// The first word of a row with sums, in the languages of the largest music markets.
-const TOTAL_WORDS: [&str; 12] =
-    ["total", "totals", "subtotal", "grand", "sum", "summa", "summe", "gesamt", "totale", "totaal", "totalt", "合計"];
 /// What people write into a cell to say that it has no value.
 pub(super) const DASHES: [&str; 4] = ["-", "–", "—", "n/a"];
 /// What a footnote begins with.
@@ -80,9 +77,9 @@ fn is_prose(cell: &str, is_set_apart: bool) -> bool {
 pub(super) fn is_total(row: &Row, columns: &[Column]) -> bool {
     let mut cells =
         row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
-    let first = cells.next().map(|(cell, _)| cell.to_lowercase()).unwrap_or_default();
+    let first = cells.next().map(|(cell, _)| cell.as_str()).unwrap_or_default();
     let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
-    let mut words = first.split([' ', ':']).filter(|word| !word.is_empty()).map(|word| TOTAL_WORDS.contains(&word));
+    let mut words = is_total_word(first);
     words.next() == Some(true)
         && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))
         && !cells.any(|(_, column)| is_of_campaign(*column))

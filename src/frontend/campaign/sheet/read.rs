@@ -16,7 +16,7 @@ use andante_campaign::{
 };
 use andante_files::{
     sheet::{Sheet, Trait, Traits},
-    table::{Row, TITLE_LINES_MAX, Table, column_name},
+    table::{Row, Table, blank_title, column_name},
     value,
 };
 use clap::ValueEnum;
@@ -30,9 +30,6 @@ use super::{
     tracks::Joiner,
 };
 use crate::{json::Given, look::money, time, typed};
-
-/// A longer line is not the header. It could take long to compare its cells with the names of the columns.
-const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// A text that several readers share.
 #[derive(Clone)]
@@ -178,25 +175,12 @@ pub(crate) fn is_header_of_names(line: &str) -> bool {
 
 /// Empties the lines above the header, which is the line with the most known columns. The line numbers stay the same.
 fn without_title(mut text: String, reading: &Reading, findings: &mut Findings) -> String {
-    let lines: Vec<&str> = text.split_inclusive('\n').take(TITLE_LINES_MAX).collect();
-    let is_title = |line: &&str| line.contains(char::is_alphanumeric) && !line.to_lowercase().contains("sep=");
-    let known = |at: usize| {
-        // The header goes on in the next lines if a name has a line break.
-        let mut bytes = 0;
-        let fitting = lines[at..].iter().copied().take_while(|line| {
-            bytes += line.len();
-            bytes <= HEADER_BYTES_MAX
-        });
-        let table = Table::new(Box::new(Cursor::new(fitting.collect::<String>()))).ok()?;
-        let known = table.header().iter().filter_map(|name| reading.column(name)?.0.setting());
-        Some(known.count()).filter(|count| *count > 1 && is_title(&lines[at]))
+    let known = |header: &[String]| {
+        let count = header.iter().filter_map(|name| reading.column(name)?.0.setting()).count();
+        if count > 1 { count } else { 0 }
     };
-    let header = (0..lines.len()).rev().max_by_key(|at| known(*at)).unwrap_or(0);
-    if lines[..header].iter().any(is_title) {
-        let title_bytes: usize = lines[..header].iter().map(|line| line.len()).sum();
-        findings
-            .note("title", 0, || format!("the header is on line {}, so the lines above it were skipped", header + 1));
-        text.replace_range(..title_bytes, &"\n".repeat(header));
+    if let Some(note) = blank_title(&mut text, known).flatten() {
+        findings.note("title", 0, || note);
     }
     text
 }

@@ -16,13 +16,13 @@ use andante_campaign::{
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
-use andante_files::value::{clean, fold};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{Asker, TRACKS_MAX, reply};
 use crate::{
     Forecast, Inquiry, ListFilter, ListQuery, Management,
+    artists::ArtistSearch,
     requests::{campaign::check_owner, error::ApiError, owner, validate::Violations},
 };
 
@@ -226,17 +226,18 @@ async fn forecast(
 
 /// The owner's eligible tracks in the register, by these artists or else by all. It stops soon after [`TRACKS_MAX`].
 async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result<Vec<String>, ApiError> {
-    let wanted: BTreeSet<String> = artists.iter().map(|artist| fold(&clean(artist))).collect();
-    let artist = if let [only] = artists { only.clone() } else { String::new() };
-    let filter = TrackFilter { owners: vec![owner.to_owned()], artist, eligible: Some(true), ..TrackFilter::default() };
+    if !artists.is_empty() {
+        let mut search = ArtistSearch::new(artists);
+        search.read(&asker.management.register, owner, Some(true), asker.deadline).await?;
+        let chosen = search.choose().map_err(|why| ApiError::invalid("artists", why))?;
+        return Ok(chosen.artists.into_values().flatten().collect());
+    }
+    let filter = TrackFilter { owners: vec![owner.to_owned()], eligible: Some(true), ..TrackFilter::default() };
     let (mut ids, mut next) = (Vec::new(), Some(String::new()));
     while let Some(after) = next.filter(|_| ids.len() <= TRACKS_MAX) {
         let page =
             Box::pin(asker.management.register.list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
-        for track in page.tracks {
-            checkpoint().await;
-            ids.extend((wanted.is_empty() || wanted.contains(&fold(&track.artist))).then_some(track.id));
-        }
+        ids.extend(page.tracks.into_iter().map(|track| track.id));
         next = page.next;
     }
     Ok(ids)

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use andante_api::v1::{OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
 use andante_base::{words, work::checkpoint};
 use andante_campaign::{limits::OPT_IN_TRACKS_MAX, proto::Caller};
-use andante_files::value::fold;
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
@@ -214,9 +213,6 @@ async fn warnings(management: &Management, resolved: &Resolved, before: &Selecti
             checkpoint().await;
             unknown.extend(ids.iter().all(|id| !homes.contains_key(id.as_str())).then_some(name));
         }
-        let mut artists: BTreeSet<String> = change.tracks.values().map(|artist| fold(artist)).collect();
-        artists.extend(before.carriers.iter().map(|carrier| fold(&carrier.artist)));
-        unknown.extend(change.artists.iter().filter(|artist| !artists.contains(*artist)));
         if !unknown.is_empty() {
             let named = unknown.iter().take(NAMED_MAX).map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
             let more = unknown.len().saturating_sub(NAMED_MAX);

@@ -112,11 +112,14 @@ pub async fn tracks(
     asked: &v1::ListSelectedTracksRequest,
     deadline: Instant,
 ) -> Result<v1::ListSelectedTracksResponse, ApiError> {
-    let ((size, after), wanted) = (page(asked.page_size, &asked.page_token)?, fold(&clean(&asked.artist)));
+    let ((size, after), wanted) = (page(asked.page_size, &asked.page_token)?, clean(&asked.artist));
+    let (folded, is_exact) = (fold(&wanted), selection.carriers.iter().any(|carrier| carrier.artist == wanted));
     let (homes, mut tracks, mut has_more) = (selection.homes().await, Vec::new(), false);
     for (track, homes) in homes.range::<str, _>((after, Bound::Unbounded)) {
         checkpoint().await;
-        let is_wanted = |carrier: &&Carrier| wanted.is_empty() || fold(&carrier.artist) == wanted;
+        let is_wanted = |carrier: &&Carrier| {
+            wanted.is_empty() || if is_exact { carrier.artist == wanted } else { fold(&carrier.artist) == folded }
+        };
         let Some(carrier) = homes.iter().copied().flatten().find(is_wanted) else { continue };
         has_more = tracks.len() == size;
         if has_more {

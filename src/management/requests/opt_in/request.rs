@@ -12,13 +12,14 @@ use andante_campaign::{
     proto::{Caller, Track},
     spec::{is_text, wrong_market, wrong_surface, wrong_track},
 };
-use andante_files::value::{self, clean, fold};
+use andante_files::value::{self, clean};
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{
     Management,
+    artists::ArtistSearch,
     requests::{error::ApiError, validate::Violations},
     selection::Change,
 };
@@ -28,6 +29,8 @@ const ARTISTS_MAX: usize = 1_000;
 /// The refused entries that a response lists, and the letters that it shows of each.
 const REFUSED_LISTED: usize = 2_000;
 const SHOWN_LETTERS: usize = 64;
+const MISREAD: &str =
+    "most entries are no known ids, so they may be titles or other numbers. If this id is right, add it instead";
 
 /// A change with what was found out about its entries.
 #[derive(Debug, Default)]
@@ -106,10 +109,17 @@ impl Resolver<'_> {
             true => Lookup::default(),
             false => self.management.register.look_up_tracks(&names, self.deadline).await?,
         };
+        let replaces = asked.action() == SelectionAction::Replace;
+        let is_misread = replaces && self.looks_misread(&names, &lookup).await?;
         let mut is_unclear = false;
         for (index, entry) in (0..).zip(tracks) {
             checkpoint().await;
-            let Err((reason, is_known)) = self.add_entry(&mut resolved, &lookup, entry) else { continue };
+            let added = match is_misread && wrong_track(&entry.track).is_none() && lookup.named(&entry.track).is_empty()
+            {
+                true => Err((MISREAD.to_owned(), false)),
+                false => self.add_entry(&mut resolved, &lookup, entry),
+            };
+            let Err((reason, is_known)) = added else { continue };
             is_unclear |= !is_known;
             resolved.refused_total += 1;
             if resolved.refused.len() < REFUSED_LISTED {
@@ -131,10 +141,30 @@ impl Resolver<'_> {
         }
         if removes && asked.all_tracks {
             resolved.change.removes_all = true;
-        } else if asked.all_tracks || !asked.artists.is_empty() {
-            self.add_from_register(&mut resolved.change, asked).await?;
+        } else if asked.all_tracks {
+            self.add_all(&mut resolved.change).await?;
+        }
+        if !asked.artists.is_empty() {
+            Box::pin(self.add_artists(&mut resolved, &asked.artists)).await?;
         }
         Ok(resolved)
+    }
+
+    /// Whether most names of a replacement come from a wrong column: the register lacks them although it has tracks of the
+    /// owner, or they have spaces as titles do.
+    async fn looks_misread(&self, names: &[&str], lookup: &Lookup) -> Result<bool, ApiError> {
+        let (mut unknown, mut spaced) = (0, 0);
+        for name in names {
+            checkpoint().await;
+            if lookup.named(name).is_empty() {
+                unknown += 1;
+                spaced += usize::from(name.contains(' '));
+            }
+        }
+        if 2 * unknown <= names.len() || 2 * spaced > names.len() {
+            return Ok(2 * spaced > names.len());
+        }
+        Ok(!Box::pin(self.management.register.tracks_of(self.owner, 1, self.deadline)).await?.is_empty())
     }
 
     /// Adds one entry to the change. An error has the reason, and says whether it is known which track was meant.
@@ -173,52 +203,62 @@ impl Resolver<'_> {
         refusal
     }
 
-    /// Adds the owner's tracks that the register has for the named artists, or for all.
-    async fn add_from_register(&self, change: &mut Change, asked: &SelectionChange) -> Result<(), ApiError> {
-        let removes = change.action == SelectionAction::Remove;
-        let artists: Vec<String> = asked.artists.iter().map(|artist| fold(&clean(artist))).collect();
-        let (wanted, mut found) = (BTreeSet::from_iter(artists.iter().cloned()), BTreeSet::new());
-        let filter = TrackFilter {
-            owners: vec![self.owner.to_owned()],
-            artist: if artists.len() == 1 && !asked.all_tracks { asked.artists[0].clone() } else { String::new() },
-            eligible: (!removes).then_some(true),
-            ..TrackFilter::default()
-        };
-        let mut next = Some(String::new());
+    /// Adds all eligible tracks that the register has for the owner.
+    async fn add_all(&self, change: &mut Change) -> Result<(), ApiError> {
+        let (owner, mut next, mut has_any) = (self.owner, Some(String::new()), false);
+        let filter = TrackFilter { owners: vec![owner.to_owned()], eligible: Some(true), ..TrackFilter::default() };
         while let Some(after) = next {
             let page = self.management.register.list_tracks(&filter, &after, 8 * READ_MAX, self.deadline).await?;
             for Track { id, artist, .. } in page.tracks {
                 checkpoint().await;
-                let folded = fold(&artist);
-                if asked.all_tracks || wanted.contains(&folded) {
-                    found.insert(folded);
-                    change.tracks.insert(id, artist);
-                }
+                has_any = true;
+                change.tracks.insert(id, artist);
             }
-            if !removes && change.tracks.len() as u64 > OPT_IN_TRACKS_MAX {
-                let why =
-                    format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but the register has more of them");
-                return Err(ApiError::TooMany(format!("{why}. Choose artists, or list the tracks in a file")));
-            }
+            check_size(change)?;
             next = page.next;
         }
+        let why = || ApiError::invalid("all_tracks", format!("the track register has no eligible track of {owner:?}"));
+        has_any.then_some(()).ok_or_else(why)
+    }
+
+    /// Adds the owner's tracks by these artists. A removal also names what is selected under their names.
+    async fn add_artists(&self, resolved: &mut Resolved, names: &[String]) -> Result<(), ApiError> {
+        let (Self { management, owner, deadline, .. }, change) = (self, &mut resolved.change);
+        let (mut search, removes) = (ArtistSearch::new(names), change.action == SelectionAction::Remove);
+        search.read(&management.register, owner, (!removes).then_some(true), *deadline).await?;
         if removes {
-            change.artists = wanted;
+            for carrier in management.carriers.selection(owner, management.agreed_ms(), *deadline).await?.carriers {
+                checkpoint().await;
+                search.note(&carrier.artist, None);
+            }
+        }
+        let chosen = search.choose().map_err(|why| ApiError::invalid("artists", why))?;
+        resolved.warnings.extend(chosen.warnings);
+        for (artist, tracks) in chosen.artists {
+            for id in tracks {
+                checkpoint().await;
+                change.tracks.insert(id, artist.clone());
+            }
+            change.artists.extend(removes.then_some(artist));
+        }
+        if removes {
+            resolved.removed.extend(chosen.unknown.into_iter().map(|(name, _)| (name, Vec::new())));
             return Ok(());
         }
-        let owner = self.owner;
-        if let Some(at) = artists.iter().position(|artist| !found.contains(artist)) {
-            let why = format!("the track register has no eligible track of {owner:?} by {:?}", asked.artists[at]);
+        if let Some((name, remark)) = chosen.unknown.first() {
+            let why = format!("the track register has no eligible track of {owner:?} by {name:?}{remark}");
             return Err(ApiError::invalid("artists", why));
         }
-        if found.is_empty() {
-            return Err(ApiError::invalid(
-                "all_tracks",
-                format!("the track register has no eligible track of {owner:?}"),
-            ));
-        }
-        Ok(())
+        check_size(change)
     }
+}
+
+fn check_size(change: &Change) -> Result<(), ApiError> {
+    if change.tracks.len() as u64 <= OPT_IN_TRACKS_MAX {
+        return Ok(());
+    }
+    let why = format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but the register has more of them");
+    Err(ApiError::TooMany(format!("{why}. Choose artists, or list the tracks in a file")))
 }
 
 /// Identifies a request with an etag, or is 0.

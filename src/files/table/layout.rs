@@ -1,0 +1,48 @@
+//! What people put around the rows of a sheet: a title above the header, and totals.
+
+use std::io::Cursor;
+
+use super::{TITLE_LINES_MAX, Table};
+
+/// A longer line is not the header. It could take long to compare its cells with the names of the columns.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+/// The words of a row with sums, in the languages of the largest music markets.
+const TOTAL_WORDS: [&str; 12] =
+    ["total", "totals", "subtotal", "grand", "sum", "summa", "summe", "gesamt", "totale", "totaal", "totalt", "合計"];
+
+/// Empties the lines above the header, so that the line numbers stay the same. The header is the first of the lines in which
+/// `known` counts the most columns.
+///
+/// The result is `None` if `known` counts none anywhere. Otherwise it has a note for the user if a title was skipped.
+pub fn blank_title(text: &mut String, known: impl Fn(&[String]) -> usize) -> Option<Option<String>> {
+    let lines: Vec<&str> = text.split_inclusive('\n').take(TITLE_LINES_MAX).collect();
+    let is_filled = |line: &&str| line.contains(char::is_alphanumeric) && !line.to_lowercase().contains("sep=");
+    let start = |at: usize| lines[..at].iter().map(|line| line.len()).sum::<usize>();
+    let count = |at: usize| {
+        // The header goes on in the next lines if a name has a line break.
+        let rest = &text[start(at)..];
+        let head = rest[..rest.floor_char_boundary(HEADER_BYTES_MAX)].to_owned();
+        let count = known(Table::with_any_names(Box::new(Cursor::new(head))).ok()?.header());
+        (count > 0).then_some((count, at))
+    };
+    let counts = (0..lines.len()).rev().filter(|at| is_filled(&lines[*at])).filter_map(count);
+    let (_, header) = counts.max_by_key(|(count, _)| *count)?;
+    let (has_title, title_bytes) = (lines[..header].iter().any(is_filled), start(header));
+    if has_title {
+        text.replace_range(..title_bytes, &"\n".repeat(header));
+    }
+    Some(has_title.then(|| format!("the header is on line {}, so the lines above it were skipped", header + 1)))
+}
+
+/// For each word of a cell, whether it announces a sum.
+pub fn is_total_word(cell: &str) -> impl Iterator<Item = bool> {
+    cell.split([' ', ':']).filter(|word| !word.is_empty()).map(|word| TOTAL_WORDS.contains(&&*word.to_lowercase()))
+}
+
+/// Whether a row holds sums. `key` is the column that identifies any other row, so a song or an artist may be called Total.
+pub fn is_total(fields: &[String], key: usize) -> bool {
+    let Some(first) = fields.iter().position(|field| !field.is_empty()) else { return false };
+    let has_text = || fields[first + 1..].iter().any(|field| field.contains(char::is_alphabetic));
+    is_total_word(&fields[first]).reduce(|all, word| all && word) == Some(true)
+        && (first == key || fields[key].is_empty() || !has_text())
+}

@@ -1,0 +1,158 @@
+//! Tables with a track in each row. The register and the opt-ins read them alike: the same header, the same names of
+//! columns, and the same rows that are no tracks.
+
+pub mod register;
+#[cfg(test)]
+mod tests;
+
+use std::io::Cursor;
+
+use andante_files::{
+    TableError,
+    name::is_same,
+    sheet::{Choice, Trait, Traits},
+    table::{self, Row, TITLE_LINES_MAX, Table, column_name},
+};
+
+use crate::campaign::sheet::{TRACK_ID_NAMES, cell};
+
+/// The fields of a track, each with the names of its column. An earlier name wins if a file has several.
+pub const COLUMNS: [(&str, &str); 7] = [
+    ("track_id", TRACK_ID_NAMES),
+    ("title", "title track_title track_name song_title song_name recording_title song name track"),
+    (
+        "artist",
+        "artist artists artist_name artist_names artist_name(s) track_artist primary_artist main_artist performer",
+    ),
+    ("isrc", "isrc isrc_code track_isrc"),
+    ("owner", "owner rights_owner rights_holder record_label label label_name licensor"),
+    ("eligible", "eligible is_eligible eligibility eligible?"),
+    ("ineligible_reason", "ineligible_reason ineligibility_reason reason why_not"),
+];
+pub(crate) const ID: usize = 0;
+pub(crate) const TITLE: usize = 1;
+pub(crate) const ARTIST: usize = 2;
+pub(crate) const ISRC: usize = 3;
+
+/// For each field, the position of its column.
+pub(crate) type Columns = [Option<usize>; COLUMNS.len()];
+
+/// How to read a file of tracks.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Reading {
+    /// Say what the columns with other names hold, such as "Code=track_id,Imprint=owner".
+    #[arg(long = "map-column", value_name = "HEADER=COLUMN,...", value_delimiter = ',', value_parser = mapping)]
+    mapped: Vec<(String, usize)>,
+    /// Columns to leave out. Unknown columns are left out anyway.
+    #[arg(long = "ignore-column", value_name = "NAME,...", value_delimiter = ',')]
+    ignored: Vec<String>,
+    /// The sheet of a workbook to read. Default: the first one with tracks.
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+}
+
+fn mapping(text: &str) -> Result<(String, usize), String> {
+    let (header, column) = text.rsplit_once('=').ok_or("write it as HEADER=COLUMN, such as Code=track_id")?;
+    let field = (0..COLUMNS.len()).find(|field| rank(*field, &column_name(column)).is_some());
+    let known = || format!("{column:?} is not one of the columns {}", COLUMNS.map(|(field, _)| field).join(", "));
+    Ok((column_name(header), field.ok_or_else(known)?))
+}
+
+/// The position of a name among those of a field's column.
+fn rank(field: usize, name: &str) -> Option<usize> {
+    COLUMNS[field].1.split(' ').position(|known| is_same(known, name.trim_end_matches(['*', ':'])))
+}
+
+/// All names of these fields' columns.
+pub(crate) fn names(fields: impl IntoIterator<Item = usize>) -> Vec<String> {
+    fields.into_iter().flat_map(|field| COLUMNS[field].1.split(' ')).map(str::to_owned).collect()
+}
+
+impl Reading {
+    fn choice(&self) -> Choice {
+        let with_mapped =
+            |known: Vec<String>| known.into_iter().chain(self.mapped.iter().map(|(from, _)| from.clone())).collect();
+        let (key_columns, other_columns) = (with_mapped(names([ID])), with_mapped(names(ID + 1..COLUMNS.len())));
+        Choice { name: self.sheet.clone(), key_columns, other_columns }
+    }
+
+    /// A column that is mapped to the id also keeps its own meaning, because some rankers use ISRCs as ids.
+    pub(crate) fn columns(&self, header: &[String]) -> Columns {
+        let mapped = |name: &str| self.mapped.iter().find(|(from, _)| is_same(from, name)).map(|(_, field)| *field);
+        std::array::from_fn(|field| {
+            let ranked = |(at, name): (usize, &String)| match mapped(name) {
+                _ if self.ignored.iter().any(|ignored| is_same(&column_name(ignored), name)) => None,
+                Some(to) if to == field => Some((0, at)),
+                None | Some(ID) => Some((1 + rank(field, name)?, at)),
+                Some(_) => None,
+            };
+            header.iter().enumerate().filter_map(ranked).min().map(|(_, at)| at)
+        })
+    }
+}
+
+/// A table whose lines above the header are empty.
+pub(crate) fn open(text: String) -> Result<Table, String> {
+    Ok(Table::with_any_names(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?.skipping_bad_rows())
+}
+
+/// Hands over the line and the content of each row that is a track, or what is wrong with it. `used` has the columns that
+/// the caller reads, and begins with the one that names the track. The file has `added` lines fewer than the table.
+pub(crate) fn each_row(
+    table: Table,
+    (used, added): (&[usize], u64),
+    notes: &mut Vec<String>,
+    mut take: impl FnMut(u64, Result<Row, String>) -> Result<(), String>,
+) -> Result<(), String> {
+    used.iter().try_for_each(|at| table.check_unique(*at)).map_err(|error| error.to_string())?;
+    let (header, mut skipped) = (table.header().to_vec(), 0);
+    for row in table {
+        match row.map(|row| Row { line: row.line - added, ..row }) {
+            Ok(row) if is_filler(&row, used[0], &header) => {
+                skipped += 1;
+                notes.extend(
+                    (skipped <= TITLE_LINES_MAX)
+                        .then(|| format!("line {} is not a track, so it was skipped", row.line)),
+                );
+            }
+            Ok(row) => take(row.line, Ok(row))?,
+            Err(TableError::Row { line, detail }) => take(line - added, Err(detail))?,
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    notes.extend((skipped > TITLE_LINES_MAX).then(|| format!("{skipped} lines in all were skipped in that way")));
+    Ok(())
+}
+
+/// Whether a row is a repeated header, a total, or a remark below the table.
+fn is_filler(Row { fields, .. }: &Row, key: usize, header: &[String]) -> bool {
+    let is_remark = header.len() > 1 && fields[0].contains(' ') && fields[1..].iter().all(String::is_empty);
+    is_same(&fields[key], &header[key]) || table::is_total(fields, key) || is_remark
+}
+
+/// The text of a cell that must be exact, such as an id.
+pub(crate) fn exact(row: &Row, at: usize, traits: &Traits) -> Result<String, String> {
+    let mut text = &row.fields[at];
+    for one in traits.of(row.line, at) {
+        match one {
+            Trait::Shown(shown) => text = shown,
+            Trait::Time => return Err("the cell holds a date or a time. Format the column as text".into()),
+            Trait::Uncalculated => {
+                return Err("the workbook has no result for the cell's formula. Open it and save it".into());
+            }
+            _ => {}
+        }
+    }
+    cell::read(text).map(Into::into)
+}
+
+/// The text of a cell that describes a track, such as a title that a spreadsheet has taken for a time of day.
+pub(crate) fn described(row: &Row, at: usize, traits: &Traits) -> Result<String, String> {
+    let text = &row.fields[at];
+    match text.parse::<u64>().map(|ms| (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60)) {
+        _ if !traits.has(row.line, at, &Trait::Time) => exact(row, at, traits),
+        Ok((hours, minutes, 0)) => Ok(format!("{hours}:{minutes:02}")),
+        Ok((hours, minutes, seconds)) => Ok(format!("{hours}:{minutes:02}:{seconds:02}")),
+        Err(_) => Ok(text.clone()),
+    }
+}

@@ -1,0 +1,32 @@
+//! One file means the same to the register, to an opt-in and to an import of campaigns.
+
+use super::Reading;
+use crate::{campaign::sheet, json, opt_in::file::Listed};
+
+/// The tracks that each of the three readers finds.
+fn readings(text: &str) -> [Vec<String>; 3] {
+    let mut registered = Vec::new();
+    let add = |(_, row): super::register::Read| registered.push(row.expect(text).track_id);
+    Reading::default().each_of(text.to_owned().into(), add).expect(text);
+    let opted_in = Listed::of(text.to_owned().into()).expect(text).tracks.into_iter().map(|row| row.track).collect();
+    let (reading, mut findings) = (sheet::Reading::default(), sheet::Findings::default());
+    let campaigns = json::all(sheet::campaigns(text.to_owned().into(), &reading, 0, &mut findings).expect(text));
+    [registered, opted_in, campaigns.expect(text).into_iter().flat_map(|given| given.spec.track_ids).collect()]
+}
+
+#[test]
+fn all_three_readers_find_the_same_tracks() {
+    let rows = "one,t1,A\nTotal,t2,B\n";
+    for text in [
+        format!("name,track_id,artist\n{rows}"),
+        format!("Name,Song ID,Artist Name(s)\n{rows}"),
+        format!("Name*,Track URI:,Artists\n{rows}"),
+        format!("Catalogue of May\n\nname,recording_id,artist\n{rows}"),
+        format!("sep=,\nname,\"track\nid\",artist\n{rows}"),
+        format!("name,track_id,artist\n{rows}Subtotal,,\nSumme,,2\nTotal:,,\nGrand total,,2 artists\n"),
+        format!("name,track_id,artist\n{rows}\nPrices are without tax.,,\n"),
+        format!("name,track_id,artist\n{rows}").replace(',', ";"),
+    ] {
+        assert_eq!(readings(&text), [["t1", "t2"]; 3], "{text}");
+    }
+}
