@@ -188,6 +188,9 @@ fn decoded(input: Input<'_>) -> Result<Input<'_>, Unfinished> {
 fn rows(mut lines: Lines<'_>, mut layout: Layout<'_>, ending: Ending, sink: &mut dyn Sink) -> Result<(), Unfinished> {
     let mut done = if layout.is_between_rows() { lines.line_start() } else { Position::default() };
     let mut header = layout.header();
+    if !sink.pause(done, header.as_deref()) {
+        return Err(Unfinished::Stopped);
+    }
     let ended = loop {
         match lines.next() {
             Ok(Next::Piece(piece)) if piece.end == End::Input && layout.take_if_whole(&piece, sink) => {

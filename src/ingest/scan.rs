@@ -90,6 +90,8 @@ struct Pass {
     listing_took: Duration,
     /// The first failure of the source.
     failure: Option<StoreError>,
+    /// Why the first file could not be opened.
+    refusal: Option<StoreError>,
 }
 
 impl Scanner {
@@ -132,7 +134,8 @@ impl Scanner {
                     let pause = async { sleep(every.max(pass.listing_took * IDLE_SHARE)).await };
                     runtime.block_on(self.stop.run_until_cancelled(pause));
                 }
-                None => return self.batcher.conclude(),
+                // If nothing could be read, the permissions are wrong and not the mapping.
+                None => return self.batcher.conclude().map_err(|error| pass.refusal.map_or(error, Into::into)),
             }
         }
         Ok(())
@@ -181,6 +184,7 @@ impl Scanner {
                 Ok(fate) => fate,
                 Err(error) if is_refusal(&error) => {
                     self.refuse(name, error.to_string(), files);
+                    pass.refusal.get_or_insert(error);
                     Fate::Known
                 }
                 Err(error) => {

@@ -39,12 +39,20 @@ pub(crate) struct Progress {
     pub(crate) is_done: bool,
     pub(crate) has_reports: bool,
     pub(crate) has_bad_rows: bool,
-    /// A table's header at that position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) header: Option<String>,
+    pub(crate) headers: Option<Headers>,
     /// The lines that had been read before the source was read again.
     #[serde(default)]
     pub(crate) repeated_lines: u64,
+}
+
+/// The headers of a table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Headers {
+    /// It applies at the recorded position.
+    pub(crate) latest: String,
+    /// It applied at the start, if it was another one. A rotated file may not contain it.
+    pub(crate) first: Option<String>,
 }
 
 /// What changes when a cluster may have lost outcomes.
@@ -58,22 +66,26 @@ pub(crate) struct Epoch {
 /// Finds earlier progress by the content or the name of a file.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// For the hash of each recorded position, the header there.
-    pub(crate) ends: HashMap<u64, Option<Arc<str>>>,
+    /// For the hash of each recorded position, the headers up to there.
+    pub(crate) ends: HashMap<u64, Option<Arc<Headers>>>,
     /// For each opening, the furthest offset of a file with it.
     pub(crate) openings: HashMap<u64, u64>,
-    /// For each [`stem`], the latest header.
-    pub(crate) stems: HashMap<String, Option<Arc<str>>>,
+    /// For each [`stem`], the headers of the table that was modified last, and the time of that.
+    pub(crate) stems: HashMap<String, Option<(Arc<Headers>, u64)>>,
 }
 
 impl Index {
-    fn add(&mut self, name: &str, Progress { position, header, .. }: &Progress) {
-        let latest = self.stems.entry(stem(name)).or_default();
-        if header.is_some() && latest.as_deref() != header.as_deref() {
-            *latest = header.as_deref().map(Arc::from);
+    fn add(&mut self, name: &str, Progress { position, headers, version, .. }: &Progress) {
+        let newest = self.stems.entry(stem(name)).or_default();
+        let shared =
+            newest.as_ref().map(|(known, _)| Arc::clone(known)).filter(|known| Some(&**known) == headers.as_ref());
+        let headers = shared.or_else(|| headers.clone().map(Arc::new));
+        if let Some(headers) = headers.clone().filter(|_| position.offset > 0) {
+            let newer = newest.take().filter(|(_, modified_ms)| *modified_ms > version.modified_ms);
+            *newest = newer.or(Some((headers, version.modified_ms)));
         }
         if position.offset > 0 && position.hash != 0 {
-            self.ends.insert(position.hash, latest.clone().filter(|_| header.is_some()));
+            self.ends.insert(position.hash, headers);
             let furthest = self.openings.entry(position.opening).or_default();
             *furthest = position.offset.max(*furthest);
         }
@@ -82,6 +94,7 @@ impl Index {
 
 /// What all rotations of a log have in common: the folder, and the name without numbers, dates and compression.
 pub(crate) fn stem(name: &str) -> String {
+    let name = name.strip_prefix(FORMER).and_then(|former| former.split_once('/')).map_or(name, |(_, name)| name);
     let (folder, own) = name.rsplit_once('/').unwrap_or(("", name));
     let own = [".gz", ".zst"].iter().find_map(|ending| own.strip_suffix(ending)).unwrap_or(own);
     folder.chars().chain(['/']).chain(own.chars().filter(|c| c.is_alphabetic())).collect()
@@ -166,15 +179,16 @@ impl State {
         self.files.retain(|name, _| !name.starts_with(FORMER));
         for file in self.files.values_mut() {
             file.repeated_lines = file.repeated_lines.max(file.position.lines + 1);
+            if let Some(Headers { latest, first }) = &mut file.headers {
+                first.take().into_iter().for_each(|first| *latest = first);
+            }
             (file.position, file.is_done, file.has_bad_rows) = (Position::default(), false, false);
         }
     }
 
     fn build_index(&mut self) {
-        let mut files = Vec::from_iter(&self.files);
-        files.sort_by_key(|(_, file)| file.version.modified_ms);
         self.index = Index::default();
-        files.into_iter().for_each(|(name, file)| self.index.add(name, file));
+        self.files.iter().for_each(|(name, file)| self.index.add(name, file));
     }
 
     /// Notes the cluster's epoch. Returns a new journal if it has changed, and whether the files must then be read again.
@@ -209,7 +223,8 @@ impl State {
         let mut former =
             self.files.get(name).filter(|file| file.position.offset > 0 && file.position.hash != 0)?.clone();
         former.version.id.clear();
-        Some(self.set(&format!("{FORMER}{}", former.position.hash), former))
+        // All rotations of one content share a line.
+        Some(self.set(&format!("{FORMER}{}/{}", former.position.hash, stem(name)), former))
     }
 
     pub(crate) fn set_old_files(&mut self, old_files: u64) -> Record {

@@ -11,17 +11,22 @@ import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
 import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
+import com.google.protobuf.Int32Value;
 import com.google.protobuf.UnknownFieldSet;
 import io.grpc.ForwardingServerCall.SimpleForwardingServerCall;
 import io.grpc.Grpc;
 import io.grpc.InsecureServerCredentials;
 import io.grpc.Metadata;
+import io.grpc.MethodDescriptor;
 import io.grpc.Server;
 import io.grpc.ServerCall;
 import io.grpc.ServerCallHandler;
 import io.grpc.ServerInterceptor;
+import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.protobuf.ProtoUtils;
+import io.grpc.stub.ServerCalls;
 import io.grpc.stub.StreamObserver;
 import java.io.IOException;
 import java.util.List;
@@ -77,11 +82,27 @@ final class Prepared implements AutoCloseable {
                     answer(request, ReverseResponse.class, caller);
                 }
             })
+            .addService(health())
             .intercept(new Named(cluster))
             .build()
             .start();
         address = "127.0.0.1:" + server.getPort();
         client = Client.connectPlain(List.of(address));
+    }
+
+    /** A health service that always answers SERVING, which is encoded like this number. */
+    private static ServerServiceDefinition health() {
+        MethodDescriptor.Marshaller<Int32Value> number = ProtoUtils.marshaller(Int32Value.getDefaultInstance());
+        MethodDescriptor<Int32Value, Int32Value> check = MethodDescriptor.newBuilder(number, number)
+            .setType(MethodDescriptor.MethodType.UNARY)
+            .setFullMethodName("grpc.health.v1.Health/Check")
+            .build();
+        return ServerServiceDefinition.builder("grpc.health.v1.Health")
+            .addMethod(check, ServerCalls.asyncUnaryCall((request, caller) -> {
+                caller.onNext(Int32Value.of(1));
+                caller.onCompleted();
+            }))
+            .build();
     }
 
     /** The slots of each score request so far. */

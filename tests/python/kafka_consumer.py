@@ -115,6 +115,8 @@ class Group(unittest.TestCase):
             third = consume("third", "--kind", "fraud=reversal", "--reason", "fraud")
             until("the last part", lambda: kafka.lag() == 0)
             self.assertEqual((len(places), cluster.billed()), (len(log.rows), len(tokens)))
+            until_it_says("third", "the mapping has changed")
+            self.assertNotIn("the mapping has changed", (folder / "first").read_text())
             rejected = kafka.rejected()
             self.assertEqual(rejected.keys(), {places[index] for index in log.bad})
             self.assertEqual({reject["status"] for reject in rejected.values()}, {"BAD_ROW", "INVALID_TOKEN"})

@@ -17,7 +17,7 @@ use crate::{
     entry::Entry,
     listing::Version,
     read::{self, Ending, Position, Sink, Start, Unfinished, content::Content},
-    state::{Progress, stem},
+    state::{Headers, Progress, stem},
 };
 
 /// A fingerprint covers this many bytes at each end of a file.
@@ -44,8 +44,8 @@ pub(super) enum Fate {
 /// What the content of a file has in common with the files that were read.
 #[derive(Default)]
 struct Likeness {
-    /// The last position up to which it equals one of them, and the header there.
-    known: Option<(Position, Option<Arc<str>>)>,
+    /// The last position up to which it equals one of them, and the headers up to there.
+    known: Option<(Position, Option<Arc<Headers>>)>,
     /// Whether it begins like a longer one, so that it may be a copy that is still being made.
     may_be_partial: bool,
 }
@@ -58,18 +58,25 @@ impl Scanner {
         let fingerprint = self.fingerprint(&content, version.size);
         let resumed = self.resume(&content, &version, earlier, &mapping);
         let is_new = resumed.is_none();
-        let likeness = if is_new { self.likeness(&content, &mapping) } else { Likeness::default() };
+        // A copy of a file that goes on growing may have been read further than the file itself.
+        let may_lag = |Progress { position, is_done, .. }: &Progress| {
+            let furthest = self.state.index.openings.get(&position.opening);
+            !is_done && furthest.is_some_and(|furthest| position.offset + 1 < *furthest)
+        };
+        let likeness =
+            if resumed.as_ref().is_none_or(may_lag) { self.likeness(&content, &mapping) } else { Likeness::default() };
         content.take_failure().map_or(Ok(()), Err)?;
-        if likeness.may_be_partial && ending == Ending::Open {
+        if is_new && likeness.may_be_partial && ending == Ending::Open {
             return Ok(self.wait_for(name, "it may be a copy that is still being made", began));
         }
         if has_other_name && is_new && likeness.known.is_none() {
             self.foreign.insert(name, version);
             return Ok(Fate::Foreign);
         }
-        let (position, header) = likeness.known.unwrap_or_default();
-        let copied = || Progress { position, header: header.as_deref().map(Into::into), ..Progress::default() };
-        let mut progress = Progress { fingerprint, version, ..resumed.unwrap_or_else(copied) };
+        let mut progress = Progress { fingerprint, version, ..resumed.unwrap_or_default() };
+        if let Some((position, headers)) = likeness.known.filter(|(known, _)| known.offset > progress.position.offset) {
+            (progress.position, progress.headers) = (position, headers.as_deref().cloned());
+        }
         self.batcher.begin(&shown, progress.repeated_lines);
         let is_replaced =
             is_new || self.state.files.get(&name).is_some_and(|own| own.version.id != progress.version.id);
@@ -77,9 +84,10 @@ impl Scanner {
             self.batcher.record(record);
         }
 
-        let of_stem = || self.state.index.stems.get(&stem(&name))?.as_deref().map(str::to_owned);
+        let of_stem = || Some(self.state.index.stems.get(&stem(&name))?.as_ref()?.0.latest.clone());
         let is_rotated = progress.position.offset == 0 && ending != Ending::Final;
-        let header = progress.header.clone().or_else(|| of_stem().filter(|_| is_rotated));
+        let own_header = progress.headers.as_ref().map(|headers| headers.latest.clone());
+        let header = own_header.or_else(|| of_stem().filter(|_| is_rotated));
         let (start, mut first_row) = (Start { position: progress.position, header: header.as_deref(), ending }, None);
         let ended = if progress.is_done {
             Ok(())
@@ -220,7 +228,14 @@ impl Sink for FileSink<'_> {
     }
 
     fn pause(&mut self, position: Position, header: Option<&str>) -> bool {
-        (self.progress.position, self.progress.header) = (position, header.map(str::to_owned));
+        self.progress.position = position;
+        match (&mut self.progress.headers, header) {
+            (Some(Headers { latest, first }), Some(header)) if latest != header => {
+                first.get_or_insert(std::mem::replace(latest, header.to_owned()));
+            }
+            (none @ None, Some(header)) => *none = Some(Headers { latest: header.to_owned(), first: None }),
+            _ => {}
+        }
         if self.recorded.elapsed() >= RECORD_EVERY {
             self.scanner.record(self.name, self.progress);
             self.recorded = Instant::now();

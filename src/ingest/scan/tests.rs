@@ -141,7 +141,12 @@ fn a_directory_is_followed_through_appends_rotations_replacements_and_late_files
     assert_eq!([young(), old(), old()], [read(&[], &["unfinished"]), read(&[], &["bad_file"]), read(&[], &[])]);
 
     // The record has forgotten everything so far, and a folder with an old file is moved in.
-    let mut state = State::load(&path("state"), folder.path().display().to_string(), 0).expect("loads");
+    let mut state = State::load(
+        &path("state"),
+        folder.path().display().to_string(),
+        Mapping::new(&default).expect("is valid").digest,
+    )
+    .expect("loads");
     state.files.clear();
     (state.head.horizon_ms, state.head.old_files) = (u64::MAX, 3);
     let (Record::Replace(bytes) | Record::Append(bytes)) = state.snapshot();
@@ -180,7 +185,7 @@ fn the_progress_of_version_0_5_carries_over_into_a_rotation() {
     append(&path("log/plays.csv"), &format!("{HEADER}{}", rows(&[1, 2])));
     assert_eq!(run(), [1, 2]);
     let journal = fs::read_to_string(path("state").join(JOURNAL)).expect("reads");
-    let new_keys = ["hash", "opening", "header", "repeated_lines", "epoch"];
+    let new_keys = ["hash", "opening", "headers", "repeated_lines", "epoch"];
     let released =
         new_keys.iter().fold(journal, |journal, key| journal.replace(&format!("\"{key}\":"), "\"unknown\":"));
     fs::write(path("state").join(JOURNAL), released).expect("writes");

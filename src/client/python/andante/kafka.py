@@ -86,7 +86,7 @@ class PlayConsumer:
             ValueError: The rejects would be consumed again, or a setting would break the guarantees.
             KafkaException: A setting is invalid.
         """
-        if any(topic == rejects or topic.startswith("^") and _matches(topic, rejects) for topic in topics):
+        if any(topic == rejects or (topic.startswith("^") and _matches(topic, rejects)) for topic in topics):
             raise ValueError(f"the topic {rejects} cannot be both a source and the topic of rejects")
         for key, value in FIXED_SETTINGS.items():
             if settings.get(key, value) != value:
