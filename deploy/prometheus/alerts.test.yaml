@@ -827,10 +827,25 @@ tests:
       # The second node has no limit.
       - { series: 'andante_process_resident_memory_bytes{job="andante",instance="node-2:7401"}', values: '800x20' }
       - { series: 'andante_memory_limit_bytes{job="andante",instance="node-2:7401"}', values: '0x20' }
-    promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing",instance!=""})
+    alert_rule_test:
+      - alertname: AndanteNodeUnfit
         eval_time: 15m
-        exp_samples:
-          - { labels: '{alertname="AndanteNodeUnfit"}', value: 1 }
-          - { labels: '{alertname="AndanteMemoryLow"}', value: 1 }
-          - { labels: '{alertname="AndanteLogLinesDropped"}', value: 1 }
+        exp_alerts:
+          - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "Node node-1:7401 leads nothing, because of its disk, its link or its data"
+              runbook: deploy/alerts.md#andantenodeunfit
+      - alertname: AndanteMemoryLow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "Node node-1:7401 uses 80% of its memory limit"
+              runbook: deploy/alerts.md#andantememorylow
+      - alertname: AndanteLogLinesDropped
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "Node node-1:7401 drops log lines, because their reader is too slow"
+              runbook: deploy/alerts.md#andanteloglinesdropped

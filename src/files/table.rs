@@ -192,7 +192,12 @@ impl Table {
         let line = self.line;
         let error = |detail: &str| TableError::Row { line, detail: detail.to_owned() };
         let mut cells = Cells::new(self.separator, Quoting::Standard);
-        let mut is_whole = cells.add(first_line).map_err(error)?;
+        let mut is_whole = match cells.add(first_line) {
+            Ok(is_whole) => is_whole,
+            Err(why) => {
+                return self.otherwise_quoted(first_line).map(|fields| Row { line, fields }).ok_or_else(|| error(why));
+            }
+        };
         let mut bytes = first_line.len();
         while !is_whole {
             let next = self.next_line()?;
@@ -205,6 +210,14 @@ impl Table {
         Ok(Row { line, fields: cells.fields() })
     }
 
+    /// The fields of a line with backslashes before its quotes, or with tabs and no quoting.
+    fn otherwise_quoted(&self, line: &str) -> Option<Vec<String>> {
+        let mut cells = Cells::new(self.separator, Quoting::Backslash);
+        let escaped = (cells.add(line) == Ok(true)).then(|| cells.fields());
+        let plain = (self.separator == '\t').then(|| line.split('\t').map(clean).collect());
+        escaped.into_iter().chain(plain).find(|fields| fields.len() == self.header.len())
+    }
+
     fn next_row(&mut self) -> Result<Option<Row>, TableError> {
         loop {
             let Some(line) = self.next_line()? else { return Ok(None) };
@@ -214,7 +227,9 @@ impl Table {
             // A stray quote can be closed by another one, and the field then holds the rows in between.
             let holds_rows =
                 |field: &String| field.contains('\n') && field.matches(self.separator).count() + 1 >= columns;
-            if self.skips_bad_rows && !self.continued.is_empty() && row.fields.iter().any(holds_rows) {
+            let is_row = |line: &String| columns > 2 && line.split(self.separator).count() == columns;
+            let is_stray = || self.skips_bad_rows || is_row(&line) && self.continued.iter().all(is_row);
+            if !self.continued.is_empty() && row.fields.iter().any(holds_rows) && is_stray() {
                 return Err(TableError::Row { line: row.line, detail: "a quote is not closed in its row".into() });
             }
             if row.fields.iter().all(String::is_empty) {
@@ -305,6 +320,13 @@ mod tests {
     }
 
     #[test]
+    fn a_quote_is_also_read_as_databases_write_it() {
+        for text in ["a\tb\n1\t\"Tides\" (Live)\n", "a,b\n1,\"\\\"Tides\\\" (Live)\"\n"] {
+            assert_eq!(read(text).expect(text).1[0].fields, ["1", "\"Tides\" (Live)"]);
+        }
+    }
+
+    #[test]
     fn rows_know_their_lines_and_empty_ones_are_skipped() {
         let (_, rows) = read("\n,,\na,b\n\n1,2\n,\n\"x\n\ny \"\"z\"\"\",3\n \n4,5\n,,\n").expect("is a table");
         let row = |line, fields: [&str; 2]| Row { line, fields: fields.map(str::to_owned).into() };
@@ -328,6 +350,7 @@ mod tests {
             (&format!("a{}", ",".repeat(COLUMNS_MAX)), "line 1: the header has more than 16384 columns"),
             ("a,b,A\n", "line 1: the header names `a` twice"),
             ("a,b\n1,2\n0,5,1\n", "line 3: expected 2 fields as in the header, got 3. If a value contains a comma"),
+            ("a,b,c\n1,2,\"x\n3,4,y\n5,6,12\"\n", "line 2: a quote is not closed in its row"),
             ("a,b\n\n1\n", "line 3: expected 2 fields as in the header, got 1"),
             ("a,b\n1,\"x\n2,3\n", "line 2: a quote is opened and never closed"),
             ("a,b\n1,\"x\n2,\"y\"\n", "line 2: a quote inside a quoted field must be doubled"),

@@ -108,6 +108,12 @@ pub(crate) fn each_row(
     let (header, mut skipped) = (table.header().to_vec(), 0);
     for row in table {
         match row.map(|row| Row { line: row.line - added, ..row }) {
+            Ok(row) if is_other_header(&row, used[0], &header) => {
+                return Err(format!(
+                    "line {} is the header of another table. Give each table a file of its own",
+                    row.line
+                ));
+            }
             Ok(row) if is_filler(&row, used[0], &header) => {
                 skipped += 1;
                 notes.extend(
@@ -122,6 +128,15 @@ pub(crate) fn each_row(
     }
     notes.extend((skipped > TITLE_LINES_MAX).then(|| format!("{skipped} lines in all were skipped in that way")));
     Ok(())
+}
+
+/// Whether a row is a header with the columns in another order, or with other ones.
+fn is_other_header(Row { fields, .. }: &Row, key: usize, header: &[String]) -> bool {
+    let is_named = |(field, name): (&String, &String)| is_same(&column_name(field), name);
+    let names = || fields.iter().filter(|field| !field.is_empty() && header.iter().any(|name| is_named((field, name))));
+    fields.iter().any(|field| is_same(field, &header[key]))
+        && (is_same(&fields[key], &header[key]) || names().count() > 1)
+        && !fields.iter().zip(header).all(is_named)
 }
 
 /// Whether a row is a repeated header, a total, or a remark below the table.

@@ -27,7 +27,7 @@ mod whole;
 
 pub use entry::{Play, needs_length};
 pub use error::IngestError;
-pub use mapping::{Mapping, MappingOptions};
+pub use mapping::{Mapping, MappingOptions, names_milliseconds};
 pub use metrics::METRICS;
 pub use monitor::{Counts, FileCounts, Monitor, Notice, Tally, Words};
 pub use run::{IngestOptions, Source, ingest};

@@ -284,22 +284,24 @@ fn fields(options: &MappingOptions, every_row: Option<Action>) -> Result<Vec<Fie
     Ok(fields)
 }
 
+/// Whether the name of a field says that it has milliseconds.
+pub fn names_milliseconds(path: &str) -> bool {
+    let name = path.rsplit('.').next().unwrap_or(path);
+    let lower = name.to_lowercase();
+    let begins_with_it = name.strip_prefix("ms").is_some_and(|rest| rest.starts_with(char::is_uppercase));
+    begins_with_it
+        || lower.contains("milli")
+        || name.ends_with("Ms")
+        || lower.split(['_', '-', ' ']).any(|word| word == "ms")
+}
+
 /// The unit is never guessed, because a last report with seconds read as milliseconds releases its token for good.
 fn unit_ms(options: &MappingOptions) -> Result<Option<u64>, String> {
-    let names_its_unit = |path: &str| {
-        let name = path.rsplit('.').next().unwrap_or(path);
-        let lower = name.to_lowercase();
-        let begins_with_it = name.strip_prefix("ms").is_some_and(|rest| rest.starts_with(char::is_uppercase));
-        begins_with_it
-            || lower.contains("milli")
-            || name.ends_with("Ms")
-            || lower.split(['_', '-', ' ']).any(|word| word == "ms")
-    };
     match (options.length_unit.as_deref(), options.length_field.as_deref()) {
         (Some("ms"), _) => Ok(Some(1)),
         (Some("s"), _) => Ok(Some(1_000)),
         (Some(other), _) => Err(format!("--length-unit: {other:?} is not a unit. Write ms or s")),
-        (None, Some(path)) if !names_its_unit(path) => {
+        (None, Some(path)) if !names_milliseconds(path) => {
             Err(format!("the name {path:?} does not show its unit. Add --length-unit ms or --length-unit s"))
         }
         (None, _) => Ok(None),

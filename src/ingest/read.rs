@@ -68,8 +68,7 @@ pub(crate) struct Start<'a> {
 pub(crate) enum Ending {
     /// A writer is at work, so a last row without a line end is left for later.
     Open,
-    /// The file has not changed for a while, but it still can.
-    Idle,
+    /// The file has not changed for a while, or cannot change.
     #[default]
     Final,
 }
@@ -126,7 +125,7 @@ pub(crate) fn file(
             let layout = Layout::detect(&mut lines, start, mapping, Some(&mut *sink))?;
             return rows(lines, layout, ending, sink);
         }
-        let mut layout = match header.and_then(|header| Layout::of_header(header, ending, mapping)) {
+        let mut layout = match header.and_then(|header| Layout::of_header(header, mapping)) {
             Some(layout) => layout,
             None => Layout::detect(&mut Lines::new(open()?, Position::default()), start, mapping, None)?,
         };

@@ -499,6 +499,8 @@ fn two_nodes_and_cordons_are_noted() {
 fn the_status_says_what_the_loss_of_each_zone_would_stop() {
     let in_zones = |mut view: View, zones: [&str; 3]| {
         view.directory.nodes.values_mut().zip(zones).for_each(|(node, zone)| node.zone = zone.into());
+        // With one intended leader for both shards there would be a note about that, too.
+        view.directory.replicas.get_mut(&ShardId(1)).unwrap().target.rotate_left(1);
         let notes: Vec<String> = view.judged().notes.into_iter().map(|note| note.text).collect();
         (notes.join("; "), critical_zones(&view.directory, &view.reports, &view.stuck))
     };

@@ -278,8 +278,11 @@ impl Shown<'_> {
                     if why_unfit(self.seen.reports, node.node_id).is_none() {
                         return Some(remark(format!("{takes}. Writes and elections are slow until the disks are quicker"), ""));
                     }
-                    let text = format!("{takes}. It leads nothing while other disks are quicker. Repair the disk, or drain the node");
-                    remark(text, if self.is_replaceable(node.node_id) { drain() } else { JOIN.to_owned() })
+                    let text = format!("{takes}. It leads nothing while other disks are quicker. Repair the disk, or");
+                    match self.is_replaceable(node.node_id) {
+                        true => remark(format!("{text} drain the node"), drain()),
+                        false => remark(format!("{text} add a node and drain this one"), JOIN),
+                    }
                 }
                 Ailment::Tentative => remark(
                     format!(

@@ -55,3 +55,38 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     assert_eq!((export(&restored), restored.json(show)), (rows, desk.json(show)));
     assert_eq!(restored.json("opt-in withdraw --all --owner north")["next_month"]["removed"], 3);
 }
+
+#[test]
+fn a_list_that_may_be_misread_removes_nothing_and_an_import_says_whose_rights_change() {
+    let desk = Desk::new();
+    let file = desk.path("tracks.csv");
+    let with = |text: &str, line: &str| {
+        fs::write(&file, text).expect("writes");
+        desk.attempt(&line.replace("FILE", &file))
+    };
+    desk.run("cluster settings --set listener_cost_limit=0.01");
+    let register =
+        "id,isrc,artist,owner\n007,SEABC2700001,LiSA,north\nn-2,SEABC2700002,LISA,north\nn-3,,LiSA & Bo,north\n";
+    assert_eq!(with(register, "track import FILE").0, Some(0));
+    desk.run("opt-in set --all --owner north");
+    for (text, why) in [
+        ("id,isrc\nn-2,SEABC2700001\n", "belongs to the track \"007\""),
+        ("id\n1001\n1002\nn-2\n", "no known ids"),
+        ("id\n7\nn-2\nn-3\n", "removed the zeros"),
+    ] {
+        let (code, said) = with(text, "opt-in set FILE --owner north");
+        assert!(code == Some(4) && said.contains(why) && said.contains("no track is removed"), "{said}");
+    }
+    let (code, said) = desk.attempt("opt-in withdraw --artist lisa --owner north");
+    assert!(code == Some(4) && said.contains("fits several artists"), "{said}");
+    let withdrawn = desk.json("opt-in withdraw --artist LiSA --owner north");
+    assert!(
+        withdrawn["this_month"]["removed"] == 1 && withdrawn["warnings"].to_string().contains("LiSA & Bo"),
+        "{withdrawn}"
+    );
+
+    let (_, said) = with("id,label,eligible\nn-2,Imprint,no\nn-3,north,\n", "track import FILE --dry-run");
+    let changes =
+        ["the owner changes from \"north\" to \"Imprint\": 1 track (n-2)", "no longer eligible: 1 track (n-2)"];
+    assert!(changes.iter().all(|change| said.contains(change)), "{said}");
+}

@@ -11,7 +11,7 @@ const TRACKS: &str = "Track ID;Title;Artist;ISRC;Label;Eligible
 nl-01;Midnight Sun;Åsa Lind;SE-ABC-27-00001;north;yes
 nl-01-album;Midnight Sun;Åsa Lind;seabc2700001;north;yes
 nl-02;=1+1;Åsa Lind;SEABC2700002;north;yes
-bad;Bad;Nobody;SE-1;north;yes
+bad;Bad;Nobody;;north;maybe
 so-01;Rival;Bo;SEABC2700001;south;yes
 ";
 const BOOKED: &str = "--end +9d --budget 5.00 --price 0.02";
@@ -40,7 +40,7 @@ fn a_register_names_tracks_restricts_an_owner_and_survives_a_restore() {
     assert!(code == Some(0) && !said.contains("register") && !desk.run("campaign export").contains("titles"), "{said}");
     says(import(&desk, "track", TRACKS, " --dry-run"), 4, "dry run: 4 created, 0 updated, 0 unchanged, 1 failed");
     says(desk.attempt("track get nl-01"), 3, "no track register");
-    says(import(&desk, "track", TRACKS, ""), 8, "line 5, isrc: \"SE-1\" is not an ISRC");
+    says(import(&desk, "track", TRACKS, ""), 8, "line 5, eligible: \"maybe\"");
     let ids = |line: &str| -> Value {
         desk.json(line)["tracks"].as_array().expect("a list").iter().map(|track| track["track_id"].clone()).collect()
     };

@@ -37,6 +37,12 @@ impl Clusters {
 
     /// Adds the strangers among these addresses to the status of the cluster.
     pub(super) fn add_to(&self, status: &mut GetClusterStatusResponse, addresses: &[String]) {
+        let silent = self.0.iter().filter(|cluster| cluster.is_none()).count();
+        if 2 * silent > addresses.len() && status.nodes.len() < addresses.len() && self.home().is_some() {
+            let text = "most addresses do not answer, and this cluster has fewer nodes than there are addresses. Check that it \
+                        is the cluster that you mean";
+            status.notes.push(Remark { text: text.to_owned(), command: "andante server info".to_owned() });
+        }
         let strangers = (0..self.0.len()).filter(|position| self.is_stranger(*position));
         let strangers: Vec<&str> = strangers.map(|position| addresses[position].as_str()).collect();
         let Some(home) = self.home().filter(|_| !strangers.is_empty()) else { return };
@@ -60,10 +66,12 @@ mod tests {
     #[test]
     fn the_addresses_outside_the_most_frequent_cluster_are_named_and_the_cluster_is_not_healthy() {
         let addresses = ["n1", "n2", "n3"].map(String::from);
-        for (named, stranger) in [("baa", Some("n1")), ("ab-", Some("n2")), ("a-a", None), ("---", None)] {
+        for (named, stranger) in [("baa", Some("n1")), ("ab-", Some("n2")), ("a-a", None), ("---", None), ("--b", None)]
+        {
             let clusters = Clusters(named.chars().map(|id| (id != '-').then(|| id.to_string())).collect());
             let mut status = GetClusterStatusResponse { health: ClusterHealth::Healthy.into(), ..Default::default() };
             clusters.add_to(&mut status, &addresses);
+            assert_eq!(status.notes.len(), usize::from(named == "--b"), "{named}");
             let asked = status.troubles.first().and_then(|trouble| trouble.command.rsplit(' ').next());
             assert_eq!((asked, status.health() == ClusterHealth::Healthy), (stranger, stranger.is_none()), "{named}");
         }

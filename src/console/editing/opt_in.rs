@@ -170,9 +170,7 @@ async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange)
         anyhow::Ok((Listed::of(sheet.map_err(unread)?).map_err(Failure::usage)?, place))
     };
     let (mut listed, _place) = spawn_blocking(read).await.map_err(anyhow::Error::from)??;
-    if asked.action() != SelectionAction::Remove {
-        Box::pin(listed.check_isrcs(&visit.client)).await?;
-    }
+    Box::pin(listed.check_isrcs(&visit.client)).await?;
     let tracks: Arc<[OptInTrack]> = Arc::from(std::mem::take(&mut listed.tracks));
     let send = async |change| visit.client.change_selection(change, Arc::clone(&tracks)).await.map_err(Failure::from);
     let (is_confirmed, etag) = (sent.fields.get("step") == "apply", sent.fields.get("etag").to_owned());

@@ -51,6 +51,7 @@ pub struct Listed {
 struct Columns {
     /// Each row takes its track from the first of these that it fills.
     tracks: Vec<usize>,
+    isrc: Option<usize>,
     artist: Option<usize>,
 }
 
@@ -164,7 +165,7 @@ impl Columns {
         if tracks.is_empty() {
             tracks.push(header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)))?);
         }
-        Some(Self { tracks, artist: columns[ARTIST] })
+        Some(Self { tracks, isrc: columns[ISRC], artist: columns[ARTIST] })
     }
 
     fn all(&self) -> Vec<usize> {
@@ -184,6 +185,9 @@ impl Columns {
         let track = at.map(|at| exact(row, at, traits)).transpose()?.unwrap_or_default();
         if track.contains([',', ';', '\t', '\n']) {
             return Err("the cell seems to have several tracks. Give each one a row of its own".to_owned());
+        }
+        if at.is_some() && at == self.isrc && value::isrc(&track).is_none() {
+            return Err(format!("{track:?} is not an ISRC like SE-ABC-27-00001"));
         }
         let mut artist = self.artist.and_then(|at| described(row, at, traits).ok()).unwrap_or_default();
         artist.truncate(artist.floor_char_boundary(andante_base::register::NAME_BYTES_MAX));
@@ -229,7 +233,10 @@ mod tests {
             ("March tracks\n\ntrack,artist\na,\"B, C\"\n", &["4 a/B, C"]),
             ("sep=;\ntrack;artist\na;b\n", &["3 a/b"]),
             ("Track,ISRC\nOverdue,SE-ABC-27-00001\n", &["2 SE-ABC-27-00001/"]),
-            ("isrc\tid\nX\ta\nY\t\n", &["2 a/", "3 Y/"]),
+            (
+                "isrc\tid\nX\ta\nSEABC2700001\t\nY\t\n",
+                &["2 a/", "3 SEABC2700001/", "4 \"Y\" is not an ISRC like SE-ABC-27-00001"],
+            ),
             ("\"track\nid\",artist\na,b\n", &["3 a/b"]),
         ];
         for (text, expected) in table {

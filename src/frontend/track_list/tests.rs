@@ -30,3 +30,15 @@ fn all_three_readers_find_the_same_tracks() {
         assert_eq!(readings(&text), [["t1", "t2"]; 3], "{text}");
     }
 }
+
+#[test]
+fn a_second_table_with_other_columns_is_refused() {
+    for second in ["title,track_id,artist", "track_id,artist,title"] {
+        let text = format!("track_id,title,artist\nt1,One,A\n\n{second}\nt2,t2,t2\n");
+        let errors = [Reading::default().each_of(text.clone().into(), drop).err(), Listed::of(text.into()).err()];
+        assert!(
+            errors.iter().all(|why| why.as_ref().is_some_and(|why| why.starts_with("line 4 is the header"))),
+            "{errors:?}"
+        );
+    }
+}

@@ -9,11 +9,11 @@ use super::{
     json::Json,
     lines::{End, Lines, Next, Piece},
     object,
-    table::{Header, Rows, is_play},
+    table::{Header, Rows, is_play, is_value},
     unended,
 };
 use crate::{
-    entry::{Entry, shown},
+    entry::{Entry, Play, shown},
     mapping::{Mapping, Part},
 };
 
@@ -39,7 +39,7 @@ impl<'a> Layout<'a> {
     ) -> Result<Self, Unfinished> {
         let (mut search, mut held) = (HeaderSearch::default(), Vec::new());
         // A log that was rotated may have no header of its own.
-        let earlier = || Self::of_header(start.header?, start.ending, mapping);
+        let earlier = || Self::of_header(start.header?, mapping);
         let mut layout = loop {
             let piece = match lines.next()? {
                 Next::Pause => continue,
@@ -60,16 +60,21 @@ impl<'a> Layout<'a> {
             let words = entries(&text);
             if is_first
                 && mapping.only_reverses()
-                && words.iter().take(2).all(|word| is_play(word))
+                && words.iter().take(2).all(|word| word.parse::<Play>().is_ok())
                 && !words.is_empty()
             {
                 break Self::List(mapping, String::new());
             }
-            if let Some(header) = search.look_at(text, mapping)? {
-                return Ok(Self::Table(Rows::new(mapping, header, start.ending)));
-            }
             // Lines above the header are skipped only if they have no token, because their plays would be lost.
-            if held.len() == TITLE_LINES_MAX || words.iter().any(|word| is_play(word)) {
+            search.has_passed_plays |= words.iter().any(|word| is_play(word));
+            let is_row = search.has_passed_plays || is_first && text.split([',', ';', '\t']).any(is_value);
+            if let Some(layout) = is_row.then(earlier).flatten() {
+                break layout;
+            }
+            if let Some(header) = search.look_at(text, mapping)? {
+                return Ok(Self::Table(Rows::new(mapping, header)));
+            }
+            if held.len() == TITLE_LINES_MAX {
                 break earlier().ok_or_else(|| search.failure(mapping))?;
             }
         };
@@ -80,8 +85,8 @@ impl<'a> Layout<'a> {
     }
 
     /// The table below this header, if the mapping fits it.
-    pub(super) fn of_header(text: &str, ending: Ending, mapping: &'a Mapping) -> Option<Self> {
-        Some(Self::Table(Rows::new(mapping, Header::new(text, mapping)?, ending)))
+    pub(super) fn of_header(text: &str, mapping: &'a Mapping) -> Option<Self> {
+        Some(Self::Table(Rows::new(mapping, Header::new(text, mapping)?)))
     }
 
     /// The header of a table's next rows.
@@ -147,6 +152,7 @@ fn entries(text: &str) -> Vec<String> {
 
 #[derive(Default)]
 struct HeaderSearch {
+    has_passed_plays: bool,
     /// Whether a line has had JSON after other text.
     has_prefix: bool,
     /// The start of a header in which a name has a line break.
@@ -171,7 +177,7 @@ impl HeaderSearch {
             }
             None => line,
         };
-        let Some(header) = Header::new(&header, mapping) else { return Ok(None) };
+        let Some(header) = Header::new(&header, mapping).filter(|_| !self.has_passed_plays) else { return Ok(None) };
         match &header.columns {
             Ok(_) => return Ok(Some(header)),
             Err(why) if header.has_token => return Err(Unfinished::Unreadable(why.clone())),

@@ -13,7 +13,7 @@ use andante_files::{
 };
 
 use super::{
-    Ending, Sink,
+    Sink,
     lines::{End, Piece, too_long},
     object,
 };
@@ -59,7 +59,6 @@ pub(super) fn no_column(field: &Field, names: &[String]) -> String {
 pub(super) struct Rows<'a> {
     mapping: &'a Mapping,
     header: Header<'a>,
-    ending: Ending,
     /// The lines of a row whose quoted field goes on, and its fields so far.
     open: Vec<Piece<'static>>,
     open_bytes: usize,
@@ -69,9 +68,9 @@ pub(super) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(mapping: &'a Mapping, header: Header<'a>, ending: Ending) -> Self {
+    pub(super) fn new(mapping: &'a Mapping, header: Header<'a>) -> Self {
         let cells = table::Cells::new(header.separator, Quoting::Standard);
-        Self { mapping, header, ending, open: Vec::new(), open_bytes: 0, cells, unread: VecDeque::new() }
+        Self { mapping, header, open: Vec::new(), open_bytes: 0, cells, unread: VecDeque::new() }
     }
 
     pub(super) fn header(&self) -> Rc<str> {
@@ -173,7 +172,7 @@ impl<'a> Rows<'a> {
         let plain = (!is_cut).then(|| text.split(separator).map(str::to_owned).collect());
         match escaped.into_iter().chain(plain).find(|fields| self.fits(fields)) {
             Some(fields) => self.row(piece.line, piece.end, &fields, &text, sink),
-            None if self.adopts(&text) => {}
+            None if self.adopts(&text, false) => {}
             None => sink.row(piece.line, Entry::bad(why, &text)),
         }
     }
@@ -185,26 +184,25 @@ impl<'a> Rows<'a> {
 
     fn row(&mut self, line: u64, end: End, fields: &[impl AsRef<str>], text: &str, sink: &mut dyn Sink) {
         let token = self.mapping.name(Part::Token);
-        let names_token = fields.iter().any(|field| below(token, field.as_ref().trim()).is_some());
-        if fields.iter().all(is_empty) || names_token && self.adopts(text) {
+        let named_at = fields.iter().position(|field| below(token, field.as_ref().trim()).is_some());
+        // No title can be in the token's own column.
+        let is_own =
+            |at| self.header.columns.iter().flatten().any(|column| (column.part, column.index) == (Part::Token, at));
+        if fields.iter().all(is_empty) || named_at.is_some() && self.adopts(text, named_at.is_some_and(is_own)) {
             return;
         }
-        match self.entry(fields, end == End::Input && self.ending != Ending::Final, text) {
-            Entry::Bad(_) if self.adopts(text) => {}
+        match self.entry(fields, end == End::Input && !self.mapping.is_whole_file, text) {
+            Entry::Bad(_) if self.adopts(text, named_at.is_some()) => {}
             entry => sink.row(line, entry),
         }
     }
 
-    /// Takes a line as the header from now on, if it has most of the present one's names or all the mapped ones. A row whose
-    /// titles are such names still has a token or a number.
-    fn adopts(&mut self, text: &str) -> bool {
+    /// Takes a line as the header from now on, if it `is_no_row` and names the token, or if it has most of the present names
+    /// or all the mapped ones. A row whose titles are such names still has a token or a number.
+    fn adopts(&mut self, text: &str, is_no_row: bool) -> bool {
         let Header { names, columns, separator, .. } = &self.header;
-        let is_value = |cell: &str| {
-            let cell = cell.trim_matches(['"', ' ']);
-            !names.iter().any(|name| is_same(name, cell))
-                && (cell.parse::<f64>().is_ok() || cell.contains(char::is_uppercase) && is_play(cell))
-        };
-        if text != &*self.header.text && text.split(*separator).any(is_value) {
+        let is_new_value = |cell: &str| is_value(cell) && !names.iter().any(|name| is_same(name, cell));
+        if text != &*self.header.text && text.split(*separator).any(is_new_value) {
             return false;
         }
         let is_new = |new: &Header<'_>| {
@@ -212,7 +210,7 @@ impl<'a> Rows<'a> {
             let has_all = |columns: &Vec<Column<'_>>| {
                 columns.len() > 1 && columns.iter().all(|column| is_kept(&&names[column.index]))
             };
-            2 * names.iter().filter(is_kept).count() > names.len() || columns.as_ref().is_ok_and(has_all)
+            is_no_row || 2 * names.iter().filter(is_kept).count() > names.len() || columns.as_ref().is_ok_and(has_all)
         };
         Header::new(text, self.mapping).filter(is_new).map(|new| self.header = new).is_some()
     }
@@ -253,6 +251,16 @@ fn is_empty(field: &impl AsRef<str>) -> bool {
     field.as_ref().trim().is_empty()
 }
 
+/// A long name can be valid base64 too, but it does not begin with a version as a token does.
 pub(super) fn is_play(word: &str) -> bool {
-    word.parse::<Play>().is_ok()
+    match word.parse() {
+        Ok(Play::Token(token)) => token[0] < b'\t',
+        other => other.is_ok(),
+    }
+}
+
+/// Whether a cell shows that its line is a row and no header.
+pub(super) fn is_value(cell: &str) -> bool {
+    let cell = cell.trim_matches(['"', ' ']);
+    cell.parse::<f64>().is_ok_and(f64::is_finite) || is_play(cell)
 }

@@ -163,24 +163,25 @@ fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
     ] {
         assert_means(&text, json!({}), &rows.map(|line| (line, "STREAM 7")));
     }
+    for renamed in ["token,track,played\n<T>,2,1\n", "played,track,token\n1,2,<T>\n"] {
+        let text = format!("token,stream_ms,track_ms\n{renamed}");
+        assert_means(&text, json!({"as": "last-stream"}), &[(3, "bad stream_ms: the value is missing")]);
+    }
     let mixed = "token,title,kind,stream_ms\n<T>,\"Heroes,stream,4\n,Mix 12\",stream,187000\n";
     assert_means(mixed, json!({}), &[(2, "bad further rows")]);
     assert_means("token,kind,a,b\ntoken,event,a,b\n<T>,save,,\n", json!({}), &[(3, "bad new header")]);
 }
 
 #[test]
-fn a_row_without_a_line_end_releases_no_token_while_its_file_can_grow() {
+fn a_row_without_a_line_end_releases_no_token() {
     for (text, options, expected) in [
         ("token,stream_ms\n<T>,18", json!({"as": "last-skip"}), "STREAM 18"),
         ("stream_ms,token\n18,<T>", json!({"as": "last-skip"}), "SKIP 18 last"),
         ("token,kind\n<T>,5", json!({"kinds": {"5": "not-used", "51": "save"}}), "bad the row has no line end"),
         ("token,kind\n<T>,not-used", json!({}), "NOT_USED 0"),
     ] {
-        let (bytes, mut seen) = (Bytes::from(filled(text)), Seen::default());
-        let content =
-            Content::new(bytes.len() as u64, 1_000, Box::new(move |range| Ok(bytes.slice(range.start as usize..))));
-        let start = Start { ending: Ending::Idle, ..Start::default() };
-        assert_eq!(file(&content, start, &mapping(options).expect("is valid"), &mut seen), Ok(()));
+        let (seen, ended) = read_from(filled(text).as_bytes(), Position::default(), true, options);
+        assert_eq!(ended, Ok(()));
         assert!(matches!(&seen.rows[..], [(2, meaning)] if meaning.starts_with(expected)), "{text}: {:?}", seen.rows);
     }
 }

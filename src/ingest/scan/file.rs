@@ -85,7 +85,7 @@ impl Scanner {
         }
 
         let of_stem = || Some(self.state.index.stems.get(&stem(&name))?.as_ref()?.0.latest.clone());
-        let is_rotated = progress.position.offset == 0 && ending != Ending::Final;
+        let is_rotated = progress.position.offset == 0 && self.shelf.has_growing_files();
         let own_header = progress.headers.as_ref().map(|headers| headers.latest.clone());
         let header = own_header.or_else(|| of_stem().filter(|_| is_rotated));
         let (start, mut first_row) = (Start { position: progress.position, header: header.as_deref(), ending }, None);
@@ -129,11 +129,7 @@ impl Scanner {
 
     fn ending(&self, version: &Version) -> Ending {
         let age = Duration::from_millis(SystemClock::default().now_ms().abs_diff(version.modified_ms));
-        match self.shelf.has_growing_files() {
-            true if age < self.options.complete_after => Ending::Open,
-            true => Ending::Idle,
-            false => Ending::Final,
-        }
+        if self.shelf.has_growing_files() && age < self.options.complete_after { Ending::Open } else { Ending::Final }
     }
 
     /// Leaves the rest of a file for a later look, or for a later run if this one has an end.

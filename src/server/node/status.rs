@@ -2,7 +2,7 @@
 
 use andante_api::v1;
 use andante_cluster::{NodeId, directory::Directory, placement::fitness::is_only_slow};
-use andante_status::{self as status, Reports, Seen, Stuck};
+use andante_status::{self as status, Condition, Reports, Seen, Stuck};
 use async_recursion::async_recursion as boxed;
 use tokio::{
     sync::Mutex,
@@ -93,8 +93,10 @@ impl Node {
         note_differences(&self.host, &conditions);
         // A node that has just started may not have had links at the first try.
         let is_current = is_current || self.catch_up(answered).await;
-        let is_slow =
-            |node| conditions.get(&node).is_some_and(|it| is_only_slow(Duration::from_micros(it.sync_micros)));
+        let is_slow = |condition: &Condition| is_only_slow(Duration::from_micros(condition.sync_micros));
+        // A disk that is slower than the others may be about to stall, so it gets no excuse.
+        let are_all_slow = conditions.values().filter(|condition| condition.sync_micros > 0).all(is_slow);
+        let is_slow = |node| are_all_slow && conditions.get(&node).is_some_and(is_slow);
         let stuck = self.stuck(&reports, is_slow, deadline).await;
         let directory = self.host.directory().borrow().clone();
         let judged = status::judge(&Seen {
@@ -112,7 +114,7 @@ impl Node {
     }
 
     /// The replicas that lack entries and don't get them. At any moment some lack a few, and have them a moment later.
-    /// None, if there is no time to find out. A node with a slow disk takes longer than the status can wait.
+    /// None, if there is no time to find out. If all disks are slow, that takes longer than the status can wait.
     async fn stuck(&self, reports: &Reports, is_slow: impl Fn(NodeId) -> bool, deadline: Instant) -> Stuck {
         let last_look = Instant::now() + STUCK_AFTER;
         let look =

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use andante_frontend::{failure::Failure, input::read_bounded};
-use andante_ingest::{Mapping, MappingOptions};
+use andante_ingest::{Mapping, MappingOptions, names_milliseconds};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -63,6 +63,8 @@ impl MappingArgs {
         if self.every_row.is_some() {
             (file.kind_field, file.kinds) = Default::default();
         }
+        // The file's unit belongs to the file's field.
+        file.length_unit.take_if(|unit| unit != "ms" && self.length_field.as_deref().is_some_and(names_milliseconds));
         let options = MappingOptions {
             token_field: self.token_field.or(file.token_field),
             kind_field: self.kind_field.or(file.kind_field),

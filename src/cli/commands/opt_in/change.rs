@@ -105,9 +105,7 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
     let mut listed = tokio::task::spawn_blocking(read).await??.unwrap_or_default();
     listed.notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
     let client = args.common.client()?;
-    if action != SelectionAction::Remove {
-        listed.check_isrcs(&client).await?;
-    }
+    listed.check_isrcs(&client).await?;
     listed.tracks.extend(named.into_iter().map(|track| OptInTrack { track, artist: String::new() }));
     let mut change = SelectionChange {
         owner: args.owner.unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Checks a change of a selection, and finds the tracks and the artists that it names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, OptInTrack, RefusedTrack, SelectionAction, SelectionChange};
 use andante_base::{
@@ -111,13 +111,17 @@ impl Resolver<'_> {
         };
         let replaces = asked.action() == SelectionAction::Replace;
         let is_misread = replaces && self.looks_misread(&names, &lookup).await?;
+        let padded = if replaces { Box::pin(self.padded_ids(&names)).await? } else { BTreeMap::new() };
         let mut is_unclear = false;
         for (index, entry) in (0..).zip(tracks) {
             checkpoint().await;
-            let added = match is_misread && wrong_track(&entry.track).is_none() && lookup.named(&entry.track).is_empty()
-            {
-                true => Err((MISREAD.to_owned(), false)),
-                false => self.add_entry(&mut resolved, &lookup, entry),
+            let is_unknown = || wrong_track(&entry.track).is_none() && lookup.named(&entry.track).is_empty();
+            let added = match padded.get(&entry.track) {
+                Some(id) if is_unknown() => {
+                    Err((format!("a spreadsheet may have removed the zeros of the id {id:?}"), false))
+                }
+                _ if is_misread && is_unknown() => Err((MISREAD.to_owned(), false)),
+                _ => self.add_entry(&mut resolved, &lookup, entry),
             };
             let Err((reason, is_known)) = added else { continue };
             is_unclear |= !is_known;
@@ -165,6 +169,23 @@ impl Resolver<'_> {
             return Ok(2 * spaced > names.len());
         }
         Ok(!Box::pin(self.management.register.tracks_of(self.owner, 1, self.deadline)).await?.is_empty())
+    }
+
+    /// The selected ids with leading zeros that these names lack, each under its form without the zeros.
+    async fn padded_ids(&self, names: &[&str]) -> Result<BTreeMap<String, String>, ApiError> {
+        let (Self { management, owner, deadline, .. }, mut padded) = (self, BTreeMap::new());
+        if names.iter().any(|name| name.bytes().all(|byte| byte.is_ascii_digit())) {
+            let selection = management.carriers.selection(owner, management.agreed_ms(), *deadline).await?;
+            for id in selection.homes().await.into_keys() {
+                checkpoint().await;
+                padded.extend(id.starts_with('0').then(|| (id.trim_start_matches('0').to_owned(), id.to_owned())));
+            }
+        }
+        for name in names.iter().filter(|name| name.starts_with('0')) {
+            checkpoint().await;
+            padded.remove(name.trim_start_matches('0'));
+        }
+        Ok(padded)
     }
 
     /// Adds one entry to the change. An error has the reason, and says whether it is known which track was meant.
