@@ -346,12 +346,6 @@ impl Host {
         self.shared.serve_only
     }
 
-    /// Whether clients should use other nodes, because this one is cut off or its link keeps failing.
-    pub fn is_out_of_service(&self) -> bool {
-        let standing = &self.shared.standing;
-        standing.get() == Standing::CutOff || standing.is_failing() && self.unfit().is_some()
-    }
-
     /// The number of peers to which this node has a link. Serve-only peers do not count.
     pub fn linked_peers(&self) -> usize {
         self.shared.peers.link_reports().iter().filter(|link| link.up).count()

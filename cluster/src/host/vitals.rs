@@ -10,7 +10,7 @@ use std::{
 use parking_lot::RwLock;
 use tokio::time::{Instant, sleep};
 
-use super::{Host, shared::Shared};
+use super::{Host, shared::Shared, standing::Standing};
 use crate::{
     GroupId, NodeId, ShardId,
     placement::fitness::{self, SLOW_SYNC, SyncTimes, Unfit, Vitals},
@@ -124,12 +124,18 @@ impl fmt::Display for Shortage {
 impl Shared {
     /// Why a node is unfit to lead. Nothing is known against a node without a link.
     pub(super) fn unfit(&self, node: NodeId) -> Option<Unfit> {
-        let (directory, all) = (self.directory.borrow().clone(), self.vitals.0.read());
-        let others = all.iter().filter(|(other, _)| **other != node && directory.nodes.contains_key(other));
-        let others: Vec<Vitals> = others.map(|(_, known)| known.vitals).collect();
+        let others = self.vitals_beside(node);
+        let all = self.vitals.0.read();
         let has_other_data = all.values().flat_map(|known| &known.differing).any(|(damaged, _)| *damaged == node);
         let own = all.get(&node).map(Known::lasting).unwrap_or_default();
         fitness::unfit(&Vitals { has_other_data, ..own }, &others)
+    }
+
+    /// The vitals of the other nodes that can hold shards.
+    fn vitals_beside(&self, node: NodeId) -> Vec<Vitals> {
+        let (directory, all) = (self.directory.borrow().clone(), self.vitals.0.read());
+        let others = all.iter().filter(|(other, _)| **other != node && directory.nodes.contains_key(other));
+        others.map(|(_, known)| known.vitals).collect()
     }
 
     /// How much longer than usual a replicated write may take, because of the slowest disk.
@@ -143,6 +149,18 @@ impl Host {
     /// Why this node is unfit to lead.
     pub fn unfit(&self) -> Option<Unfit> {
         self.shared.unfit(self.shared.node_id)
+    }
+
+    /// Whether clients should use other nodes, because this one is cut off or its link keeps failing.
+    pub fn is_out_of_service(&self) -> bool {
+        let Shared { node_id, standing, .. } = &**self.shared;
+        match standing.get() {
+            Standing::CutOff => true,
+            Standing::MajorityLost => false,
+            Standing::WithMajority => {
+                standing.is_failing() && fitness::should_leave_service(&self.shared.vitals_beside(*node_id))
+            }
+        }
     }
 
     /// How long a sync of this node's log takes. It is zero until there have been a few.

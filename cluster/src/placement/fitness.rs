@@ -60,11 +60,21 @@ pub fn unfit(own: &Vitals, others: &[Vitals]) -> Option<Unfit> {
         Some(Unfit::OtherData)
     } else if own.is_disk_full {
         Some(Unfit::DiskFull)
-    } else if own.has_failing_link && 2 * others.iter().filter(|other| !other.has_failing_link).count() > others.len() {
+    } else if own.has_failing_link && have_most_good_links(others) {
         Some(Unfit::FailingLink)
     } else {
         (own.sync >= SLOW_SYNC && others.iter().any(is_quicker)).then_some(Unfit::SlowDisk)
     }
+}
+
+/// Whether a node whose link keeps failing should turn its clients away. A node that has just come back has heard from
+/// no `others` yet, and stays out of service until it knows that they are no better off.
+pub fn should_leave_service(others: &[Vitals]) -> bool {
+    others.is_empty() || have_most_good_links(others)
+}
+
+fn have_most_good_links(nodes: &[Vitals]) -> bool {
+    2 * nodes.iter().filter(|node| !node.has_failing_link).count() > nodes.len()
 }
 
 /// How much longer than usual a write may take on a disk with this time for a sync.
@@ -126,6 +136,13 @@ mod tests {
             assert_eq!(unfit(&own, &others), expected, "{own:?} beside {others:?}");
         }
         assert_eq!(unfit(&Vitals { has_failing_link: true, ..syncing(900) }, &[]), None);
+    }
+
+    #[test]
+    fn a_node_with_a_failing_link_serves_only_if_it_knows_that_the_others_fail_too() {
+        let (well, failing) = (syncing(2), Vitals { has_failing_link: true, ..syncing(2) });
+        assert!(should_leave_service(&[]) && should_leave_service(&[well]) && should_leave_service(&[well, well]));
+        assert!(!should_leave_service(&[failing]) && !should_leave_service(&[well, failing]));
     }
 
     #[test]
