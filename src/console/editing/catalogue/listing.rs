@@ -343,16 +343,17 @@ mod tests {
             next_month,
             campaigns: Vec::new(),
         };
-        let tracks =
-            vec![track("Älv", true), track("alv", false), track("Bo", true), track("Cy", false), track("", true)];
+        let tracks = [("Älv", true), ("Älv", false), ("alv", true), ("Bo", true), ("Cy", false), ("", true)];
+        let tracks = tracks.map(|(artist, eligible)| track(artist, eligible)).into();
         let (view, offers) = (View::default(), Offers { may_change: true, may_add: true });
-        let selection = vec![selected("ÄLV", 1, 1), selected("Bo", 0, 1), selected("Unlisted", 2, 2)];
+        let selection = vec![selected("Älv", 1, 1), selected("Bo", 0, 1), selected("Unlisted", 2, 2)];
         let shown = |artist: &Artist| {
             let row = artist_row(&view, artist, offers, true);
             let verbs: Vec<&str> = row.actions.iter().filter_map(|action| action.0.split(' ').next()).collect();
             format!("{}|{}|{}", row.title, row.months.join("|"), verbs.join(" "))
         };
         let expected = [
+            "alv|||Opt",
             "Älv|1 of 2|1 of 2|Withdraw",
             "Bo||1 of 1|Opt Withdraw",
             "Cy|||",
