@@ -224,7 +224,9 @@ impl State {
             self.files.get(name).filter(|file| file.position.offset > 0 && file.position.hash != 0)?.clone();
         former.version.id.clear();
         // All rotations of one content share a line.
-        Some(self.set(&format!("{FORMER}{}/{}", former.position.hash, stem(name)), former))
+        let name = format!("{FORMER}{}/{}", former.position.hash, stem(name));
+        former.has_reports |= self.files.get(&name).is_some_and(|earlier| earlier.has_reports);
+        Some(self.set(&name, former))
     }
 
     pub(crate) fn set_old_files(&mut self, old_files: u64) -> Record {

@@ -55,6 +55,10 @@ impl<'a> Layout<'a> {
             let is_first = held.is_empty();
             held.push(piece);
             if is_json(&text) {
+                // The reader of rows decides whether a line without an end counts as read.
+                if held.pop_if(|piece| piece.begins_line && piece.end == End::Input).is_some() {
+                    lines.unread();
+                }
                 break Self::Json(Json::new(mapping));
             }
             let words = entries(&text);

@@ -84,6 +84,12 @@ impl<'a> Lines<'a> {
         self.line_start
     }
 
+    /// Goes back before the last piece, which must have begun a line and ended the input.
+    pub(super) fn unread(&mut self) {
+        self.start -= (self.position.offset - self.line_start.offset) as usize;
+        self.position = self.line_start;
+    }
+
     pub(super) fn next(&mut self) -> io::Result<Next<'_>> {
         loop {
             if self.position.after_return && self.start < self.end {

@@ -187,6 +187,15 @@ fn a_row_without_a_line_end_releases_no_token() {
 }
 
 #[test]
+fn a_first_object_without_a_line_end_is_read_once() {
+    let row = filled(r#"{"token": "<T>", "kind": "save"}"#);
+    let begun = read_from(row.as_bytes(), Position::default(), false, json!({})).0;
+    let position = begun.pauses.last().expect("has paused").0;
+    let rest = read_from(format!("{row}\n{row}\n").as_bytes(), position, true, json!({})).0;
+    assert_eq!([begun.rows, rest.rows], [1, 2].map(|line| vec![(line, "SAVE 0".to_owned())]));
+}
+
+#[test]
 fn no_row_of_a_compressed_part_with_a_wrong_checksum_is_passed_on() {
     for pack in [gzip, zstd] {
         let mut bytes =

@@ -61,7 +61,7 @@ impl Scanner {
         // A copy of a file that goes on growing may have been read further than the file itself.
         let may_lag = |Progress { position, is_done, .. }: &Progress| {
             let furthest = self.state.index.openings.get(&position.opening);
-            !is_done && furthest.is_some_and(|furthest| position.offset + 1 < *furthest)
+            !is_done && (position.opening == 0 || furthest.is_some_and(|furthest| position.offset + 1 < *furthest))
         };
         let likeness =
             if resumed.as_ref().is_none_or(may_lag) { self.likeness(&content, &mapping) } else { Likeness::default() };

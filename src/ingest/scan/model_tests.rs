@@ -198,6 +198,67 @@ impl World {
     }
 }
 
+fn check(format: Format, steps: Vec<Step>) -> Result<(), TestCaseError> {
+    let folder = tempfile::tempdir().expect("a folder");
+    fs::create_dir(folder.path().join("log")).expect("creates");
+    let (plays, unwritten, ledger) = Default::default();
+    let (may_repeat, may_reject) = (false, false);
+    let mut world = World {
+        folder,
+        format,
+        is_token_first: true,
+        plays,
+        unwritten,
+        offset: 0,
+        second: 0,
+        rotations: 0,
+        ledger,
+        may_repeat,
+        may_reject,
+    };
+    world.header();
+    for step in steps {
+        match step {
+            Step::Play(plays) => {
+                for (is_long, title) in plays {
+                    world.line(
+                        &token_to_text(&token(world.plays.len())),
+                        title,
+                        if is_long { "187000" } else { "4000" },
+                    );
+                    world.plays.push(is_long);
+                }
+            }
+            Step::Write(count) => world.write(count.index(world.unwritten.len() + 1)),
+            Step::NewHeader => {
+                world.is_token_first = !world.is_token_first;
+                world.header();
+            }
+            Step::Rotate(rotation) => world.rotate(rotation),
+            Step::Compress(is_gzip) => world.compress(is_gzip),
+            Step::Ingest(is_idle, kill) => world.ingest(is_idle, kill),
+        }
+    }
+    world.write(world.unwritten.len());
+    world.ingest(true, None);
+    let billed: Vec<_> =
+        (0..world.plays.len()).map(|number| world.ledger.get(&token(number)).map(|entry| entry.0)).collect();
+    prop_assert_eq!(billed, world.plays.iter().copied().map(Some).collect::<Vec<_>>());
+    prop_assert_eq!(world.ledger.len(), world.plays.len());
+    prop_assert!(world.may_repeat || world.ledger.values().all(|(_, reports)| *reports == 1), "a play was read twice");
+    Ok(())
+}
+
+#[test]
+fn copies_of_a_short_log_repeat_no_play() -> Result<(), TestCaseError> {
+    let (look, copy) = (|| Step::Ingest(false, None), || Step::Rotate(Rotation::Copy));
+    let play = |count| Step::Play(vec![(true, "Tides"); count]);
+    // The copy is longer than an opening, and is read before the file that it continues.
+    check(Format::Json, vec![play(1), copy(), look(), play(40), copy(), play(1)])?;
+    // The file is touched again and again, but gets no new rows.
+    check(Format::Json, vec![play(1), copy(), look(), copy(), look(), copy(), look()])
+}
+
 proptest! {
     #[test]
     fn the_ledger_equals_the_list_of_plays(
@@ -206,34 +267,6 @@ proptest! {
         ]),
         steps in prop::collection::vec(step(), 1..25),
     ) {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::create_dir(folder.path().join("log")).expect("creates");
-        let (plays, unwritten, ledger) = Default::default();
-        let (may_repeat, may_reject) = (false, false);
-        let mut world =
-            World { folder, format, is_token_first: true, plays, unwritten, offset: 0, second: 0, rotations: 0, ledger, may_repeat, may_reject };
-        world.header();
-        for step in steps {
-            match step {
-                Step::Play(plays) => for (is_long, title) in plays {
-                    world.line(&token_to_text(&token(world.plays.len())), title, if is_long { "187000" } else { "4000" });
-                    world.plays.push(is_long);
-                },
-                Step::Write(count) => world.write(count.index(world.unwritten.len() + 1)),
-                Step::NewHeader => {
-                    world.is_token_first = !world.is_token_first;
-                    world.header();
-                }
-                Step::Rotate(rotation) => world.rotate(rotation),
-                Step::Compress(is_gzip) => world.compress(is_gzip),
-                Step::Ingest(is_idle, kill) => world.ingest(is_idle, kill),
-            }
-        }
-        world.write(world.unwritten.len());
-        world.ingest(true, None);
-        let billed: Vec<_> = (0..world.plays.len()).map(|number| world.ledger.get(&token(number)).map(|entry| entry.0)).collect();
-        prop_assert_eq!(billed, world.plays.iter().copied().map(Some).collect::<Vec<_>>());
-        prop_assert_eq!(world.ledger.len(), world.plays.len());
-        prop_assert!(world.may_repeat || world.ledger.values().all(|(_, reports)| *reports == 1), "a play was read twice");
+        check(format, steps)?;
     }
 }
