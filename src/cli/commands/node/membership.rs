@@ -28,6 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The file that is in a data directory from its node's first start on.
 const IDENTITY_FILE: &str = "identity";
+/// The folder that a data directory gets once its node has formed a cluster or was admitted to one.
+const LOG_FOLDER: &str = "log";
 
 /// Whether a folder is where a volume is mounted.
 fn is_mount_point(folder: &Path) -> bool {
@@ -85,7 +87,7 @@ pub(super) async fn is_alone(env: &Env, config: &Config) -> bool {
     let others = config.other_data_dirs.iter().flat_map(|dirs| dirs.split(',')).map(str::trim);
     for dir in others.filter(|dir| !dir.is_empty()) {
         // A folder that cannot be read may hold a node too.
-        if Path::new(dir).join(IDENTITY_FILE).try_exists().unwrap_or(true) {
+        if Path::new(dir).join(LOG_FOLDER).try_exists().unwrap_or(true) {
             tracing::warn!("this node has no data, but the node in {dir} has a cluster, so this node waits to join it");
             return false;
         }
