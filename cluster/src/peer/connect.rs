@@ -26,7 +26,7 @@ use tower::service_fn;
 use super::{
     addresses::AddressBook,
     hello::{self, Caller},
-    paths::Paths,
+    paths::{Paths, Reaction},
     starts::Starts,
     stats::{PeerStats, add},
 };
@@ -250,18 +250,22 @@ impl Connector {
     pub(super) async fn connect_directly(&self, node: NodeId) -> io::Result<PeerIo> {
         let address = self.address(node);
         let address = address.ok_or_else(|| io::Error::other(format!("the address of node {node} is not known")))?;
-        let mut is_silent = true;
-        let connected = self.connect_at(node, &address, &mut is_silent).await;
-        self.paths.set_silent(node, is_silent);
+        let mut reaction = Reaction::Silent;
+        let connected = self.connect_at(node, &address, &mut reaction).await;
+        self.paths.set_reaction(node, reaction);
         connected
     }
 
-    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node. Clears `is_silent`
+    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node. Sets `reaction`
     /// if the machine at the address accepts or refuses the connection.
-    pub(super) async fn connect_at(&self, node: NodeId, address: &str, is_silent: &mut bool) -> io::Result<PeerIo> {
+    pub(super) async fn connect_at(&self, node: NodeId, address: &str, reaction: &mut Reaction) -> io::Result<PeerIo> {
         let connected = async {
             let dialled = self.dial(address, node).await;
-            *is_silent = dialled.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::ConnectionRefused);
+            *reaction = match &dialled {
+                Ok(_) => Reaction::Accepted,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Reaction::Refused,
+                Err(_) => Reaction::Silent,
+            };
             let mut io = self.security.connect(dialled?, node).await?;
             let start = self.greet(&mut io, node).await?;
             io::Result::Ok((io, start))

@@ -470,7 +470,7 @@ impl Peers {
 
     /// Adopts an address for a known node if the node answers there. Returns whether it did.
     pub(crate) async fn try_address(&self, node: NodeId, address: String) -> bool {
-        if self.inner.connector.connect_at(node, &address, &mut true).await.is_err() {
+        if self.inner.connector.connect_at(node, &address, &mut paths::Reaction::Silent).await.is_err() {
             return false;
         }
         self.inner.connector.addresses.lock().correct(node, address);

@@ -15,6 +15,16 @@ use crate::NodeId;
 const FLAPS_WITHIN: Duration = Duration::from_secs(30);
 /// For this long after that, new connections to the peer use small packets.
 const SMALL_PACKETS_FOR: Duration = Duration::from_secs(600);
+/// For this long after a link has broken again, its peer counts as running unless its machine refuses a connection.
+const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
+
+/// How a peer's machine reacted to an attempt to connect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reaction {
+    Accepted,
+    Refused,
+    Silent,
+}
 
 /// The connections to a peer that go through a third node.
 struct Detour {
@@ -31,8 +41,8 @@ struct Path {
     /// The nodes that the peer reaches directly, according to its latest notice.
     reaches: BTreeSet<NodeId>,
     detour: Option<Detour>,
-    /// The latest direct attempt got no answer at all from the peer's machine.
-    is_silent: bool,
+    /// The reaction to the latest direct attempt since the link was opened or broke.
+    reaction: Option<Reaction>,
     /// Most nodes lost the peer while this node was still linked to them.
     is_missed_by_most: bool,
     broke_at: Option<Instant>,
@@ -68,7 +78,7 @@ impl Paths {
     /// Records that the link to a peer was opened or has broken.
     pub(super) fn set_linked(&self, peer: NodeId, is_linked: bool) {
         self.change(peer, |path| {
-            (path.is_linked, path.is_silent, path.is_missed_by_most) = (is_linked, false, false);
+            (path.is_linked, path.reaction, path.is_missed_by_most) = (is_linked, None, false);
             if !is_linked {
                 path.reaches.clear();
                 let now = Instant::now();
@@ -94,15 +104,20 @@ impl Paths {
         }
     }
 
-    /// Records whether a peer's machine reacted to a direct attempt, even if only by refusing it.
-    pub(super) fn set_silent(&self, peer: NodeId, is_silent: bool) {
-        self.change(peer, |path| path.is_silent = is_silent);
+    /// Records how a peer's machine reacted to a direct attempt.
+    pub(super) fn set_reaction(&self, peer: NodeId, reaction: Reaction) {
+        self.change(peer, |path| path.reaction = Some(reaction));
     }
 
-    /// The peers that may be running although this node has no link to them. Their machines are silent, and no other
-    /// node has confirmed that they are down.
+    /// The peers that may be running although this node has no link to them. Their machines are silent or their links
+    /// keep breaking, and no other node has confirmed that they are down.
     pub(super) fn out_of_reach(&self) -> BTreeSet<NodeId> {
-        self.peers_with(|path| !path.is_linked && path.is_silent && !path.is_missed_by_most)
+        let may_run = |path: &Path| match path.reaction {
+            Some(Reaction::Silent) => true,
+            Some(Reaction::Refused) => false,
+            Some(Reaction::Accepted) | None => path.flapped_at.is_some_and(|at| at.elapsed() < RECONNECTS_WITHIN),
+        };
+        self.peers_with(|path| !path.is_linked && !path.is_missed_by_most && may_run(path))
     }
 
     /// The linked peers to which this node connects directly.
@@ -168,7 +183,7 @@ mod tests {
 
     fn lose(paths: &Paths, peer: NodeId, is_silent: bool) {
         paths.set_linked(peer, false);
-        paths.set_silent(peer, is_silent);
+        paths.set_reaction(peer, if is_silent { Reaction::Silent } else { Reaction::Refused });
     }
 
     #[test]
@@ -206,6 +221,23 @@ mod tests {
         one_after_the_other.set_reaches(2, [1].into());
         lose(&one_after_the_other, 2, true);
         assert_eq!(one_after_the_other.out_of_reach(), [2].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_whose_link_keeps_breaking_is_out_of_reach_while_it_reconnects() {
+        let paths = linked();
+        for expected in [BTreeSet::new(), [2, 3].into()] {
+            for peer in [2, 3] {
+                paths.set_linked(peer, true);
+                paths.set_linked(peer, false);
+            }
+            assert_eq!(paths.out_of_reach(), expected);
+        }
+        paths.set_reaction(2, Reaction::Accepted);
+        paths.set_reaction(3, Reaction::Refused);
+        assert_eq!(paths.out_of_reach(), [2].into());
+        tokio::time::advance(RECONNECTS_WITHIN).await;
+        assert_eq!(paths.out_of_reach(), [].into());
     }
 
     #[tokio::test(start_paused = true)]
