@@ -238,6 +238,7 @@ class Retries(Blocking):
             ({"addresses": ["::1:7400"]}, "write host:port"),
             ({"addresses": "a:1, b"}, "invalid address 'b'"),
             ({"addresses": ["a:1"], "token": "secret"}, "needs TLS"),
+            ({"addresses": ["127.0.0.1:1", "localhost.example:1"], "token": "secret"}, "needs TLS"),
             ({"addresses": ["a:1"], "token": "two words", "ca_pem": b"x"}, "without spaces"),
         ]:
             with self.subTest(arguments=arguments), self.assertRaisesRegex(ValueError, problem):
@@ -254,9 +255,7 @@ class Retries(Blocking):
     def client_with_tokens(self, tokens, *answers):
         """Returns a client that reads these tokens in turn, and the requests of its node. The mock has no TLS."""
         address, prepared = self.node(Prepared(answers))
-        plain = channels._open
-        with mock.patch.object(channels, "_open", lambda api, address, *_: plain(api, address, None, None)):
-            return self.client([address], token=iter(tokens).__next__, ca_pem=b"x"), prepared.requests
+        return self.client([address], token=iter(tokens).__next__), prepared.requests
 
     def test_a_refused_call_is_repeated_only_if_the_token_has_a_successor(self):
         def only_new(request, context):

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 
 from andante.errors import UnknownFateError, classify
-from andante.names import LOOK_UP_EVERY_S, look_up
+from andante.names import LOOK_UP_EVERY_S, is_loopback, look_up
 from andante.nodes import Headers, Metadata, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
@@ -205,7 +205,9 @@ class AsyncNodes(Nodes):
 
 def _open(api: Any, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
     if not ca_pem:
-        return api.insecure_channel(address, OPTIONS)
+        # A proxy from the environment would see the access token, which a local node may get without TLS.
+        direct = [("grpc.enable_http_proxy", 0)] if is_loopback(address) else []
+        return api.insecure_channel(address, [*OPTIONS, *direct])
     name = [("grpc.ssl_target_name_override", tls_name)] if tls_name else []
     return api.secure_channel(address, grpc.ssl_channel_credentials(ca_pem), [*OPTIONS, *name])
 

@@ -79,7 +79,7 @@ class Client:
                 instead, for example if another authority issued the certificates.
 
         Raises:
-            ValueError: An address or the access token is invalid, or there is a token but no `ca_pem`.
+            ValueError: An address or the access token is invalid, or a token for another machine has no `ca_pem`.
         """
         self._nodes = BlockingNodes(addresses, ca_pem, token, tls_name)
         self._calls = _Calls(self._nodes)

@@ -25,6 +25,13 @@ def is_name(address: str) -> bool:
     return host_of(address) != "localhost"
 
 
+def is_loopback(address: str) -> bool:
+    """Returns whether a connection to `host:port` never leaves this machine."""
+    with suppress(ValueError):
+        return ipaddress.ip_address(host_of(address)).is_loopback
+    return host_of(address) == "localhost"
+
+
 def look_up(address: str) -> list[str]:
     """Returns each IP address of `host:port` in the same form. The list is empty if the lookup fails. It blocks."""
     port = address.rsplit(":", 1)[1]

@@ -14,7 +14,7 @@ import grpc
 
 from andante.errors import AccessDeniedError, AndanteError, RefusedError, classify
 from andante.home import CLUSTER, Home
-from andante.names import host_of, is_name
+from andante.names import host_of, is_loopback, is_name
 from andante.waiting import Monitor
 
 # Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
@@ -43,7 +43,8 @@ class Nodes(ABC):
         self, monitor: Monitor, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None
     ) -> None:
         addresses = _checked_addresses(addresses)
-        self.metadata = _authorization(token() if callable(token) else token, ca_pem)
+        self._is_private = bool(ca_pem) or all(is_loopback(address) for address in addresses)
+        self.metadata = _authorization(token() if callable(token) else token, self._is_private)
         self._ca_pem = ca_pem
         self._read_token = token if callable(token) else None
         self.home = Home()
@@ -212,7 +213,7 @@ class Nodes(ABC):
         """Returns the header for the current access token. The client keeps its token while it cannot read another."""
         if self._read_token:
             with suppress(OSError, ValueError):
-                self.metadata = _authorization(self._read_token(), self._ca_pem) or self.metadata
+                self.metadata = _authorization(self._read_token(), self._is_private) or self.metadata
         return self.metadata
 
     def _set_state(self, channel: Any, state: grpc.ChannelConnectivity) -> None:
@@ -266,8 +267,8 @@ def _checked_addresses(addresses: Sequence[str]) -> Sequence[str]:
     return addresses
 
 
-def _authorization(token: str | None, ca_pem: bytes | None) -> Metadata:
-    if token and not ca_pem:
+def _authorization(token: str | None, is_private: bool) -> Metadata:
+    if token and not is_private:
         raise ValueError("an access token needs TLS: give ca_pem, the certificate of the cluster's authority")
     # A token that was read from a file usually ends with a newline.
     token = token.strip() if token else None
