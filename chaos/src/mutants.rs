@@ -1,4 +1,4 @@
-//! The seeded bugs, if this program was built with them (`chaos/build --mutants`). The simulation does not know which one
+//! The seeded bugs, if this program was built with them (`chaos/build-mutants`). The simulation does not know which one
 //! is active.
 
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub fn choose(id: &str) -> anyhow::Result<()> {
     #[cfg(andante_mutants)]
     return Ok(andante_cluster::mutants::choose(id)?);
     #[cfg(not(andante_mutants))]
-    anyhow::bail!("there is no mutant {id}: this program was built without them (build it with chaos/build --mutants)")
+    anyhow::bail!("there is no mutant {id}: this program was built without them (build it with chaos/build-mutants)")
 }
 
 /// The only fault with which a seeded bug shows. `None` means that it shows under ordinary faults.

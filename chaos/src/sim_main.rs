@@ -25,7 +25,7 @@ struct Args {
     /// Play or print a short plan of the seed that has only this fault or mistake.
     #[arg(long, visible_alias = "mistake", value_name = "NAME", conflicts_with = "plan")]
     fault: Option<String>,
-    /// Play with this seeded bug. The program must be built with `chaos/build --mutants`. If the bug shows only with
+    /// Play with this seeded bug. The program must be built with `chaos/build-mutants`. If the bug shows only with
     /// one fault, the seed draws a short plan with that fault.
     #[arg(long, value_name = "ID")]
     mutant: Option<String>,

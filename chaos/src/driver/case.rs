@@ -78,8 +78,8 @@ pub(super) fn folder(out: &Path, name: &str, mutant: Option<&str>, suffix: &str)
 fn command(verb: &str, plan: &Path, mutant: Option<&str>) -> String {
     let plan = quoted(plan);
     match mutant {
-        Some(id) => format!("chaos/build --mutants && target/mutants/andante-chaos {verb} --plan {plan} --mutant {id}"),
-        None => format!("chaos/build && target/sim/andante-chaos {verb} --plan {plan}"),
+        Some(id) => format!("chaos/build-mutants && target/mutants/andante-chaos {verb} --plan {plan} --mutant {id}"),
+        None => format!("cargo build --workspace && target/debug/andante-chaos {verb} --plan {plan}"),
     }
 }
 
@@ -117,11 +117,11 @@ mod tests {
     fn the_command_builds_the_simulation_that_the_run_needs() {
         assert_eq!(
             command("replay", Path::new("chaos-failures/seed-7/plan.json"), None),
-            "chaos/build && target/sim/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
+            "cargo build --workspace && target/debug/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
         );
         assert_eq!(
             command("shrink", Path::new("my plans/plan.json"), Some("SealIgnored")),
-            "chaos/build --mutants && target/mutants/andante-chaos shrink --plan 'my plans/plan.json' --mutant SealIgnored"
+            "chaos/build-mutants && target/mutants/andante-chaos shrink --plan 'my plans/plan.json' --mutant SealIgnored"
         );
     }
 

@@ -109,7 +109,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
 
 fn chosen(all: &[Mutant], only: &[String]) -> Result<Vec<Mutant>, Failure> {
     if all.is_empty() {
-        return Err(Failure::usage("the simulation was built without mutants; build it with: chaos/build --mutants"));
+        return Err(Failure::usage("the simulation was built without mutants; build it with: chaos/build-mutants"));
     }
     if let Some(unknown) = only.iter().find(|id| all.iter().all(|mutant| mutant.id != **id)) {
         let known: Vec<&str> = all.iter().map(|mutant| mutant.id.as_str()).collect();

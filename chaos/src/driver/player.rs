@@ -131,7 +131,7 @@ pub(super) fn program_beside_this_one() -> Result<PathBuf, Failure> {
         return Ok(program);
     }
     let missing = program.display();
-    Err(Failure::usage(format!("{missing} is missing; build it with: chaos/build")))
+    Err(Failure::usage(format!("{missing} is missing; build it with: cargo build --workspace")))
 }
 
 impl Player {
