@@ -3,7 +3,7 @@
 mod commands;
 #[cfg(test)]
 mod examples;
-mod groups;
+mod help;
 mod units;
 #[cfg(test)]
 mod wording_tests;
@@ -65,7 +65,7 @@ enum Command {
     Lift(lift::Args),
     /// Keep the register of tracks, or block a track in all campaigns.
     Track(track::Args),
-    /// Set the terms and the credit of owners, record their payments, or suspend them.
+    /// Add labels, set their terms and credit, record their payments, or suspend them.
     Owner(owner::Args),
     /// Request promotion scores for a listener's candidate tracks.
     ///
@@ -104,7 +104,7 @@ enum Command {
     /// Correct what an owner owes, without changing a final statement.
     ///
     /// The adjustment belongs to the current day in UTC, and appears in statements and in the feed. It needs the role
-    /// `operator`. It is safe to repeat with the same id. To undo it, book the opposite amount with another id.
+    /// `seller`. It is safe to repeat with the same id. To undo it, book the opposite amount with another id.
     Adjust(adjust::Args),
     /// Export or read every billing, and a sample of the decisions.
     ///
@@ -170,7 +170,7 @@ pub fn command(commit: &str) -> clap::Command {
         version.push_str(" WITH SEEDED BUGS, only for checking the tests");
     }
     // Clap takes only static text, and a process asks once.
-    groups::apply(Cli::command()).version(&*version.leak())
+    help::apply(Cli::command()).version(&*version.leak())
 }
 
 /// Checks a command line without running it. The console's tests use this for the commands that its pages show.

@@ -102,7 +102,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "cluster/src",
         &["fatal", "tasks", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"],
     ),
-    ("src/cli", &["commands", "groups", "units", "examples"]),
+    ("src/cli", &["commands", "help", "units", "examples"]),
     (
         "src/ingest",
         &[
