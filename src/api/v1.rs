@@ -14,6 +14,13 @@ impl std::fmt::Debug for CreateTokenResponse {
 }
 
 /// Never shows the token.
+impl std::fmt::Debug for AddOwnerResponse {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AddOwnerResponse").field("access_token", &self.access_token).finish_non_exhaustive()
+    }
+}
+
+/// Never shows the token.
 impl std::fmt::Debug for CreateJoinTokenResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CreateJoinTokenResponse").field("expires_ms", &self.expires_ms).finish_non_exhaustive()

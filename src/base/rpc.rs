@@ -214,6 +214,7 @@ rpcs! {
     }
     OwnerService {
         GetOwner: Some(Role::Reader), READS, Calls;
+        AddOwner: Some(Role::Seller), WRITES, Queries;
         ListOwners: Some(Role::Seller), READS, Queries;
         SetTerms: Some(Role::Seller), WRITES, Calls;
         SetCreditLimit: Some(Role::Seller), WRITES, Calls;
@@ -262,6 +263,7 @@ rpcs! {
         GetDiagnostics: Some(Role::Operator), READS, Calls;
         GetClusterSettings: Some(Role::Operator), READS, Calls;
         UpdateClusterSettings: Some(Role::Operator), WRITES, Calls;
+        GetSetup: Some(Role::Seller), READS, Calls;
         PlanOperation: Some(Role::Operator), READS, Calls;
         StartOperation: Some(Role::Operator), WRITES, Calls;
         GetOperation: Some(Role::Operator), READS, Calls;
@@ -272,8 +274,8 @@ rpcs! {
     }
     AccessService {
         CreateToken: Some(Role::Operator), WRITES, Calls;
-        ListTokens: Some(Role::Operator), READS, Calls;
-        RevokeToken: Some(Role::Operator), WRITES, Calls;
+        ListTokens: Some(Role::Seller), READS, Calls;
+        RevokeToken: Some(Role::Seller), WRITES, Calls;
         CreateJoinToken: Some(Role::Operator), WRITES, Calls;
         GetAuthority: Some(Role::Operator), READS, Calls;
         ReplaceAuthority: Some(Role::Operator), WRITES, Calls;

@@ -11,7 +11,7 @@ use crate::documented::documented;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS};
 
 pub use cluster::{
-    BySurface, CLOSE_GRACE_MAX_MS, ClusterSetting, ClusterSettings, Currency, Kind, SKEW_MARGIN_MAX_MS,
+    BySurface, CLOSE_GRACE_MAX_MS, ClusterSetting, ClusterSettings, Currency, Kind, SETUP_ITEMS, SKEW_MARGIN_MAX_MS,
     SettingsInForce, Value, VersionedSettings,
 };
 

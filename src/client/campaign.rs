@@ -311,6 +311,8 @@ impl Client {
     }
 
     calls! { Cluster:
+        /// What is not set up yet, with the recommended changes.
+        get_setup(Read, GetSetupRequest) -> GetSetupResponse;
         /// The steps of an operation on nodes and shards, without starting it.
         plan_operation(Read, PlanOperationRequest) -> PlanOperationResponse;
         /// One operation with the state of its steps.
@@ -342,6 +344,8 @@ impl Client {
     calls! { Owners:
         /// An owner's terms and credit. The cluster must use feature level 5 or later for all calls about owners.
         get_owner(Read, GetOwnerRequest) -> GetOwnerResponse;
+        /// Gives a new owner its terms and an access token. Only the first answer has the token's secret.
+        add_owner(Write, AddOwnerRequest) -> AddOwnerResponse;
         /// The default terms, and the owners that have terms, a credit limit or a suspension.
         list_owners(Read, ListOwnersRequest) -> ListOwnersResponse;
         /// Replaces or removes terms, and lists the campaigns that do not fit.

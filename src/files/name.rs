@@ -32,9 +32,35 @@ pub(crate) fn nearest<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -
     likely.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, name)| name)
 }
 
+/// Whether one name of a party, such as a label, may be a slip for the other. Names that differ only in their numbers
+/// are not.
+pub fn may_be_confused(one: &str, other: &str) -> bool {
+    let (one, other) = (crate::value::fold(one), crate::value::fold(other));
+    let kept = |name: &str, is_kept: fn(&char) -> bool| name.chars().filter(is_kept).collect::<String>();
+    let [letters, other_letters] = [&one, &other].map(|name| kept(name, |c| c.is_alphabetic()));
+    if kept(&one, char::is_ascii_digit) != kept(&other, char::is_ascii_digit) {
+        return false;
+    }
+    let begins =
+        |short: &str, long: &str| long.strip_prefix(short).is_some_and(|rest| rest.starts_with([' ', '-', '_']));
+    // In a short name, one other letter makes another word.
+    let slips = (letters.chars().count().min(other_letters.chars().count()) / 5).min(2);
+    begins(&one, &other) || begins(&other, &one) || strsim::osa_distance(&letters, &other_letters) <= slips
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn capitals_slips_and_added_words_may_confuse_names_but_numbers_do_not() {
+        for typed in ["Lowtide", "low tide", "Löw-Tide", "lowtdie", "lowtides", "lowtide records"] {
+            assert!(may_be_confused(typed, "lowtide") && may_be_confused("lowtide", typed), "{typed}");
+        }
+        for (one, other) in [("lowtide", "hightide"), ("label-1", "label-2"), ("emi", "ecm"), ("bmg", "umg")] {
+            assert!(!may_be_confused(one, other), "{one}");
+        }
+    }
 
     #[test]
     fn the_spelling_of_a_name_does_not_count() {

@@ -48,6 +48,37 @@ pub enum ReportError {
     Read(#[from] ReadError),
 }
 
+/// The lift of some campaigns, and that of those among them that have billed money.
+#[derive(Debug, Default)]
+pub struct Lifts {
+    pub(crate) all: Lift,
+    pub(crate) paid: Lift,
+}
+
+impl Lifts {
+    fn add(&mut self, lift: Lift) {
+        self.all += lift;
+        if lift.micros > 0.0 {
+            self.paid += lift;
+        }
+    }
+
+    fn to_numbers(&self) -> Vec<f64> {
+        [self.all.to_numbers(), self.paid.to_numbers()].concat()
+    }
+
+    /// A node below feature level 6 sends and reads only the first half of the numbers.
+    fn add_numbers(&mut self, numbers: &[f64]) {
+        match numbers.split_at(numbers.len().min(Lift::default().to_numbers().len())) {
+            (all, []) => self.add(Lift::from_numbers(all)),
+            (all, paid) => {
+                self.all += Lift::from_numbers(all);
+                self.paid += Lift::from_numbers(paid);
+            }
+        }
+    }
+}
+
 /// Reads change logs, reports and lift.
 pub struct Reports {
     pub(super) topology: Arc<Topology>,
@@ -102,14 +133,14 @@ impl Reports {
     }
 
     /// Adds up the lift of the campaigns that a query selects.
-    pub async fn lift(&self, query: ReadReport, deadline: Instant) -> Result<Lift, ReadError> {
-        let lift = parking_lot::Mutex::new(Lift::default());
+    pub async fn lift(&self, query: ReadReport, deadline: Instant) -> Result<Lifts, ReadError> {
+        let lifts = parking_lot::Mutex::new(Lifts::default());
         let add = |part: ReportPart| {
-            *lift.lock() += Lift::from_numbers(&part.lift);
+            lifts.lock().add_numbers(&part.lift);
             ready(Ok::<_, ReadError>(()))
         };
         self.read_parts(&ReadReport { lift: true, ..query }, &add, deadline).await?;
-        Ok(lift.into_inner())
+        Ok(lifts.into_inner())
     }
 
     /// Passes all parts of all shards that a query concerns to `take`.
@@ -158,7 +189,7 @@ impl Reports {
             name => (shard.book().histories_of(name), None),
         };
         let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));
-        let (mut lift, first_window_end_ms) = (Lift::default(), shard.book().first_late_window_end_ms());
+        let (mut lift, first_window_end_ms) = (Lifts::default(), shard.book().first_late_window_end_ms());
         if query.after.is_empty() && !query.lift {
             let journal = shard.book().journal();
             report.add_journal(query, journal);
@@ -167,7 +198,7 @@ impl Reports {
             checkpoint().await;
             let (history, state) = stored.read();
             if query.lift {
-                lift += if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() };
+                lift.add(if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() });
                 continue;
             }
             if !has_label(&history, query) {

@@ -4,7 +4,8 @@ use andante_api::v1::{NodeStatus, Remark, ShardStatus};
 
 use super::{Seen, why_unfit};
 
-const REBALANCE: &str = "andante cluster rebalance";
+/// The command of a note about an uneven cluster.
+pub const REBALANCE: &str = "andante cluster rebalance";
 
 /// The notes for these nodes, of which none is serve-only.
 pub(super) fn notes(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus]) -> Vec<Remark> {

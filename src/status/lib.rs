@@ -8,6 +8,7 @@
 //! - [`differences`]: replicas whose books differ.
 //! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
+//! - [`setup`]: what an operator has not set up yet.
 //! - `zones`: what the loss of each zone would stop.
 //! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
@@ -22,6 +23,7 @@ pub(crate) mod network;
 pub mod operation;
 mod progress;
 mod restart;
+pub mod setup;
 mod troubles;
 mod zones;
 
@@ -36,6 +38,7 @@ use andante_cluster::{
 
 use self::{ailment::Ailment, certificates::Expiry, troubles::Shown};
 pub use self::{
+    balance::REBALANCE,
     digests::{Difference, differences},
     progress::stuck,
     restart::why_not_stop,
@@ -126,6 +129,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         troubles,
         notes,
         backups: Vec::new(),
+        open_setup_items: 0,
         collected_ms: seen.now_ms,
         listener_costs,
         zones,

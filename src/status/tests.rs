@@ -5,7 +5,7 @@ use andante_cluster::{
 
 use super::*;
 
-fn directory(nodes: u64) -> Directory {
+pub(crate) fn directory(nodes: u64) -> Directory {
     let all: Vec<NodeId> = (1..=nodes).collect();
     let info = |id: &NodeId| (*id, NodeInfo { address: format!("n{id}:1"), feature_level: 1, ..Default::default() });
     let replicas = Replicas { nodes: all.clone(), target: all.clone(), ..Default::default() };

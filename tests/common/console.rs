@@ -28,12 +28,17 @@ impl Guarded {
         Self { cluster, authority_pem, operator: operator.trim().to_owned() }
     }
 
-    /// Runs a command as the operator, and returns what it has printed.
-    pub(crate) fn run(&self, line: &str) -> String {
+    /// A command that uses this access token.
+    pub(crate) fn command(&self, token: &str, line: &str) -> Command {
         let mut command = Command::new(ANDANTE);
         command.args(line.split(' ')).env("ANDANTE_ADDR", self.cluster.members[0].grpc.to_string());
-        command.env("ANDANTE_CA", self.cluster.dir().join("ca.pem")).env("ANDANTE_TOKEN", &self.operator);
-        succeed(&mut command).unwrap_or_else(|why| panic!("{why}"))
+        command.env("ANDANTE_CA", self.cluster.dir().join("ca.pem")).env("ANDANTE_TOKEN", token);
+        command
+    }
+
+    /// Runs a command as the operator, and returns what it has printed.
+    pub(crate) fn run(&self, line: &str) -> String {
+        succeed(&mut self.command(&self.operator, line)).unwrap_or_else(|why| panic!("{why}"))
     }
 }
 

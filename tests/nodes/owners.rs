@@ -295,6 +295,8 @@ impl<'a> Caller<'a> {
             | WatchDecisions
             | PutTracks
             | RemoveTracks
+            | AddOwner
+            | GetSetup
             | ListOwners
             | SetTerms
             | SetCreditLimit

@@ -44,9 +44,9 @@ const MODULES: &[Module] = &[
         ],
         // Messages with secrets write their own Debug.
         settings: |builder| {
-            with_names(with_json(builder))
-                .btree_map(".")
-                .skip_debug([".andante.v1.CreateTokenResponse", ".andante.v1.CreateJoinTokenResponse"])
+            with_names(with_json(builder)).btree_map(".").skip_debug(
+                ["AddOwner", "CreateToken", "CreateJoinToken"].map(|call| format!(".andante.v1.{call}Response")),
+            )
         },
         descriptors: Some("andante.v1.binpb"),
     },
@@ -176,6 +176,7 @@ const PRINTED: &[&str] = &[
     "SuggestTracksResponse",
     "TrackForecast",
     // Owners.
+    "AddOwnerResponse",
     "GetOwnerResponse",
     "JournalEntry",
     "ListJournalResponse",
@@ -234,6 +235,7 @@ const PRINTED: &[&str] = &[
     "RevokeTokenResponse",
     "RotateTokenKeysResponse",
     // The cluster and its nodes.
+    "SetupItem",
     "BackupStatus",
     "ConfirmClockResponse",
     "Cordon",
@@ -337,6 +339,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("OutcomeEvent.token", r#"deserialize_with = "crate::json::token::deserialize""#),
     ("Offer.quote", r#"serialize_with = "crate::json::token::serialize""#),
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
+    ("ListOwnersResponse.usages", r#"skip_serializing_if = "std::collections::BTreeMap::is_empty""#),
     ("OutcomeEvent.stream_ms", "default"),
     ("OutcomeEvent.last", "default"),
     ("OutcomeEvent.new_listener", "default"),

@@ -33,8 +33,10 @@ pub struct SignOnConfig {
     pub groups_file: PathBuf,
     /// The header with the person's name.
     pub user_header: HeaderName,
-    /// The header with the person's groups, separated by commas.
+    /// The header with the person's groups.
     pub groups_header: HeaderName,
+    /// The character between the groups.
+    pub groups_separator: u8,
 }
 
 /// Why a request of the proxy is refused. The texts are meant for the visitor.
@@ -141,7 +143,7 @@ impl SignOn {
             return Ok(None);
         }
         let lists = headers.get_all(&self.config.groups_header).into_iter();
-        let groups = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+        let groups = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == self.config.groups_separator));
         let groups =
             groups.filter_map(|group| str::from_utf8(group.trim_ascii()).ok()).filter(|group| !group.is_empty());
         rules.groups.person(name, &groups.collect()).map(Some).map_err(SignOnError::Refused)
@@ -193,7 +195,7 @@ mod tests {
         fs::write(&secret_file, secrets).unwrap();
         fs::write(&groups_file, GROUPS).unwrap();
         let (user_header, groups_header) = (HeaderName::from_static("user"), HeaderName::from_static("groups"));
-        SignOnConfig { secret_file, groups_file, user_header, groups_header }
+        SignOnConfig { secret_file, groups_file, user_header, groups_header, groups_separator: b',' }
     }
 
     /// The owners that the sender of these headers may read.
@@ -236,6 +238,14 @@ mod tests {
         assert_eq!(with(("user", "ann"), ("groups", "b")), Ok(Some("xy".to_owned())));
         assert_eq!(with(("user", ""), ("groups", "b")), Ok(None));
         assert!(matches!(with(("user", "ann"), ("user", "bob")), Err(SignOnError::Refused(_))));
+    }
+
+    #[test]
+    fn with_another_separator_a_comma_in_a_name_makes_no_second_group() {
+        let folder = tempfile::tempdir().unwrap();
+        let sign_on = SignOn::open(SignOnConfig { groups_separator: b'|', ..config(&folder, OLD) }).unwrap();
+        let with = |groups| owners(&sign_on, &[(SECRET_HEADER, OLD), ("user", "ann"), ("groups", groups)]);
+        assert_eq!([with("a|b"), with("a|fans,b")], ["xy", "x"].map(|owners| Ok(Some(owners.to_owned()))));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use andante_api::v1;
 use andante_campaign::{limits::OWNER_BYTES_MAX, spec::is_text};
 use andante_cluster::{
     directory::Directory,
@@ -46,6 +47,29 @@ pub struct NewToken {
     pub ttl_ms: u64,
 }
 
+impl NewToken {
+    /// Checks it without creating it.
+    ///
+    /// # Errors
+    /// [`AccessError::Invalid`].
+    pub fn check(&self) -> Result<(), AccessError> {
+        check(self.clone(), 0, 0).map(drop)
+    }
+}
+
+impl From<&TokenInfo> for v1::AccessToken {
+    fn from(info: &TokenInfo) -> Self {
+        Self {
+            id: super::show_id(info.id),
+            name: info.name.clone(),
+            roles: info.roles.iter().map(Role::number).collect(),
+            owners: info.owners.clone(),
+            created_ms: info.created_ms,
+            expires_ms: info.expires_ms,
+        }
+    }
+}
+
 /// Why tokens were not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
@@ -69,6 +93,9 @@ pub enum AccessError {
          that have the role operator or were created before feature level 5. Revoke one of them first"
     )]
     FirstPartFull,
+    /// A token with the requested id exists; nothing changed.
+    #[error("an access token with this id exists")]
+    Exists,
     /// There is no such token.
     #[error("there is no access token with this id")]
     NotFound,
@@ -174,7 +201,39 @@ impl Access {
         now_ms: u64,
         deadline: Instant,
     ) -> Result<(AccessToken, TokenInfo), AccessError> {
-        let token = AccessToken::generate(&*self.rng);
+        self.store(new, AccessToken::generate(&*self.rng), now_ms, deadline).await
+    }
+
+    /// Creates a token with this id, so that a repeated call cannot create a second one.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub async fn create_once(
+        &self,
+        new: NewToken,
+        id: u64,
+        now_ms: u64,
+        deadline: Instant,
+    ) -> Result<(AccessToken, TokenInfo), AccessError> {
+        if self.find(id).is_some() {
+            return Err(AccessError::Exists);
+        }
+        self.store(new, AccessToken::generate(&*self.rng).with_id(id), now_ms, deadline).await
+    }
+
+    /// The token with this id, as far as this node's copy of the directory knows.
+    pub fn find(&self, id: u64) -> Option<Arc<TokenInfo>> {
+        self.refresh();
+        self.list().into_iter().find(|token| token.id == id)
+    }
+
+    async fn store(
+        &self,
+        new: NewToken,
+        token: AccessToken,
+        now_ms: u64,
+        deadline: Instant,
+    ) -> Result<(AccessToken, TokenInfo), AccessError> {
         let info = check(new, token.id(), now_ms)?;
         let is_further = self.has_further_parts() && !info.roles.has(Role::Operator);
         let candidates = if is_further { parts::further(info.id).collect() } else { vec![FIRST] };
@@ -307,6 +366,9 @@ fn add(
     now_ms: u64,
 ) -> Result<(), AccessError> {
     tokens.tokens.retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms.saturating_add(EXPIRED_KEPT_MS));
+    if tokens.tokens.iter().any(|token| token.id == info.id) {
+        return Err(AccessError::Exists);
+    }
     tokens.tokens.push(proto::AccessToken {
         id: info.id,
         name: info.name.clone(),

@@ -35,6 +35,11 @@ impl AccessToken {
         Self { id: rng.u64(), secret }
     }
 
+    /// The same secret under another id.
+    pub(super) fn with_id(self, id: u64) -> Self {
+        Self { id, ..self }
+    }
+
     /// Its id, which is no secret.
     pub fn id(&self) -> u64 {
         self.id

@@ -13,7 +13,15 @@ impl Config {
             groups_file: self.sign_on_groups_file.clone()?,
             user_header: self.sign_on_user_header.parse().ok()?,
             groups_header: self.sign_on_groups_header.parse().ok()?,
+            groups_separator: self.groups_separator()?,
         })
+    }
+
+    fn groups_separator(&self) -> Option<u8> {
+        match self.sign_on_groups_separator.as_bytes() {
+            &[separator] if separator.is_ascii_punctuation() || separator == b' ' => Some(separator),
+            _ => None,
+        }
     }
 
     pub(super) fn validate_console(&self) -> Result<(), ConfigError> {
@@ -31,6 +39,9 @@ impl Config {
             if name.parse::<HeaderName>().is_err() {
                 return invalid(field, format!("{name:?} is not the name of a header"));
             }
+        }
+        if self.groups_separator().is_none() {
+            return invalid("sign_on_groups_separator", "must be one punctuation mark of ASCII or a space, such as |");
         }
         match (&self.sign_on_secret_file, &self.sign_on_groups_file) {
             (Some(_), None) => invalid("sign_on_groups_file", "must be set together with sign_on_secret_file"),
@@ -83,6 +94,7 @@ mod tests {
             (Config { sign_on_secret_file: None, ..on.clone() }, "sign_on_secret_file: must be set"),
             (Config { sign_on_groups_file: None, ..on.clone() }, "sign_on_groups_file: must be set"),
             (Config { sign_on_user_header: "X User".into(), ..on.clone() }, "sign_on_user_header: "),
+            (Config { sign_on_groups_separator: "||".into(), ..on.clone() }, "sign_on_groups_separator: "),
         ] {
             assert!(config.validate().unwrap_err().to_string().starts_with(expected), "{expected}");
         }

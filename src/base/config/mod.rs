@@ -62,8 +62,10 @@ documented! {
         pub sign_on_groups_file: Option<PathBuf>,
         /// The header in which the sign-on proxy names the person.
         pub sign_on_user_header: String,
-        /// The header in which the sign-on proxy lists the person's groups, separated by commas.
+        /// The header in which the sign-on proxy lists the person's groups.
         pub sign_on_groups_header: String,
+        /// The character between the groups in that header. No group's name may contain it.
+        pub sign_on_groups_separator: String,
         /// The address on which the node serves metrics and health checks.
         pub http: SocketAddr,
         /// The address on which the node listens for the other nodes of its cluster.
@@ -178,6 +180,7 @@ impl Default for Config {
             sign_on_groups_file: None,
             sign_on_user_header: "X-Forwarded-Email".to_owned(),
             sign_on_groups_header: "X-Forwarded-Groups".to_owned(),
+            sign_on_groups_separator: ",".to_owned(),
             http: SocketAddr::from(([127, 0, 0, 1], 7401)),
             peer: SocketAddr::from(([127, 0, 0, 1], 7402)),
             advertise: None,

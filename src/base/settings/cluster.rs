@@ -13,12 +13,12 @@ use std::{
 use arc_swap::ArcSwap;
 use serde::Serialize;
 
-pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, Value};
+pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, SETUP_ITEMS, Value};
 use self::setting::{Field, Restored, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
-    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DISPLACED_SHARE, GUARDRAILS},
+    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DECLINED_SETUP, DISPLACED_SHARE, GUARDRAILS},
     records,
 };
 use andante_api::v1;
@@ -111,9 +111,13 @@ cluster_settings! {
     late_window_ms: u64 = 0,
         number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
 
-    /// The currency of all amounts, such as EUR. Reports show it. Once named, it can change only while nothing is billed.
+    /// The currency of all amounts, such as EUR. Reports show it. Once money is billed, a change needs --correct-currency.
     currency: Currency = Currency::UNNAMED,
         number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
+
+    /// The items of `andante cluster setup` that you leave undone on purpose, such as zones,opt-ins.
+    declined_setup: Vec<String> = Vec::new(),
+        number: 16, kind: Kind::SetupItems, level: DECLINED_SETUP, restored: BackupIfSet;
 }
 
 impl Default for ClusterSettings {

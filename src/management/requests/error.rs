@@ -443,6 +443,7 @@ impl From<AccessError> for ApiError {
             }
             AccessError::NoAuthority => ApiError::NoAuthority,
             AccessError::WrongStep(why) => ApiError::Impossible(why),
+            AccessError::Exists => ApiError::Impossible(error.to_string()),
             AccessError::NotFound => ApiError::NoSuchToken,
             AccessError::Full | AccessError::FirstPartFull => ApiError::TooMany(error.to_string()),
             AccessError::LastOperator => ApiError::LastOperator(error.to_string()),

@@ -1,15 +1,16 @@
 //! The terms, credit and suspensions of owners.
 
+mod add;
 mod journal;
+mod known;
+mod list;
 mod review;
 mod set_terms;
-
-use std::collections::BTreeMap;
 
 use andante_api::v1::{self, OwnerTerms};
 use andante_base::{
     blocked::SUSPENSION,
-    feature,
+    calendar, feature,
     owners::{
         self, DEFAULTS, RecordError,
         account::{Edit, Invalid, payment_key},
@@ -17,7 +18,6 @@ use andante_base::{
     },
     records::{OwnerRecord, Suspension},
     words,
-    work::checkpoint,
 };
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX},
@@ -28,7 +28,7 @@ use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use self::set_terms::terms_etag;
-pub use self::{journal::list_journal, set_terms::set_terms};
+pub use self::{add::add, journal::list_journal, known::token_warnings, list::list, set_terms::set_terms};
 use super::{
     admission::{self, record},
     blocked::{check_reason, read_directory, refusal},
@@ -58,14 +58,7 @@ pub async fn get(
     }
     let mut response = v1::GetOwnerResponse { owner: Some(owner), ..Default::default() };
     if request.with_usage {
-        let record = record(management, &name);
-        let usage = admission::usage(management, &record, deadline).await?;
-        let credit_micros = record.credit_micros(management.default_limit_micros());
-        response.usage = Some(v1::OwnerUsage {
-            campaigns: usage.campaigns,
-            booked_micros: usage.micros.max(0).cast_unsigned(),
-            free_credit_micros: credit_micros.map(|credit| credit.saturating_sub(usage.micros)),
-        });
+        response.usage = Some(usage(management, &record(management, &name), deadline).await?);
         if management.has_accounts() {
             response.missing_times =
                 journal::missing_times(management.accounts.journal(Vec::new(), deadline).await?.lost);
@@ -74,31 +67,14 @@ pub async fn get(
     Ok(response)
 }
 
-/// Lists the owners that have terms, credit or a suspension. A page token is the last name of its previous page.
-#[boxed]
-pub async fn list(
-    management: &Management,
-    request: v1::ListOwnersRequest,
-    deadline: Instant,
-) -> Result<v1::ListOwnersResponse, ApiError> {
-    let size = page_size(request.page_size)?.unwrap_or(usize::MAX - 1);
-    begin(management, deadline).await?;
-    management.accounts.catch_up_all(deadline).await?;
-    let after = &*request.page_token;
-    let set_up = management.accounts.page(after, size + 1, OwnerRecord::is_set_up);
-    let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
-    let is_on_page = |name: &str| name > after && set_up.get(size).is_none_or(|next| *name < *next.name);
-    page.extend(management.blocked.suspended_owners(is_on_page).into_iter().map(|name| (name, None)));
-    page.extend(set_up.into_iter().map(|record| (record.name.clone(), Some(record))));
-    let has_more = page.len() > size;
-    let defaults = record(management, DEFAULTS);
-    let mut owners = Vec::new();
-    for (name, found) in page.into_iter().take(size) {
-        checkpoint().await;
-        owners.push(described(management, found.unwrap_or_else(|| record(management, &name)), &defaults));
-    }
-    let next_page_token = owners.last().filter(|_| has_more).map(|last| last.name.clone()).unwrap_or_default();
-    Ok(v1::ListOwnersResponse { defaults: Some(shown(management, DEFAULTS)), owners, next_page_token })
+async fn usage(management: &Management, record: &OwnerRecord, deadline: Instant) -> Result<v1::OwnerUsage, ApiError> {
+    let usage = admission::usage(management, record, deadline).await?;
+    let credit_micros = record.credit_micros(management.default_limit_micros());
+    Ok(v1::OwnerUsage {
+        campaigns: usage.campaigns,
+        booked_micros: usage.micros.max(0).cast_unsigned(),
+        free_credit_micros: credit_micros.map(|credit| credit.saturating_sub(usage.micros)),
+    })
 }
 
 /// Replaces a credit limit together with the payments, or removes it.
@@ -231,6 +207,11 @@ async fn begin(management: &Management, deadline: Instant) -> Result<(), ApiErro
     read_directory(management, deadline).await
 }
 
+/// The default terms, as this node knows them.
+pub fn defaults(management: &Management) -> v1::Owner {
+    shown(management, DEFAULTS)
+}
+
 fn shown(management: &Management, name: &str) -> v1::Owner {
     described(management, record(management, name), &record(management, DEFAULTS))
 }
@@ -251,6 +232,11 @@ fn described(management: &Management, record: OwnerRecord, defaults: &OwnerRecor
         terms_etag: terms_etag(record.own_terms()),
         credit_limit_micros: credit_micros.map(|micros| micros.max(0).cast_unsigned()),
         paid_micros: record.paid_micros,
+        last_closed_day: record
+            .closed_until_day
+            .checked_sub(1)
+            .map(|day| calendar::date(day).to_string())
+            .unwrap_or_default(),
         suspended: reason.is_some(),
         suspension_reason: reason.unwrap_or_default(),
         name: record.name,

@@ -256,6 +256,11 @@ impl Catalog {
         Watched { snapshot, changes: waiting }
     }
 
+    /// The settings of a shard's campaigns, in no particular order.
+    pub fn settings(&self, shard: ShardId) -> Vec<Arc<CellSettings>> {
+        self.shards[shard.0 as usize].list.lock().campaigns.values().map(|listed| listed.settings.clone()).collect()
+    }
+
     /// A campaign's cell on this node.
     pub fn cell(&self, shard: ShardId, campaign: u64) -> Option<Arc<Cell>> {
         let list = self.shards[shard.0 as usize].list.lock();

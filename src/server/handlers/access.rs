@@ -10,10 +10,7 @@ use andante_base::{
 };
 use andante_campaign::proto;
 use andante_cluster::security::ReplacementStep;
-use andante_management::requests::{
-    admission::{record, terms_of},
-    error::ApiError,
-};
+use andante_management::requests::{error::ApiError, owner::token_warnings};
 use tonic::{Request, Response, Status};
 
 use super::call::Api;
@@ -45,10 +42,12 @@ impl v1::access_service_server::AccessService for AccessHandler {
             }
             let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
             let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
+            new.check()?;
+            let warnings = token_warnings(api.management(), roles, &new.owners, deadline).await;
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
             let (id, name) = (id(info.id), &info.name);
             tracing::info!(%id, %name, roles = ?info.roles, owners = ?info.owners, by = caller(&extensions), "access token created");
-            Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some(shown(&info)), warnings: without_terms(api, &info) })
+            Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some((&info).into()), warnings })
         })
         .await
     }
@@ -58,8 +57,11 @@ impl v1::access_service_server::AccessService for AccessHandler {
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensResponse>, Status> {
         let api = &*self.0;
+        let extensions = request.extensions();
         api.answer(Method::ListTokens, request.metadata(), "", |_| async move {
-            let access_tokens = api.node.access().list().iter().map(|info| shown(info)).collect();
+            let mut tokens = api.node.access().list();
+            tokens.retain(|token| manages(extensions, token));
+            let access_tokens = tokens.iter().map(|token| (&**token).into()).collect();
             Ok(v1::ListTokensResponse { access_tokens })
         })
         .await
@@ -75,9 +77,12 @@ impl v1::access_service_server::AccessService for AccessHandler {
             let id = andante_base::access::parse_id(&request.id).ok_or_else(|| {
                 ApiError::invalid("id", "must be 16 hexadecimal digits, as shown in the list of tokens")
             })?;
+            if !api.node.access().find(id).is_some_and(|token| manages(&extensions, &token)) {
+                return Err(ApiError::NoSuchToken);
+            }
             let info = api.node.access().revoke(id, api.node.agreed_ms(), deadline).await?;
             tracing::info!(id = request.id, name = info.name, by = caller(&extensions), "access token revoked");
-            Ok(v1::RevokeTokenResponse { access_token: Some(shown(&info)) })
+            Ok(v1::RevokeTokenResponse { access_token: Some((&info).into()) })
         })
         .await
     }
@@ -162,15 +167,14 @@ impl v1::access_service_server::AccessService for AccessHandler {
     }
 }
 
-/// A warning if a token can book campaigns for an owner that has no terms.
-fn without_terms(api: &Api, token: &TokenInfo) -> Vec<String> {
-    let mut owners = token.owners.iter().filter(|_| token.roles.has(Role::Campaign));
-    Vec::from_iter(owners.find(|owner| terms_of(api.management(), &record(api.management(), owner)).is_none()).map(|owner| {
-        format!(
-            "the owner {owner:?} has no terms, so this token can choose any price and promote for free. To set terms \
-             for all owners, run `andante owner set-terms --default`"
-        )
-    }))
+/// Whether the caller may do everything. Without authentication, every caller may.
+pub(super) fn is_operator(extensions: &tonic::Extensions) -> bool {
+    extensions.get::<Grant>().is_none_or(|grant| grant.0.roles.allow(Role::Operator))
+}
+
+/// Whether the caller may list and revoke a token. A seller manages only those of labels.
+fn manages(extensions: &tonic::Extensions, token: &TokenInfo) -> bool {
+    is_operator(extensions) || !token.owners.is_empty()
 }
 
 fn roles(numbers: &[i32]) -> Result<Roles, ApiError> {
@@ -178,17 +182,6 @@ fn roles(numbers: &[i32]) -> Result<Roles, ApiError> {
         Role::from_number(*number).ok_or_else(|| ApiError::invalid(format!("roles[{i}]"), "must be a known role"))
     };
     numbers.iter().enumerate().map(role).collect()
-}
-
-fn shown(info: &TokenInfo) -> v1::AccessToken {
-    v1::AccessToken {
-        id: id(info.id),
-        name: info.name.clone(),
-        roles: info.roles.iter().map(Role::number).collect(),
-        owners: info.owners.clone(),
-        created_ms: info.created_ms,
-        expires_ms: info.expires_ms,
-    }
 }
 
 fn id(id: u64) -> String {

@@ -4,9 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use andante_api::v1;
 use andante_base::{
-    access::{Grant, Role},
     rpc::Method,
-    settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
+    settings::{ClusterSetting, ClusterSettings, Currency, Value, VersionedSettings},
 };
 use andante_management::requests::{
     error::ApiError,
@@ -17,7 +16,11 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 use tonic_types::FieldViolation;
 
-use super::{access::caller, call::Api, operation};
+use super::{
+    access::{caller, is_operator},
+    call::Api,
+    operation,
+};
 use crate::node::SettingsChangeError;
 
 /// Largest answer with all steps of its operations.
@@ -33,7 +36,7 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
     ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
         let api = &*self.0;
         let max_age = Duration::from_millis(request.get_ref().max_age_ms.into());
-        let is_operator = request.extensions().get::<Grant>().is_none_or(|grant| grant.0.roles.allow(Role::Operator));
+        let is_operator = is_operator(request.extensions());
         api.answer(Method::GetClusterStatus, request.metadata(), "", |deadline| async move {
             let mut status = api.node.recent_cluster_status(max_age, deadline).await;
             if !is_operator {
@@ -104,6 +107,18 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);
             Ok(v1::UpdateClusterSettingsResponse { settings: Some(settings), etag })
+        })
+        .await
+    }
+
+    async fn get_setup(&self, request: Request<v1::GetSetupRequest>) -> Result<Response<v1::GetSetupResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, _, request) = request.into_parts();
+        api.answer(Method::GetSetup, &metadata, "", |deadline| async move {
+            let currency = Currency::try_from(request.currency).map_err(|why| ApiError::invalid("currency", why))?;
+            api.require_level(andante_base::feature::OWNER_TERMS, "the recommendations for the set-up")?;
+            api.node.catch_up(deadline).await;
+            Ok(api.node.setup(currency))
         })
         .await
     }

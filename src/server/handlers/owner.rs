@@ -22,6 +22,14 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         .await
     }
 
+    async fn add_owner(&self, request: Request<v1::AddOwnerRequest>) -> Result<Response<v1::AddOwnerResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::AddOwner, &metadata, "", |deadline| {
+            owner::add(api.management(), request, book_caller(&extensions), deadline)
+        })
+        .await
+    }
+
     async fn list_owners(
         &self,
         request: Request<v1::ListOwnersRequest>,

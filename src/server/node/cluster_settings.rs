@@ -316,6 +316,7 @@ mod tests {
             displaced_share_limit: 0.25,
             balance_after_ms: 0,
             leader_zones: Vec::new(),
+            declined_setup: Vec::new(),
         },
         revision: 7,
     };
@@ -344,6 +345,7 @@ mod tests {
             displaced_share_limit: 0.5,
             balance_after_ms: 600_000,
             leader_zones: vec!["east".into()],
+            declined_setup: vec!["zones".into()],
         };
         let versioned = VersionedSettings { settings: settings.clone(), revision: 7 };
         assert_eq!(find(&holding(encode(settings.clone())), DEFAULT.settings).expect("decodes"), Some(versioned));

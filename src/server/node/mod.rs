@@ -117,6 +117,7 @@ pub struct Node {
     condition: OwnCondition,
     recorder: Arc<Recorder>,
     shared_status: status::SharedStatus,
+    ports: andante_status::setup::Ports,
     access: Arc<Access>,
     rng: Arc<dyn Rng>,
     /// The node is stopping, and hands over its shards or has done so.

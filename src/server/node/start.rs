@@ -147,6 +147,7 @@ impl Node {
             access,
             rng: env.rng,
             shared_status: Default::default(),
+            ports: config.ports,
             leaving: AtomicBool::new(false),
         };
         // A node that was killed just after it joined may have an old directory that lists only the first node.

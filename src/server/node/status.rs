@@ -1,7 +1,9 @@
 //! The cluster's status, from the reports of all nodes.
 
 use andante_api::v1;
+use andante_base::settings::Currency;
 use andante_cluster::{NodeId, directory::Directory, placement::fitness::is_only_slow};
+use andante_management::requests::owner;
 use andante_status::{self as status, Condition, Reports, Seen, Stuck};
 use async_recursion::async_recursion as boxed;
 use tokio::{
@@ -40,7 +42,7 @@ pub(super) type SharedStatus = Mutex<Option<(Instant, v1::GetClusterStatusRespon
 impl Node {
     /// Waits for a short time until this node's copy of the directory is current: a node that has just started may be
     /// behind. Returns whether it is.
-    pub(super) async fn catch_up(&self, deadline: Instant) -> bool {
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> bool {
         let now = Instant::now();
         self.host.read_directory(now + DIRECTORY_TIMEOUT.min(deadline.duration_since(now) / 4)).await.is_ok()
     }
@@ -110,7 +112,23 @@ impl Node {
             overdue_backups: &self.overdue_backups(),
             now_ms: self.now_ms(),
         });
-        v1::GetClusterStatusResponse { backups: self.backups(), ..judged }
+        let open_setup_items = self.setup(Currency::UNNAMED).items.iter().filter(|item| !item.declined).count() as u32;
+        v1::GetClusterStatusResponse { backups: self.backups(), open_setup_items, ..judged }
+    }
+
+    /// What is not set up yet. `currency` is the one to recommend.
+    pub(crate) fn setup(&self, currency: Currency) -> v1::GetSetupResponse {
+        let directory = self.host.directory().borrow().clone();
+        status::setup::judge(&status::setup::Facts {
+            directory: &directory,
+            settings: &self.versioned_cluster_settings(),
+            defaults: &owner::defaults(&self.management),
+            has_register: self.management.register.may_have_register(),
+            has_backups: !self.backups().is_empty(),
+            ports: self.ports,
+            shows_own_authority: self.access.shown_certificate().is_some_and(|it| it.authority_revision.is_some()),
+            currency,
+        })
     }
 
     /// The replicas that lack entries and don't get them. At any moment some lack a few, and have them a moment later.

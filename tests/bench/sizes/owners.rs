@@ -25,7 +25,7 @@ fn name(number: usize) -> String {
 
 /// Returns the numbers of all owners and of the suspended ones.
 async fn list(client: &Client) -> anyhow::Result<(usize, usize)> {
-    let (mut request, mut counts) = (v1::ListOwnersRequest { page_size: PAGE_SIZE, page_token: String::new() }, (0, 0));
+    let (mut request, mut counts) = (v1::ListOwnersRequest { page_size: PAGE_SIZE, ..Default::default() }, (0, 0));
     loop {
         let page = client.list_owners(request.clone()).await?;
         counts = (counts.0 + page.owners.len(), counts.1 + page.owners.iter().filter(|owner| owner.suspended).count());

@@ -135,7 +135,10 @@ async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at
     assert!(paid.iter().all(Result::is_ok), "{paid:?}");
     let (mut listed, mut page_token) = (Vec::new(), String::new());
     for client in &clients {
-        let page = client.list_owners(v1::ListOwnersRequest { page_size: 2, page_token }).await.expect("lists");
+        let page = client
+            .list_owners(v1::ListOwnersRequest { page_size: 2, page_token, ..Default::default() })
+            .await
+            .expect("lists");
         listed.extend(page.owners.into_iter().map(|owner| (owner.name, owner.paid_micros)));
         page_token = page.next_page_token;
     }

@@ -87,7 +87,8 @@ async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_def
 
     let misfits = operator.set_terms("", OwnerTerms::default()).await.misfits;
     assert_eq!(misfits.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["cheap", "early"]);
-    assert_eq!(operator.warnings_of_a_new_token().await, "");
+    let warnings = operator.warnings_of_a_new_token().await;
+    assert!(warnings.contains("no credit limit") && !warnings.contains("no terms"), "{warnings}");
     label.try_create(early).await.expect("a retry is still recognised");
     let new = CampaignSpec { name: "new".into(), ..cheap.clone() };
     assert_eq!(fields(label.try_create(new.clone()).await), ["spec.price_micros"]);

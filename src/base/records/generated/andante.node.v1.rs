@@ -1263,6 +1263,9 @@ pub struct ClusterSettings {
     /// The limit on the displaced share. Not set means 0.25. Feature level 6.
     #[prost(double, optional, tag = "15")]
     pub displaced_share_limit: ::core::option::Option<f64>,
+    /// The items of the set-up that an operator has declined. Feature level 6.
+    #[prost(string, repeated, tag = "16")]
+    pub declined_setup: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

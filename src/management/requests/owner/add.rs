@@ -1,0 +1,80 @@
+//! `AddOwner`: sets the terms of a new owner, and then creates its access token. In this order, no failure leaves a token
+//! without terms.
+
+use andante_api::v1;
+use andante_base::{
+    access::{AccessError, NewToken, Role, Roles, TOKEN_NAME_BYTES_MAX},
+    feature,
+};
+use andante_campaign::proto::Caller;
+use andante_files::value::slug;
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{begin, known, name, set_terms, shown};
+use crate::{Management, WriteError, requests::error::ApiError};
+
+/// Adds an owner.
+#[boxed]
+pub async fn add(
+    management: &Management,
+    request: v1::AddOwnerRequest,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::AddOwnerResponse, ApiError> {
+    let name = name(&request.owner)?;
+    let roles = Roles::from_iter([Role::Campaign]);
+    let new = NewToken { name: token_name(&name), roles, owners: vec![name.clone()], ttl_ms: request.ttl_ms };
+    new.check()?;
+    begin(management, deadline).await?;
+    management.require_level(feature::ACCOUNTS, "owners that are added in one step")?;
+    management.accounts.catch_up_all(deadline).await?;
+
+    let present = shown(management, &name);
+    let etag = present.terms_etag.clone();
+    let change = v1::SetTermsRequest { owner: name.clone(), terms: request.terms, etag, ..Default::default() };
+    let mut owner = present.clone();
+    if request.terms.is_some() {
+        let trial = v1::SetTermsRequest { dry_run: true, ..change.clone() };
+        owner = set_terms(management, trial, caller.clone(), deadline).await?.owner.unwrap_or_default();
+    }
+    if present.own_terms.is_some() && present.own_terms != owner.own_terms {
+        return Err(ApiError::Impossible(format!(
+            "the owner {name:?} exists, and has other terms. Change its terms instead"
+        )));
+    }
+    let warnings = known::warnings(management, std::slice::from_ref(&owner), true).await;
+    let id = xxh3_64(format!("{name}\n{}", request.request_id).as_bytes());
+    let mut response = v1::AddOwnerResponse { owner: Some(owner), warnings, ..Default::default() };
+    if !request.dry_run {
+        let by = caller.author.clone().unwrap_or_default().name;
+        let sets_terms = request.terms.is_some() && present.own_terms.is_none();
+        if sets_terms {
+            response.owner = set_terms(management, change, caller, deadline).await?.owner;
+        }
+        match management.access.create_once(new, id, management.agreed_ms(), deadline).await {
+            Ok((token, info)) => {
+                tracing::info!(owner = name, id = andante_base::access::show_id(id), by, "access token created");
+                return Ok(v1::AddOwnerResponse {
+                    token: token.reveal(),
+                    access_token: Some((&info).into()),
+                    ..response
+                });
+            }
+            Err(AccessError::Exists) => {}
+            // The terms are set, so a failure must not say that nothing changed.
+            Err(AccessError::Setting(_)) if sets_terms => return Err(WriteError::Unknown.into()),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    response.access_token = management.access.find(id).map(|info| (&*info).into());
+    response.repeated = response.access_token.is_some() || !request.dry_run;
+    Ok(response)
+}
+
+/// The name under which change logs show what the owner's token has done.
+fn token_name(owner: &str) -> String {
+    let name: String = slug(owner).0.chars().take(TOKEN_NAME_BYTES_MAX).collect();
+    if name.is_empty() { "label".to_owned() } else { name }
+}

@@ -1,0 +1,88 @@
+//! `ListOwners`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1;
+use andante_base::{owners::DEFAULTS, records::OwnerRecord, work::checkpoint};
+use andante_files::value::fold;
+use async_recursion::async_recursion as boxed;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
+
+use super::{begin, described, known, page_size, usage};
+use crate::{
+    Management,
+    requests::{admission::record, error::ApiError},
+};
+
+/// The most owners of a page with their usage, and how many of them are counted at once. Each count asks every shard.
+const COUNTED_MAX: usize = 100;
+const COUNTED_AT_ONCE: usize = 8;
+
+/// Lists owners by their names. A page token is the last name of its previous page.
+#[boxed]
+pub async fn list(
+    management: &Management,
+    request: v1::ListOwnersRequest,
+    deadline: Instant,
+) -> Result<v1::ListOwnersResponse, ApiError> {
+    let size = page_size(request.page_size)?.unwrap_or(usize::MAX - 1);
+    if request.with_usage && size > COUNTED_MAX {
+        return Err(ApiError::invalid("page_size", format!("must be from 1 to {COUNTED_MAX} with `with_usage`")));
+    }
+    begin(management, deadline).await?;
+    management.accounts.catch_up_all(deadline).await?;
+    let mut page = candidates(management, &request, size + 1).await;
+    let has_more = page.len() > size;
+    page.truncate(size);
+
+    let defaults = record(management, DEFAULTS);
+    let mut response = v1::ListOwnersResponse { defaults: Some(super::defaults(management)), ..Default::default() };
+    let mut counts = Vec::new();
+    for record in page {
+        checkpoint().await;
+        if request.with_usage && record.credit_micros(defaults.limit_micros).is_some() {
+            counts.push(Box::pin(count(management, record.clone(), deadline)));
+        }
+        response.owners.push(described(management, record, &defaults));
+    }
+    response.usages = stream::iter(counts).buffer_unordered(COUNTED_AT_ONCE).try_collect().await?;
+    if let Some(last) = response.owners.last().filter(|_| has_more) {
+        response.next_page_token = last.name.clone();
+    }
+    Ok(response)
+}
+
+async fn count(
+    management: &Management,
+    record: OwnerRecord,
+    deadline: Instant,
+) -> Result<(String, v1::OwnerUsage), ApiError> {
+    let usage = usage(management, &record, deadline).await?;
+    Ok((record.name, usage))
+}
+
+/// The first records that a request asks for, in the order of their names.
+async fn candidates(management: &Management, request: &v1::ListOwnersRequest, limit: usize) -> Vec<OwnerRecord> {
+    let after = &*request.page_token;
+    let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
+    if request.all_known || !request.search.is_empty() {
+        let search = fold(request.search.trim());
+        let names: BTreeSet<String> = known::names(management, request.all_known).await;
+        for name in names.into_iter().filter(|name| **name > *after) {
+            checkpoint().await;
+            if page.len() == limit {
+                break;
+            }
+            if fold(&name).contains(&search) {
+                page.insert(name, None);
+            }
+        }
+    } else {
+        let set_up = management.accounts.page(after, limit, OwnerRecord::is_set_up);
+        let is_on_page = |name: &str| name > after && set_up.get(limit - 1).is_none_or(|last| *name < *last.name);
+        page.extend(management.blocked.suspended_owners(is_on_page).into_iter().map(|name| (name, None)));
+        page.extend(set_up.into_iter().map(|record| (record.name.clone(), Some(record))));
+    }
+    page.into_iter().take(limit).map(|(name, found)| found.unwrap_or_else(|| record(management, &name))).collect()
+}
