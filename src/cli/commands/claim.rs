@@ -27,7 +27,7 @@ use andante_frontend::{
 use super::score::view;
 
 /// The largest input. It leaves room for the decisions of `andante score --explain`.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const NO_QUOTES: &str = "no quote was given. Pass the quotes as arguments, or pipe in `andante score --offers --json`";
 

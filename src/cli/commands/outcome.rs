@@ -1,16 +1,22 @@
 //! `andante outcome`.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use andante_api::{
     json::token_from_text,
     v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
 };
-use andante_files::value;
+use andante_files::{
+    json::{Document, JsonError, Node},
+    value,
+};
 use andante_frontend::{
     connect::Common,
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
-    input::refused,
+    input::{read_bounded, refused},
     json,
     look::{counted, money},
     output::Output,
@@ -18,6 +24,8 @@ use andante_frontend::{
 };
 use andante_ingest::{needs_length, read_outcomes};
 use serde::Serialize;
+
+use super::claim::FILE_BYTES_MAX;
 
 /// Shorter streams are rare: perhaps their length was told in seconds.
 const SHORT_MS: u64 = 1_000;
@@ -28,10 +36,11 @@ const SHORT_MS: u64 = 1_000;
   andante outcome TOKEN --kind stream --length 3m --last
   andante outcome TOKEN --kind skip --length 12s --last
   andante outcome TOKEN --kind not-used
+  andante claim --json QUOTE | andante outcome - --kind impression
   andante outcome --file events.csv")]
 pub(crate) struct Args {
-    /// The tokens of the placements, as printed by `andante claim` or `andante score --slots`. Required unless --file
-    /// is given.
+    /// The tokens of the placements, as printed by `andante claim` or `andante score --slots`. With `-`, the command
+    /// reads the output of `andante claim --json` from standard input. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// What happened to the placements. Required unless --file is given.
@@ -134,7 +143,11 @@ impl Args {
                 let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));
                 let event =
                     |token| OutcomeEvent { token, kind, stream_ms, last: self.last, new_listener: self.new_listener };
-                let tokens = typed_tokens(&self.tokens).map_err(Failure::usage)?;
+                let tokens = match &self.tokens[..] {
+                    [dash] if dash == "-" => claimed_tokens(&read_bounded(Path::new("-"), FILE_BYTES_MAX)?),
+                    typed => typed_tokens(typed),
+                };
+                let tokens = tokens.map_err(Failure::usage)?;
                 tokens.iter().map(|token| token_from_text(token).map(event)).collect()
             }
             (None, None) => Err("--kind is missing".to_owned()),
@@ -151,6 +164,27 @@ fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
         return Err("the token is empty, so nothing was reported".to_owned());
     }
     Ok(tokens)
+}
+
+/// The tokens in the output of `andante claim --json`.
+fn claimed_tokens(text: &str) -> Result<Vec<String>, String> {
+    let document = Document::new(text);
+    let read = || -> Result<Vec<String>, JsonError> {
+        let mut tokens = Vec::new();
+        for reply in document.values()? {
+            let [results] = reply.fields(["results"])?;
+            for result in results.map(Node::items).transpose()?.unwrap_or_default() {
+                if let [Some(placement)] = result.fields(["placement"])?
+                    && let Ok([Some(token)]) = placement.fields(["token"])
+                {
+                    tokens.push(token.text()?);
+                }
+            }
+        }
+        Ok(tokens)
+    };
+    let tokens = read().ok().filter(|tokens| !tokens.is_empty());
+    tokens.ok_or_else(|| "standard input has no placement. Pipe in the output of `andante claim --json`".to_owned())
 }
 
 /// The highest code of a report's results is the command's.
@@ -211,6 +245,15 @@ mod tests {
         assert!(variants.len() >= 25);
         for (variant, bytes) in variants {
             assert_eq!(read(&bytes), Ok(vec![event(OutcomeKind::Stream, 187_000)]), "{variant}");
+        }
+    }
+
+    #[test]
+    fn tokens_are_taken_from_the_placements_of_claims() {
+        let claim = r#"{"results": [{"status": "EXPIRED"}, {"status": "PLACED", "placement": {"token": "-_8AAQ"}}]}"#;
+        assert_eq!(claimed_tokens(&format!("{claim}\n{claim}")), Ok(vec!["-_8AAQ".to_owned(); 2]));
+        for other in ["", "placement of a", r#"{"results": [{"status": "EXPIRED"}]}"#] {
+            assert!(claimed_tokens(other).is_err_and(|why| why.contains("andante claim --json")), "{other}");
         }
     }
 
