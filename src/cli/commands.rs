@@ -32,6 +32,7 @@ pub(crate) mod report;
 pub(crate) mod reverse;
 pub(crate) mod score;
 pub(crate) mod server;
+mod setup;
 pub(crate) mod spec_args;
 mod status;
 mod strangers;

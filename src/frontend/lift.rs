@@ -93,7 +93,15 @@ fn sentences(estimate: &LiftEstimate, subject: &str, currency: &str) -> Vec<Stri
             None => format!("{lowest} or more"),
         };
         let amount = format!("{} {currency}", price(micros));
-        lines.push(format!("One additional stream cost about {} (95 % interval: {range}).", amount.trim_end()));
+        let mut kind = "additional";
+        if let Some(paid) = estimate.paid_streams {
+            lines.push(format!(
+                "Paid campaigns added about {:.0} of these streams, and the others were free.",
+                paid.round()
+            ));
+            kind = "additional paid";
+        }
+        lines.push(format!("One {kind} stream cost about {} (95 % interval: {range}).", amount.trim_end()));
     }
     lines
 }

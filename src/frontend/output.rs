@@ -2,7 +2,9 @@
 
 use std::{
     fmt::Display,
+    fs::{File, Permissions},
     io::{self, IsTerminal as _, Read, Write},
+    os::{fd::AsFd as _, unix::fs::PermissionsExt as _},
     process::ExitCode,
 };
 
@@ -95,6 +97,23 @@ impl Output {
         Ok(())
     }
 
+    /// Takes away the access of other users if standard output is a file, because a secret is about to be printed.
+    pub fn make_private(self) {
+        if let Some(file) = shared_file() {
+            // The owner of a file can always change its mode. Anybody else gets the warning.
+            let _ = file.set_permissions(Permissions::from_mode(0o600));
+        }
+        self.warn_unless_private();
+    }
+
+    /// Warns if standard output is a file that other users can read. A command of an earlier release leaves the file as it
+    /// is, because a service that runs as another user may rely on that.
+    pub fn warn_unless_private(self) {
+        if shared_file().is_some() {
+            self.note("warning: other users can read the file with this secret. Run `chmod 600` on it");
+        }
+    }
+
     /// Prints a note for people to standard error; nothing with `--json`.
     pub fn note(self, text: impl Display) {
         if !self.json {
@@ -114,6 +133,13 @@ impl Output {
         let text = if self.json { failure.to_json().to_string() } else { format!("error: {failure}") };
         is_read(writeln!(io::stderr().lock(), "{}", printable(&text))).unwrap_or(true)
     }
+}
+
+/// Standard output, if it is a file that other users can read.
+fn shared_file() -> Option<File> {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
+    let metadata = file.metadata().ok()?;
+    (metadata.is_file() && metadata.permissions().mode() & 0o044 != 0).then_some(file)
 }
 
 /// Whether somebody reads what was written.

@@ -5,7 +5,7 @@ use andante_client::{CallError, Client};
 use andante_files::value::{self, length_text, money_text};
 use clap::ValueEnum as _;
 
-use super::typed;
+use super::{failure::Failure, typed};
 
 /// One field of `OwnerTerms`.
 #[derive(Debug)]
@@ -39,12 +39,18 @@ macro_rules! term {
 
 /// All terms, in the order in which they are shown.
 pub const TERMS: &[Term] = &[
-    term!(min_price_micros, "min-price", money_text, typed::money, "The lowest price, and the default price."),
-    term!(max_price_micros, "max-price", or_none(money_text), typed::daily_cap, "The highest price, or none."),
+    term!(min_price_micros, "min-price", money_text, typed::money, "A campaign that names no price pays this."),
+    term!(
+        max_price_micros,
+        "max-price",
+        or_none(money_text),
+        typed::daily_cap,
+        "The highest price that a campaign may pay."
+    ),
     Term {
         field: "billable",
         name: "billable",
-        hint: "What the owner pays for: stream or impression.",
+        hint: "What the owner pays for.",
         text: |terms| terms.billable().to_possible_value().map(|kind| kind.get_name().to_owned()),
         read: |terms, text| {
             let kind = if text.is_empty() { Ok(BillableKind::Unspecified) } else { BillableKind::from_str(text, true) };
@@ -59,20 +65,44 @@ pub const TERMS: &[Term] = &[
         "late-window",
         or_none(length_text),
         length,
-        "How much later a play can still bill, or none."
+        "How much later a play can still bill or be reversed."
     ),
-    term!(max_boost_cap, "max-boost-cap", plain, value::decimal, "The highest boost cap."),
-    term!(min_relevance_floor, "min-relevance-floor", plain, value::decimal, "The lowest relevance floor."),
-    term!(min_relative_floor, "min-relative-floor", plain, value::decimal, "The lowest relative floor."),
-    term!(max_frequency_cap, "max-frequency-cap", plain, typed::count, "The highest frequency cap. 0 requires no cap."),
     term!(
-        min_frequency_window_ms,
-        "min-frequency-window",
-        length_text,
-        length,
-        "The shortest window of a required cap."
+        max_boost_cap,
+        "max-boost-cap",
+        plain,
+        value::decimal,
+        "How far promotion may raise a track's relevance. 1 doubles it."
     ),
-    term!(allows_goals, "allows-goals", plain, switch, "Whether free goals in plays are allowed: true or false."),
+    term!(
+        min_relevance_floor,
+        "min-relevance-floor",
+        plain,
+        value::decimal,
+        "A track with a lower relevance is never promoted."
+    ),
+    term!(
+        min_relative_floor,
+        "min-relative-floor",
+        plain,
+        value::decimal,
+        "The same, as a share of the best candidate's relevance."
+    ),
+    term!(
+        max_frequency_cap,
+        "max-frequency-cap",
+        plain,
+        typed::count,
+        "How often a campaign may reach one listener. 0 requires no cap."
+    ),
+    term!(min_frequency_window_ms, "min-frequency-window", length_text, length, "The time in which that cap counts."),
+    term!(
+        allows_goals,
+        "allows-goals",
+        plain,
+        switch,
+        "Whether a campaign may have a goal in plays, which costs nothing."
+    ),
     term!(
         max_campaigns,
         "max-campaigns",
@@ -85,7 +115,7 @@ pub const TERMS: &[Term] = &[
         "own-tracks-only",
         plain,
         switch,
-        "Whether the owner may promote only its own eligible tracks: true or false."
+        "Whether the owner may promote only the tracks that the register gives to it."
     ),
     term!(max_opt_in_tracks, "max-opt-in-tracks", plain, value::whole, "The most tracks that can be opted in."),
     term!(
@@ -93,7 +123,7 @@ pub const TERMS: &[Term] = &[
         "credit-limit",
         |micros| u64::try_from(micros).map_or("none".to_owned(), money_text),
         credit_limit,
-        "How far debts and open budgets may exceed the payments, or none."
+        "How far debts and open budgets may exceed the payments."
     ),
 ];
 
@@ -144,6 +174,48 @@ pub fn misfit(campaign: &v1::MisfitCampaign) -> String {
         format!("the {} {}", setting.map_or_else(|| violation.field.clone(), |one| one.title()), violation.description)
     };
     campaign.violations.iter().map(sentence).collect::<Vec<_>>().join("; ")
+}
+
+/// Names the terms in the API's refusal as `--set` and the forms do.
+pub fn named(failure: Failure) -> Failure {
+    let named = |(path, why): &(String, String)| Some((of_path(path)?.name.to_owned(), why.clone()));
+    let violations: Vec<_> = failure.violations().iter().filter_map(named).collect();
+    if violations.is_empty() { failure } else { Failure::invalid(violations) }
+}
+
+/// An owner's whole journal. The empty name stands for the default terms.
+pub async fn journal(client: &Client, owner: &str) -> Result<v1::ListJournalResponse, CallError> {
+    let mut journal = v1::ListJournalResponse::default();
+    loop {
+        let request =
+            v1::ListJournalRequest { owner: owner.to_owned(), page_size: 0, page_token: journal.next_page_token };
+        let mut page = client.list_journal(request).await?;
+        journal.entries.append(&mut page.entries);
+        journal = v1::ListJournalResponse { entries: journal.entries, ..page };
+        if journal.next_page_token.is_empty() {
+            return Ok(journal);
+        }
+    }
+}
+
+/// A change of a journal's entry in words, if it says more than the entry's event and amount.
+pub fn change_in_words(v1::FieldChange { field, before, after }: &v1::FieldChange) -> Option<String> {
+    let signed = |micros| super::report::signed(micros, money_text);
+    let title = match &**field {
+        "ignored_paid_micros" => "cancelled payments",
+        "ignored_owed_micros" => "debts outside the limit",
+        "has_own_terms" => "own terms",
+        "due_micros" => return Some(format!("{} due", signed(after.parse().ok()?))),
+        _ => TERMS.iter().find(|term| term.field == field)?.name,
+    };
+    let shown = |text: &str| match text.parse::<i64>() {
+        Ok(-1) if field == "credit_limit_micros" => "none".to_owned(),
+        Ok(micros) if field.ends_with("_micros") => signed(micros),
+        Ok(ms) if field.ends_with("_ms") => length_text(ms.unsigned_abs()),
+        _ if text.is_empty() => "inherited".to_owned(),
+        _ => text.to_lowercase(),
+    };
+    Some(format!("{title} from {} to {}", shown(before), shown(after)))
 }
 
 /// What an owner with a credit limit can still book. A program before version 0.6 does not send it.

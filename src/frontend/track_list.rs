@@ -1,7 +1,9 @@
 //! Tables with a track in each row. The register and the opt-ins read them alike: the same header, the same names of
 //! columns, and the same rows that are no tracks.
 
+pub mod import;
 pub mod register;
+pub mod rights;
 #[cfg(test)]
 mod tests;
 
@@ -69,7 +71,17 @@ pub(crate) fn names(fields: impl IntoIterator<Item = usize>) -> Vec<String> {
 }
 
 impl Reading {
-    fn choice(&self) -> Choice {
+    /// The options as a form has them, with commas between their entries. An error comes with the option's name.
+    pub fn typed(mapped: &str, ignored: &str, sheet: &str) -> Result<Self, (&'static str, String)> {
+        let entries =
+            |list: &str| Vec::from_iter(list.split(',').map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()));
+        let mapped: Result<Vec<_>, String> = entries(mapped).iter().map(|entry| mapping(entry)).collect();
+        let sheet = Some(sheet.to_owned()).filter(|sheet| !sheet.is_empty());
+        Ok(Self { mapped: mapped.map_err(|why| ("map-column", why))?, ignored: entries(ignored), sheet })
+    }
+
+    /// How to find the sheet of a workbook.
+    pub fn choice(&self) -> Choice {
         let with_mapped =
             |known: Vec<String>| known.into_iter().chain(self.mapped.iter().map(|(from, _)| from.clone())).collect();
         let (key_columns, other_columns) = (with_mapped(names([ID])), with_mapped(names(ID + 1..COLUMNS.len())));

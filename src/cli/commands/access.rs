@@ -206,6 +206,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             // The secret alone, so that a script can store it.
             output.result(&created, |created| created.token.clone())?;
             output.note(format_args!("store this token now, because it cannot be shown again"));
+            output.warn_unless_private();
             created.warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));
         }
         Command::Token(Tokens { command: TokenCommand::List(_) }) => {
@@ -225,6 +226,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let made = common.client()?.create_join_token(request).await?;
             output.result(&made, |made| made.join_token.clone())?;
             output.note(format_args!("the join token is valid until {}", time::show(made.expires_ms)));
+            output.warn_unless_private();
         }
         Command::Ca(Ca { fingerprint, .. }) => {
             let shown = authority(&common, fingerprint.as_deref(), output).await?;

@@ -11,7 +11,7 @@ use andante_frontend::{
 };
 use clap::Subcommand;
 
-use super::{activity, cluster_settings, operation, recover, status, upgrade};
+use super::{activity, cluster_settings, operation, recover, setup, status, upgrade};
 
 /// Inspect the cluster, move shards and maintain nodes.
 #[derive(Debug, clap::Args)]
@@ -143,6 +143,13 @@ enum Command {
     #[command(after_help = "Examples:
   andante cluster events --last 20")]
     Events(operation::Events),
+    /// List what is not set up yet, and apply the recommended values.
+    ///
+    /// Each item has its risk and its remedy. The exit code is 0 even if items stay open.
+    #[command(after_help = "Examples:
+  andante cluster setup
+  andante cluster setup --currency EUR --decline zones --yes")]
+    Setup(setup::Args),
     /// Show or change the settings that all nodes share. A change needs no restart.
     #[command(after_help = "Examples:
   andante cluster settings
@@ -188,6 +195,7 @@ impl Args {
             Command::Ops(args) => args.json(),
             Command::Explain(args) => args.common.json,
             Command::Events(args) => args.common.json,
+            Command::Setup(args) => args.common.json,
             Command::Settings(args) => args.common.json,
             Command::Recover(args) => args.json,
         }
@@ -216,6 +224,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Ops(args) => operation::ops(args).await,
         Command::Explain(args) => explain(args).await,
         Command::Events(args) => operation::events(args).await,
+        Command::Setup(args) => setup::run(args).await,
         Command::Settings(args) => cluster_settings::run(args).await,
         Command::Recover(args) => recover::run(args).await,
     }

@@ -50,7 +50,9 @@ fn pair(text: &str) -> Result<Change, String> {
         Kind::Share | Kind::ShareOrNone => typed::share(value).map(Value::Share),
         Kind::BySurface if is_none || value.is_empty() => Ok(Value::BySurface(BySurface::new())),
         Kind::BySurface => by_surface(value).map(Value::BySurface),
-        Kind::Zones => Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) })),
+        Kind::Zones | Kind::SetupItems => {
+            Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) }))
+        }
         Kind::CountOrNone(_) if is_none => Ok(Value::Whole(0)),
         Kind::CountOrNone(_) => typed::count(value).map(|count| Value::Whole(count.into())),
         Kind::Switch => match value.to_lowercase().as_str() {
@@ -271,7 +273,7 @@ mod tests {
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
             "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7",
             "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true,
-            "balance_after_ms": 0, "leader_zones": [], "displaced_share_limit": 0.25
+            "balance_after_ms": 0, "leader_zones": [], "displaced_share_limit": 0.25, "declined_setup": []
         });
         assert_eq!(json, expected);
     }

@@ -83,6 +83,7 @@ mod tests {
             price_micros: price(streams),
             price_low_micros: price(high),
             price_high_micros: price(low),
+            paid_streams: None,
         });
         GetLiftResponse {
             currency: "EUR".into(),

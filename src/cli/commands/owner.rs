@@ -1,5 +1,6 @@
 //! `andante owner`.
 
+mod add;
 mod journal;
 
 use std::process::ExitCode;
@@ -27,6 +28,13 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Add a label with its terms and its credit limit, and print its access token.
+    ///
+    /// The token cannot be shown again. If you redirect it to a file, the command makes that file private. A repeated
+    /// command creates no second token, and exits with code 4.
+    #[command(after_help = "Examples:
+  andante owner add northlight --set credit-limit=5000.00 --set min-price=0.02 > northlight-token")]
+    Add(add::Args),
     /// Show an owner's terms, its credit and what it has booked.
     #[command(after_help = "Examples:
   andante owner get northlight")]
@@ -153,12 +161,20 @@ fn assignment(text: &str) -> Result<(&'static Term, String), String> {
     Ok((term.ok_or_else(|| format!("there is no term {name:?}. The terms are {}", names()))?, value.trim().to_owned()))
 }
 
+fn with_assignments(mut terms: v1::OwnerTerms, set: &[(&'static Term, String)]) -> Result<v1::OwnerTerms, Failure> {
+    for (term, value) in set {
+        (term.read)(&mut terms, value).map_err(|why| Failure::usage(format!("{}: {why}", term.name)))?;
+    }
+    Ok(terms)
+}
+
 impl Args {
     pub(crate) fn common(&self) -> &Common {
         match &self.command {
-            Command::List { common } | Command::Journal { common, .. } | Command::SetTerms(SetTerms { common, .. }) => {
-                common
-            }
+            Command::Add(add::Args { common, .. })
+            | Command::List { common }
+            | Command::Journal { common, .. }
+            | Command::SetTerms(SetTerms { common, .. }) => common,
             Command::Get(named)
             | Command::Reinstate(named)
             | Command::SetCredit { named, .. }
@@ -177,6 +193,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             output.result(&got, |got| format!("{}\n{}", facts(&owner, got.usage), terms_table(&owner)))?;
             journal::warn_of_missing(&got.missing_times, output);
         }
+        Command::Add(args) => add::run(&client, args, output).await?,
         Command::List { .. } => output.result(&all_owners(&client).await?, list)?,
         Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
@@ -224,7 +241,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn all_owners(client: &Client) -> Result<v1::ListOwnersResponse, CallError> {
     let mut all = v1::ListOwnersResponse::default();
     loop {
-        let request = v1::ListOwnersRequest { page_size: PAGE_OWNERS, page_token: all.next_page_token };
+        let request =
+            v1::ListOwnersRequest { page_size: PAGE_OWNERS, page_token: all.next_page_token, ..Default::default() };
         let mut page = client.list_owners(request).await?;
         all.owners.append(&mut page.owners);
         all = v1::ListOwnersResponse { owners: all.owners, ..page };
@@ -236,20 +254,12 @@ async fn all_owners(client: &Client) -> Result<v1::ListOwnersResponse, CallError
 
 async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
     let owner = args.owner.unwrap_or_default();
-    let mut own = terms::read(client, &owner).await?.own_terms.unwrap_or_default();
-    for (term, value) in &args.set {
-        (term.read)(&mut own, value).map_err(|why| Failure::usage(format!("{}: {why}", term.name)))?;
-    }
+    let own = with_assignments(terms::read(client, &owner).await?.own_terms.unwrap_or_default(), &args.set)?;
     // A node of feature level 5 ignores the mask, so the request has the other terms too.
     let paths = args.set.iter().map(|(term, _)| term.field.to_owned()).collect();
     let (terms, update_mask) = (!args.remove).then_some((own, prost_types::FieldMask { paths })).unzip();
     let request = v1::SetTermsRequest { owner, terms, dry_run: args.dry_run, update_mask, etag: String::new() };
-    let set = client.set_terms(request).await.map_err(|error| {
-        let failure = Failure::from(error);
-        let named = |(path, why): &(String, String)| Some((terms::of_path(path)?.name.to_owned(), why.clone()));
-        let violations: Vec<_> = failure.violations().iter().filter_map(named).collect();
-        if violations.is_empty() { failure } else { Failure::invalid(violations) }
-    })?;
+    let set = client.set_terms(request).await.map_err(|error| terms::named(error.into()))?;
     output.result(&set, |set| {
         let mut lines = vec![terms_table(&set.owner.clone().unwrap_or_default())];
         if set.misfit_count > 0 {

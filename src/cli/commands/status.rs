@@ -8,7 +8,7 @@ use andante_frontend::{
     connect::Common,
     failure::{DEGRADED, SHARDS_UNAVAILABLE},
     json,
-    look::{mb, table},
+    look::{counted, mb, table},
     output::Output,
     status::{Reach, catalog, cordoned, leader, probe, remarks, replicas, with_shards},
     typed,
@@ -145,7 +145,15 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_frontend::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
-    let verdict = format!("{nodes}\n{links}{shards}\n{costs}{}: {}", json::name(status.health()), status.verdict);
+    // Scripts take the verdict of a cluster without problems from the last line.
+    let setup = match status.open_setup_items {
+        0 => String::new(),
+        count => {
+            format!("the set-up has {}, which `andante cluster setup` lists\n", counted(count.into(), "open item"))
+        }
+    };
+    let verdict =
+        format!("{nodes}\n{links}{shards}\n{costs}{setup}{}: {}", json::name(status.health()), status.verdict);
     status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command }| {
         let next = if command.is_empty() { String::new() } else { format!("\nnext: {command}") };
         format!("{said}\n{text}{next}")

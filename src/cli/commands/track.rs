@@ -2,7 +2,6 @@
 
 mod import;
 mod list;
-mod rights;
 
 use std::process::ExitCode;
 

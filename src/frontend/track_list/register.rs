@@ -38,7 +38,8 @@ impl Reading {
         self.each_of(sheet, take).map_err(|why| Failure::usage(format!("{}: {why}", path.display())).into())
     }
 
-    pub(super) fn each_of(
+    /// Like [`Reading::each`], for a file that has been decoded.
+    pub fn each_of(
         &self,
         Sheet { text, note, traits }: Sheet,
         mut take: impl FnMut(Read),

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{GetTracksRequest, Track, TrackUpdate};
 use andante_client::{CallError, Client};
-use andante_frontend::look::{counted, in_line};
 use andante_server::register::{self, READ_MAX};
 use serde::{Serialize, Serializer};
+
+use crate::look::{counted, in_line};
 
 /// The tracks that stand for a group, and the groups that the text shows.
 const EXAMPLES_MAX: usize = 3;
@@ -36,8 +37,9 @@ impl Group {
     }
 }
 
+/// The changes, in groups.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct RightsChanges {
+pub struct RightsChanges {
     /// By the former and the new owner.
     #[serde(serialize_with = "as_list")]
     owner_changes: BTreeMap<(String, String), Group>,
@@ -85,7 +87,7 @@ impl RightsChanges {
     }
 
     /// One line for each kind of change. The owners with the most tracks come first.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         let name = |owner: &str| if owner.is_empty() { "nobody".to_owned() } else { format!("{owner:?}") };
         let mut moved = Vec::from_iter(&self.owner_changes);
         moved.sort_by_key(|(_, group)| std::cmp::Reverse(group.tracks));
@@ -94,7 +96,7 @@ impl RightsChanges {
         };
         let mut lines: Vec<String> = moved.iter().take(GROUPS_SHOWN).map(line).collect();
         if let more @ 1.. = moved.len().saturating_sub(GROUPS_SHOWN) {
-            lines.push(format!("and {more} more changes of the owner, which --json lists"));
+            lines.push(format!("and {more} more changes of the owner"));
         }
         let eligibility = [(&self.made_ineligible, "no longer eligible"), (&self.made_eligible, "eligible again")];
         lines
