@@ -3,25 +3,28 @@
 //!
 //! - [`overview`] is the first page, and [`list`] lists campaigns. [`export`] and [`switch`] act on many of them.
 //! - [`campaign`] shows one campaign, with its [`verdict`], its [`budget`] and its [`log`].
-//! - [`owner`] shows the results of one owner, and [`ranking`], [`statement`] and [`terms`] have the details.
-//!   [`blocks`] stops single tracks of an owner.
+//! - [`owners`] is the table for a month's close. [`owner`] shows the results of one owner, with its [`sources`] of plays.
+//!   [`ranking`], [`statement`], [`months`] and [`terms`] have the details. [`blocks`] stops single tracks of an owner.
 //! - The other modules prepare the parts that several pages share.
 
 mod blocks;
 mod budget;
 mod campaign;
-mod dates;
+pub(super) mod dates;
 mod export;
 mod figures;
 mod list;
 mod listed;
 mod log;
+mod months;
 mod overview;
 mod owner;
+mod owners;
 mod period;
 mod ranking;
 mod results;
 mod row;
+mod sources;
 mod spend;
 mod statement;
 mod switch;
@@ -42,6 +45,7 @@ use axum::{
 };
 
 use self::switch::Switch;
+pub(super) use self::{figures::Figure, results::Paging};
 use super::{
     Routes,
     download::csv_attachment,
@@ -52,7 +56,7 @@ use super::{
 };
 
 /// The longest wait for one part of a page. The deadline of a report is two minutes, which is too long for that.
-const PART_MAX: Duration = Duration::from_secs(8);
+pub(super) const PART_MAX: Duration = Duration::from_secs(8);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -63,7 +67,8 @@ pub(super) fn routes() -> Routes {
         .route("/campaigns/resume", post(|visit, form| switch::send(visit, form, Switch::Resume)))
         .route("/campaigns/delete", post(|visit, form| switch::send(visit, form, Switch::Delete)))
         .route("/campaign", get(campaign::show))
-        .route("/owners", get(ranking::show_owners))
+        .route("/owners", get(owners::show))
+        .route("/owners/export", get(owners::download))
         .route("/owner", get(owner::show))
         .route("/owner/blocks", get(blocks::show).post(blocks::send))
         .route("/owner/results", get(ranking::show))
@@ -74,7 +79,7 @@ pub(super) fn routes() -> Routes {
 }
 
 /// The owner that the query names. A token that is bound to one owner need not name it.
-fn named_owner(visit: &Visit) -> Result<String, Problem> {
+pub(super) fn named_owner(visit: &Visit) -> Result<String, Problem> {
     match (typed::filter(visit.query.get("name")), &visit.info.owners[..]) {
         (Err(_), [only]) => Ok(only.clone()),
         (Err(_), _) => Err(Problem::new(StatusCode::BAD_REQUEST, "The address names no owner.")),
@@ -84,7 +89,7 @@ fn named_owner(visit: &Visit) -> Result<String, Problem> {
 }
 
 /// The section of a page about one owner. Only a visitor with a single owner has a section for each such page.
-fn owner_section(visit: &Visit, own: Section) -> Section {
+pub(super) fn owner_section(visit: &Visit, own: Section) -> Section {
     if visit.info.owners.len() == 1 { own } else { Section::Owners }
 }
 

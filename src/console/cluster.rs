@@ -2,6 +2,7 @@
 
 mod activity;
 mod feed;
+mod nodes;
 mod operations;
 mod overview;
 mod picture;

@@ -7,7 +7,7 @@
 //! - [`catalogue`] lists an owner's tracks and changes its selection with a click. [`opt_in`] changes it with a file.
 //!   Both show a [`difference`] first.
 //! - [`forecast`] says what each of these changes would deliver.
-//! - [`terms`] shows and changes the terms and the credit of owners.
+//! - [`register`] imports the track register.
 //! - [`control`] draws inputs and their errors.
 
 mod catalogue;
@@ -22,8 +22,8 @@ mod form;
 mod inputs;
 mod opt_in;
 pub(super) mod places;
+mod register;
 mod review;
-mod terms;
 mod tracks;
 mod upload;
 mod words;
@@ -53,7 +53,7 @@ pub(super) fn routes() -> Routes {
         .route("/catalogue/change", get(catalogue::change::ask).post(catalogue::change::send))
         .route("/campaigns/upload", get(upload::ask).post(upload::send))
         .route("/opt-ins", get(opt_in::ask).post(opt_in::send))
-        .route("/terms", get(terms::show).post(terms::send))
+        .route("/register", get(register::ask).post(register::send))
         .route("/campaign/pause", post(|visit, form| set_state(visit, form, CampaignState::Paused)))
         .route("/campaign/resume", post(|visit, form| set_state(visit, form, CampaignState::Active)))
 }

@@ -16,6 +16,7 @@ pub(super) enum Section {
     Campaigns,
     Catalogue,
     Statements,
+    Account,
     Terms,
     Owners,
     Trial,
@@ -24,11 +25,12 @@ pub(super) enum Section {
 }
 
 /// Each section with its title, its path and the role that it needs.
-pub(super) const SECTIONS: [(Section, &str, &str, Role); 9] = [
+pub(super) const SECTIONS: [(Section, &str, &str, Role); 10] = [
     (Section::Overview, "Overview", "/overview", Role::Reader),
     (Section::Campaigns, "Campaigns", "/campaigns", Role::Reader),
     (Section::Catalogue, "Catalogue", "/catalogue", Role::Reader),
     (Section::Statements, "Statements", "/owner/statements", Role::Reader),
+    (Section::Account, "Account", "/owner/account", Role::Reader),
     (Section::Terms, "Terms", "/owner/terms", Role::Reader),
     (Section::Owners, "Owners", "/owners", Role::Reader),
     (Section::Trial, "Try a request", "/try", Role::Score),
@@ -45,7 +47,7 @@ impl Section {
     /// A visitor with a single owner gets that owner's pages in place of the list of owners.
     fn suits(self, info: &GetServerInfoResponse) -> bool {
         match self {
-            Self::Statements | Self::Terms => info.owners.len() == 1,
+            Self::Statements | Self::Account | Self::Terms => info.owners.len() == 1,
             Self::Owners => info.owners.len() != 1,
             _ => true,
         }

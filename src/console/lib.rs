@@ -9,9 +9,11 @@
 //! - [`visit`] gives a handler its client, and puts its page into the [`layout`]. [`problem`] shows failures.
 //! - [`missing`] limits the wait for a cluster that does not answer, and names the parts that a page lacks.
 //! - [`root`] adds the path of a proxy to every address, so that pages need not know it.
-//! - [`fields`] reads queries and forms. [`text`] formats values and commands.
+//! - [`fields`] reads queries and forms. [`text`] formats values and commands, and [`amounts`] the money of an account.
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
 
+mod accounts;
+mod amounts;
 mod campaigns;
 mod chart;
 mod cluster;
@@ -23,9 +25,11 @@ mod guard;
 mod layout;
 mod login;
 mod missing;
+mod owner_tabs;
 mod problem;
 mod root;
 mod settings;
+mod setup;
 mod text;
 mod trial;
 mod visit;
@@ -63,6 +67,7 @@ const ASSETS: [(&str, &str, &str); 4] = [
             include_str!("assets/base.css"),
             include_str!("assets/campaigns.css"),
             include_str!("assets/editing.css"),
+            include_str!("assets/accounts.css"),
             include_str!("assets/cluster.css"),
         ),
     ),
@@ -111,18 +116,26 @@ pub fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> {
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });
-        let pages = [login::routes(), campaigns::routes(), editing::routes(), trial::routes(), cluster::routes()]
-            .into_iter()
-            .fold(assets, Routes::merge)
-            .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
-            .method_not_allowed_fallback(async || {
-                Problem::new(
-                    StatusCode::METHOD_NOT_ALLOWED,
-                    "This address cannot be used in this way. Use the links and buttons of the pages.",
-                )
-            })
-            .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
-            .with_state(Arc::clone(&console));
+        let pages = [
+            login::routes(),
+            campaigns::routes(),
+            editing::routes(),
+            accounts::routes(),
+            setup::routes(),
+            trial::routes(),
+            cluster::routes(),
+        ]
+        .into_iter()
+        .fold(assets, Routes::merge)
+        .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
+        .method_not_allowed_fallback(async || {
+            Problem::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "This address cannot be used in this way. Use the links and buttons of the pages.",
+            )
+        })
+        .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
+        .with_state(Arc::clone(&console));
         // The root is removed only from an address that has no page, because it may be named like one.
         let under_root =
             Router::new().fallback_service(pages.clone()).layer(map_request_with_state(console, remove_root));

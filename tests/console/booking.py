@@ -167,7 +167,14 @@ class Label(unittest.TestCase):
             return [selection[month]["tracks"] for month in ("this_month", "next_month")]
 
         tab = self.log_in("/catalogue")
-        self.check(tab, MARKUP, "Gain in 30 days", "Not eligible: 1 track")
+        tab.page.goto("/catalogue?suggestions=more")
+        self.check(tab, MARKUP, "With a campaign, in 2", "Not eligible: 1 track")
+        suggested = tab.page.locator("td[data-title^=With]").first.inner_text().removeprefix("+")
+        tab.press("Book a campaign")
+        expected = tab.page.locator("#forecast dd").first.inner_text()
+        # Both figures follow the traffic, which has stopped, so they fall slowly.
+        self.assertAlmostEqual(int(expected.replace(",", "")) / int(suggested.replace(",", "")), 1, delta=0.15)
+        tab.page.goto("/catalogue")
         tab.press("Opt in the artist: Mörk Älv")
         self.check(tab, "This opts in 2 tracks at once.", "Plays gained in 30 days")
         self.assertEqual(selected(), [0, 0])

@@ -15,7 +15,7 @@ WIDE: ViewportSize = {"width": 1280, "height": 900}
 NARROW: ViewportSize = {"width": 390, "height": 844}
 # Most waits take milliseconds, but other tests share the machine.
 PATIENCE_S = 180
-DOWNLOADS = ["/owner/statement", "/owner/results/export", "/campaigns/export"]
+DOWNLOADS = ["/owner/statement", "/owner/results/export", "/campaigns/export", "/owners/export"]
 
 # With these flags, Chromium itself contacts no other host.
 FLAGS = [

@@ -42,6 +42,7 @@ fn every_page_and_action_works_in_a_browser() {
     tests.envs([
         ("CONSOLE_EMPTY_NODE", empty.cluster.members[0].grpc.to_string()),
         ("CONSOLE_EMPTY_TOKEN", empty.operator.clone()),
+        ("CONSOLE_EMPTY_SELLER", empty.run("access token create sales --role seller")),
         ("CONSOLE_NODES", three.addresses().join(",")),
         ("CONSOLE_LAST_PID", three.members[2].pid().expect("the node runs").to_string()),
     ]);

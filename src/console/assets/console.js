@@ -192,6 +192,16 @@ function enliven(form) {
   if (isUnchosen && [...zones.options].some((option) => option.value === own)) zones.value = own;
 }
 
+// After a double click, the browser would show only the second answer, which says that the change was already made.
+for (const form of document.querySelectorAll("form[data-once]")) {
+  let sentAt = -Infinity;
+  form.addEventListener("submit", (event) => {
+    if (event.timeStamp - sentAt < TIMEOUT_MS) event.preventDefault();
+    else sentAt = event.timeStamp;
+  });
+  addEventListener("pageshow", () => (sentAt = -Infinity));
+}
+
 const booking = document.getElementById("booking");
 if (booking) enliven(booking);
 addCopyButtons();

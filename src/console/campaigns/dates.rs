@@ -15,8 +15,13 @@ fn zone(name: &str) -> TimeZone {
 }
 
 /// The day of a moment, such as `30 Nov 2026`.
-pub(super) fn day(ms: u64, time_zone: &str) -> String {
+pub(crate) fn day(ms: u64, time_zone: &str) -> String {
     written(calendar::date(calendar::day_at(&zone(time_zone), ms)))
+}
+
+/// A month such as `2026-11` in words.
+pub(crate) fn month(month: &str) -> String {
+    format!("{month}-01").parse::<Date>().map_or_else(|_| month.to_owned(), |date| date.strftime("%B %Y").to_string())
 }
 
 /// The last day of a flight that ends at this moment.

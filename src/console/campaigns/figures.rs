@@ -10,7 +10,7 @@ use andante_frontend::{
 use crate::{chart::Unit, text::count};
 
 /// A title, a value and a remark.
-pub(super) type Figure = (&'static str, String, String);
+pub(crate) type Figure = (&'static str, String, String);
 
 const UNKNOWN: &str = "Not known";
 

@@ -1,6 +1,6 @@
 //! The first page. For a visitor with a single owner, it is that owner's page.
 
-use andante_api::v1::{CampaignOrder, CampaignPhase, ListCampaignsRequest, Role};
+use andante_api::v1::{CampaignOrder, CampaignPhase, ListCampaignsRequest, Role, SetupItem};
 use askama::Template;
 use serde::Serialize;
 
@@ -13,6 +13,7 @@ use super::{
 use crate::{
     fields::link,
     missing::{Missing, within},
+    setup,
     visit::{Answer, Section, Visit},
 };
 
@@ -24,12 +25,17 @@ struct Data {
     attention: Option<Listed>,
     running: Option<Listed>,
     missing: Vec<String>,
+    /// The open items of `andante cluster setup`.
+    setup: Vec<SetupItem>,
 }
 
 #[derive(Template)]
 #[template(path = "campaigns/overview.html")]
 struct Page<'a> {
     may_edit: bool,
+    /// The title and the risk of each thing that is not set up. The list is folded once campaigns run.
+    setup: Vec<(String, String)>,
+    has_campaigns: bool,
     missing: &'a [String],
     attention: Option<Attention>,
     /// The owners to which the visitor's token is bound, each with its link.
@@ -50,7 +56,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
         with_totals: true,
         ..Default::default()
     };
-    let (attention, running) = tokio::join!(
+    let (setup, attention, running) = tokio::join!(
+        Box::pin(setup::open_items(&visit)),
         within(PART_MAX, Listed::read_attention(&visit, "")),
         within(PART_MAX, Listed::read(&visit, request)),
     );
@@ -59,10 +66,12 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let attention = missing.note("the campaigns that need attention", attention);
     let mut missing = missing.into_messages();
     missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
-    let data = Data { attention, running, missing };
+    let data = Data { attention, running, missing, setup };
     let currency = &visit.info.currency;
     let page = Page {
         may_edit: visit.may(Role::Campaign),
+        setup: data.setup.iter().map(|item| (setup::title(item), item.risk.clone())).collect(),
+        has_campaigns: data.running.as_ref().is_none_or(|listed| listed.total() != Some(0)),
         missing: &data.missing,
         attention: data.attention.as_ref().and_then(|listed| listed.attention(&visit, "")),
         owners: visit.info.owners.iter().map(|name| (name.clone(), link("/owner", &[("name", name)]))).collect(),

@@ -1,28 +1,33 @@
-//! The results of one owner in a period.
+//! The results of one owner in a period. The figures, the table of campaigns and the amount due come from one report, so
+//! that they cannot disagree.
 
 use andante_api::v1::{
     CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
 };
-use andante_frontend::report::{self, Report};
+use andante_frontend::report::{self, Report, due_micros};
+use andante_server::calendar;
 use askama::Template;
 use axum::http::StatusCode;
+use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::{
     PART_MAX, aside, dates,
-    figures::{self, Figure, share},
+    figures::{self, Figure, unbroken},
     listed::{self, Attention, Listed},
     named_owner, owner_section,
     period::{self, NOT_KEPT, PeriodForm},
     read_if_kept, read_report,
     results::{self, Results},
+    sources::Sources,
     spend::{self, Panel},
-    statement::Summary,
+    statement::{self, Summary},
 };
 use crate::{
     chart::Unit,
     fields::link,
     missing::{Missing, shard_outage, unless_down, within},
+    owner_tabs::OwnerTabs,
     problem::Problem,
     text::count,
     visit::{Answer, Section, Visit},
@@ -36,6 +41,8 @@ const BEST_SHOWN: usize = 5;
 struct Data {
     days: Option<Report>,
     statement: Option<Report>,
+    /// The total of the days with which the period is compared.
+    before: Option<Report>,
     /// By campaign. Like the tracks and the artists, it is also null if it is not kept for the period.
     audience: Option<Report>,
     tracks: Option<Report>,
@@ -56,23 +63,28 @@ struct Data {
 struct Page<'a> {
     name: &'a str,
     may_edit: bool,
-    has_owners: bool,
-    /// The links to the statements, the terms, all campaigns and the blocked tracks.
-    links: [String; 4],
+    tabs: OwnerTabs,
+    /// The links to the statements, all campaigns and the blocked tracks.
+    links: [String; 3],
     form: PeriodForm,
     missing: &'a [String],
     attention: Option<Attention>,
-    days: String,
+    /// The period, and the one with which it is compared.
+    days: [String; 2],
     figures: Vec<Figure>,
+    sources: Option<Sources>,
+    statement: Option<Summary>,
     /// Why the period has no tracks, if that is so.
     not_kept: &'static str,
     best: Vec<Best>,
-    /// A chart for money and one for plays.
+    /// A chart for plays and one for money.
     panels: Vec<Panel>,
-    statement: Option<Summary>,
-    /// The opt-in's results in the period, if it has any.
-    opt_in: Option<String>,
+    /// The campaigns with the most streams in the period.
+    ranked: Option<results::Table>,
+    /// What stands in for them if the period has none.
     campaigns: Option<listed::Table>,
+    /// The lift and the streams among which it was measured. It is not known by period.
+    lift: Option<(Figure, String)>,
 }
 
 /// The best tracks or artists.
@@ -93,9 +105,13 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
     let name = named_owner(&visit)?;
     let mut data = Box::pin(read(&visit, &name)).await?;
     aside(move || {
-        let opt_in = data.audience.as_ref().or(data.statement.as_ref()).and_then(opt_in);
-        data.statement = data.statement.take().map(Report::into_statement);
         let (unit, period) = (Unit::Money(&visit.info.currency), period::chosen(&visit.query));
+        let by_campaign = data.statement.as_ref();
+        let figures = by_campaign.map(|report| key_figures(report, &data)).unwrap_or_default();
+        let sources = by_campaign.and_then(|it| Sources::new(&it.rows, statement::amounts(it), &visit.info.currency));
+        let ranked = by_campaign.map(|report| Results::new(ReportDimension::Campaign, &report.rows, unit));
+        let ranked = ranked.filter(|ranked| ranked.count() > 0).map(|ranked| ranked.table(0..CAMPAIGNS_SHOWN as usize));
+        data.statement = data.statement.take().map(Report::into_statement);
         let best = |title, by, key: &str, report: Option<&Report>| {
             let report = report?;
             let results = Results::new(by, &report.rows, unit);
@@ -111,31 +127,33 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
             best("Best tracks", ReportDimension::Track, "track", data.tracks.as_ref()),
             best("Best artists", ReportDimension::Artist, "artist", data.artists.as_ref()),
         ];
-        let panels = |report: &Report| {
-            let days = [&*report.summary.first_day, &report.summary.last_day];
-            [unit, Unit::Plays].into_iter().filter_map(|unit| spend::days(&report.rows, days, unit)).collect()
-        };
+        let free_title = sources.as_ref().map_or("Opted in", |sources| sources.free_title);
+        let panels = |report: &Report| [spend::plays_by_day(report, free_title), spend::spent_by_day(report, unit)];
+        let measured = data.lift.as_ref().filter(|lift| lift.campaigns + lift.campaigns_left_out > 0);
         let page = Page {
             name: &name,
             may_edit: visit.may_change(&name),
-            has_owners: visit.info.owners.len() != 1,
+            tabs: OwnerTabs::new(&visit, &name, "/owner"),
             links: [
                 link("/owner/statements", &[("name", &name), ("period", &period)]),
-                link("/owner/terms", &[("name", &name)]),
                 link("/campaigns", &[("owner", if visit.info.owners.len() == 1 { "" } else { name.as_str() })]),
                 link("/owner/blocks", &[("name", &name)]),
             ],
             form: PeriodForm::new(path, &visit, data.refusal.as_ref()),
             missing: &data.missing,
             attention: data.attention.as_ref().and_then(|listed| listed.attention(&visit, &name)),
-            days: data.days.as_ref().map(|report| dates::of_report(&report.summary)).unwrap_or_default(),
-            figures: data.days.as_ref().map(|days| key_figures(days, &data, unit)).unwrap_or_default(),
+            days: [&data.statement, &data.before]
+                .map(|it| it.as_ref().map(|it| dates::of_report(&it.summary)).unwrap_or_default()),
+            figures,
+            sources,
+            statement: data.statement.as_ref().map(|statement| Summary::new(statement, &name)),
             not_kept: if data.is_not_kept && data.days.is_some() { NOT_KEPT } else { "" },
             best: best.into_iter().flatten().collect(),
-            panels: data.days.as_ref().map_or_else(Vec::new, panels),
-            statement: data.statement.as_ref().map(|statement| Summary::new(statement, &name)),
-            opt_in,
-            campaigns: data.list.as_ref().map(|list| list.table(&visit, &name)),
+            panels: data.days.iter().flat_map(panels).flatten().collect(),
+            campaigns: data.list.as_ref().filter(|_| ranked.is_none()).map(|list| list.table(&visit, &name)),
+            ranked,
+            lift: measured
+                .map(|lift| (figures::lift("Lift", Some(lift)), count(lift.promoted.unwrap_or_default().streams))),
         };
         page.form.finish(visit.show(owner_section(&visit, Section::Overview), &name, &page, &data))
     })
@@ -148,7 +166,13 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
         |audience| GetReportRequest { owner: name.to_owned(), period: period.clone(), audience, ..Default::default() };
     let (page_size, order) = (CAMPAIGNS_SHOWN, CampaignOrder::Behind.into());
     let list = ListCampaignsRequest { owner: name.to_owned(), page_size, order, ..Default::default() };
-    let (days, statement, audience, tracks, artists, lift, attention, list) = tokio::join!(
+    let earlier = period::before(&period, calendar::day_at(&TimeZone::UTC, visit.info.now_ms));
+    let before = async {
+        let Some(period) = earlier else { return Ok(None) };
+        read_report(visit, Vec::new(), GetReportRequest { period, ..request(false) }).await.map(Some)
+    };
+    let (before, days, statement, audience, tracks, artists, lift, attention, list) = tokio::join!(
+        within(PART_MAX, before),
         within(PART_MAX, read_report(visit, vec![ReportDimension::Day], request(false))),
         within(PART_MAX, read_report(visit, report::STATEMENT.into(), request(false))),
         within(PART_MAX, read_if_kept(visit, vec![ReportDimension::Campaign], request(true))),
@@ -170,10 +194,24 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
     let (tracks, artists) =
         (missing.note("the tracks", tracks).flatten(), missing.note("the artists", artists).flatten());
     let lift = missing.note("the lift", lift);
+    let before = if refusal.is_some() { None } else { missing.note("the earlier period", before).flatten() };
     let (attention, list) = (missing.note("the warnings", attention), missing.note("the campaigns", list));
     let mut missing = missing.into_messages();
     missing.extend(list.iter().chain(&attention).find_map(|listed| listed.missing(visit)));
-    Ok(Data { days, statement, audience, tracks, artists, lift, attention, list, missing, is_not_kept, refusal })
+    Ok(Data {
+        days,
+        statement,
+        before,
+        audience,
+        tracks,
+        artists,
+        lift,
+        attention,
+        list,
+        missing,
+        is_not_kept,
+        refusal,
+    })
 }
 
 async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Problem> {
@@ -181,26 +219,30 @@ async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Proble
     unless_down(visit.client.lift(request), shard_outage(visit)).await
 }
 
-fn key_figures(days: &Report, data: &Data, unit: Unit) -> Vec<Figure> {
-    let total = days.summary.total.unwrap_or_default();
+/// `report` is the one by campaign.
+fn key_figures(report: &Report, data: &Data) -> Vec<Figure> {
+    let (total, amounts) = (report.summary.total.unwrap_or_default(), statement::amounts(report));
     let audience = data.audience.as_ref().and_then(|report| report.summary.audience);
     let mut all = figures::reach([total.streams, total.skips, total.saves], audience);
-    let of_plan = match total.planned_micros {
-        0 => String::new(),
-        planned => format!("{} of the plan so far", share(total.spent_micros, planned)),
-    };
-    all.extend([
-        figures::lift("Lift, all time", data.lift.as_ref()),
-        ("Spent", unit.show(total.spent_micros), of_plan),
-    ]);
+    all.push(("Amount due", amounts.show(due_micros(&total)), String::new()));
+    if let Some(before) = data.before.as_ref().and_then(|report| report.summary.total) {
+        let changes = [
+            (0, change(total.streams as f64, before.streams as f64, &count(before.streams))),
+            (2, change(total.saves as f64, before.saves as f64, &count(before.saves))),
+            (3, change(due_micros(&total) as f64, due_micros(&before) as f64, &amounts.show(due_micros(&before)))),
+        ];
+        for (position, change) in changes {
+            all[position].2 = format!("{change}\n{}", all[position].2).trim_end().to_owned();
+        }
+    }
     all
 }
 
-/// The opt-in's row of a report by campaign, as a sentence.
-fn opt_in(report: &Report) -> Option<String> {
-    let row = report.rows.iter().find(|row| row.opt_in)?;
-    let listeners =
-        row.audience.map(|audience| format!(" Estimated listeners: {}.", count(audience.estimated_listeners)));
-    let plays = Unit::Plays.show(row.figures?.goal_plays);
-    Some(format!("{plays} {}.{}", dates::of_report(&report.summary), listeners.unwrap_or_default()))
+/// How a figure compares with the earlier one, such as `+12 % from 1,000`.
+fn change(now: f64, before: f64, shown_before: &str) -> String {
+    match (100.0 * (now - before) / before).round() {
+        _ if before <= 0.0 => format!("before: {shown_before}"),
+        percent if percent < 0.0 => unbroken(&format!("−{} % from {shown_before}", -percent)),
+        percent => unbroken(&format!("+{} % from {shown_before}", count(percent as u64))),
+    }
 }

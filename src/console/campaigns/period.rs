@@ -14,7 +14,7 @@ const PRESETS: [(&str, &str); 4] =
 /// The months that the list offers. Earlier ones can be chosen by their dates.
 const MONTHS: usize = 24;
 /// The fields of the query that a new period keeps.
-const KEPT: [&str; 2] = ["name", "by"];
+const KEPT: [&str; 3] = ["name", "by", "search"];
 
 /// Why a period has no tracks, artists or listeners.
 pub(super) const NOT_KEPT: &str = "Tracks, artists and listeners are not available for this period. They are counted \
@@ -27,6 +27,23 @@ pub(super) fn chosen(query: &Fields) -> String {
         ("", "", period) | (period, "", _) | ("", period, _) => period.to_owned(),
         (from, to, _) => format!("{from}..{to}"),
     }
+}
+
+/// The days with which a period is compared, as a report takes them. Whole months are compared with the months before, and
+/// other periods with as many days. A period that is not over is compared with the same part of the earlier one.
+pub(super) fn before(period: &str, today: u32) -> Option<String> {
+    let (first, last) = calendar::period(period, today).ok()?.into_inner();
+    let mut earlier = first.checked_sub(last - first + 1)?;
+    if *calendar::month(first).start() == first && *calendar::month(last).end() == last {
+        let mut month = first;
+        earlier = first;
+        while month <= last {
+            month = calendar::month(month).end() + 1;
+            earlier = *calendar::month(earlier.checked_sub(1)?).start();
+        }
+    }
+    let until = if today < last { (earlier + today.checked_sub(first)?).min(first - 1) } else { first - 1 };
+    Some(format!("{}..{}", calendar::date(earlier), calendar::date(until)))
 }
 
 #[derive(Template)]
@@ -82,6 +99,22 @@ impl PeriodForm {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_period_is_compared_with_one_of_its_kind_and_with_the_same_part_of_it() {
+        let today = *calendar::period("2027-03-10", 0).unwrap().start();
+        for (period, expected) in [
+            ("this-month", Some("2027-02-01..2027-02-10")),
+            ("last-month", Some("2027-01-01..2027-01-31")),
+            ("2026", Some("2025-01-01..2025-12-31")),
+            ("this-week", Some("2027-03-01..2027-03-03")),
+            ("2027-03-02..2027-03-04", Some("2027-02-27..2027-03-01")),
+            ("2027-04", None),
+            ("1970", None),
+        ] {
+            assert_eq!(before(period, today).as_deref(), expected, "{period}");
+        }
+    }
 
     #[test]
     fn dates_go_before_a_named_period_and_one_date_is_one_day() {

@@ -1,6 +1,6 @@
-//! The whole ranking of a period: all owners, or all tracks or artists of one owner.
+//! The whole ranking of an owner's tracks or artists in a period.
 
-use andante_api::v1::{GetReportRequest, ReportDimension, Role};
+use andante_api::v1::{GetReportRequest, ReportDimension};
 use andante_frontend::report::{self, Report};
 use askama::Template;
 use axum::http::StatusCode;
@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use super::{
     aside, csv_file, dates, dialect, named_owner, owner_section,
     period::{self, NOT_KEPT, PeriodForm},
-    read_if_kept, read_report,
+    read_if_kept,
     results::{Paging, Results, Table},
 };
 use crate::{
@@ -30,44 +30,13 @@ struct Page {
     missing: Vec<String>,
     /// The days in words, the table and its pages.
     results: Option<(String, Table, Paging)>,
-    /// What stands in place of an empty table.
-    empty: &'static str,
     command: String,
 }
 
-fn results(visit: &Visit, path: &str, by: ReportDimension, report: &Report) -> (String, Table, Paging) {
+fn results(visit: &Visit, by: ReportDimension, report: &Report) -> (String, Table, Paging) {
     let results = Results::new(by, &report.rows, Unit::Money(&report.summary.currency));
-    let paging = Paging::new(path, &visit.query, results.count());
+    let paging = Paging::new("/owner/results", &visit.query, results.count());
     (dates::of_report(&report.summary), results.table(paging.rows.clone()), paging)
-}
-
-pub(super) async fn show_owners(visit: Visit) -> Answer {
-    let period = period::chosen(&visit.query);
-    let request = GetReportRequest { period: period.clone(), ..Default::default() };
-    let mut missing = Missing::of(&visit);
-    let (report, refusal) = match Box::pin(read_report(&visit, vec![ReportDimension::Owner], request)).await {
-        Err(problem) if visit.query.wants_json() => return Err(problem),
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
-        report => (missing.note_unless_refused("the spend by owner", report)?, None),
-    };
-    aside(move || {
-        let mut results = report.as_ref().map(|report| results(&visit, "/owners", ReportDimension::Owner, report));
-        for row in results.iter_mut().flat_map(|(_, table, _)| &mut table.rows) {
-            row.link = link("/owner", &[("name", &row.key), ("period", &period)]);
-        }
-        let page = Page {
-            title: "Owners".to_owned(),
-            buttons: Vec::from_iter(visit.may(Role::Seller).then(|| ("/terms".to_owned(), "Default terms"))),
-            form: PeriodForm::new("/owners", &visit, refusal.as_ref()),
-            missing: missing.into_messages(),
-            results,
-            empty: "No owner has a campaign that ran in this period. The owner is the party that pays for a campaign, \
-                    such as a label.",
-            command: text::command(["report", &period, "--time-zone", "UTC"]),
-        };
-        page.form.finish(visit.show(Section::Owners, "Owners", &page, &report))
-    })
-    .await
 }
 
 /// What the query ranks, and its name.
@@ -111,8 +80,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
             },
             form: PeriodForm::new("/owner/results", &visit, refusal.as_ref()),
             missing,
-            results: report.as_ref().map(|report| results(&visit, "/owner/results", by, report)),
-            empty: "No promoted track was played in this period.",
+            results: report.as_ref().map(|report| results(&visit, by, report)),
             command: text::command(["report", &period, &format!("--owner={name}"), "--by", key]),
         };
         page.form.finish(visit.show(owner_section(&visit, Section::Overview), &page.title, &page, &report))

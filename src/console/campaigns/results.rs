@@ -1,4 +1,4 @@
-//! A report by track, artist, surface, market or owner as a table with bars, and the pages of a long table.
+//! A report by campaign, track, artist, surface or market as a table with bars, and the pages of a long table.
 
 use std::{cmp::Reverse, ops::Range};
 
@@ -8,8 +8,9 @@ use askama::Template;
 
 use super::spend::amounts;
 use crate::{
+    amounts::Amounts,
     chart::{Meter, Unit},
-    editing::places::country,
+    editing::{campaign_link, places::country},
     fields::Fields,
     text::count,
 };
@@ -18,10 +19,12 @@ use crate::{
 pub(super) const BEST_SHOWN: usize = 10;
 const PAGE_ROWS: usize = 100;
 
-/// The rows of a report, with the most streams first. Owners are ranked by their spend.
+/// The rows of a report, with the most streams first.
 pub(super) struct Results<'a> {
     by: ReportDimension,
     unit: Unit<'a>,
+    /// It is set if the unit is money.
+    money: Option<Amounts<'a>>,
     ranked: Vec<&'a ReportRow>,
 }
 
@@ -56,16 +59,14 @@ pub(super) struct Outcomes {
 
 impl<'a> Results<'a> {
     pub(super) fn new(by: ReportDimension, rows: &'a [ReportRow], unit: Unit<'a>) -> Self {
-        let is_of_owners = by == ReportDimension::Owner;
-        let mut ranked: Vec<&ReportRow> =
-            rows.iter().filter(|row| is_of_owners || row.kind() != ReportRowKind::Adjustment).collect();
+        let mut ranked: Vec<&ReportRow> = rows.iter().filter(|row| row.kind() != ReportRowKind::Adjustment).collect();
         ranked.sort_by_key(|row| {
             let figures = row.figures.unwrap_or_default();
-            let delivered = amounts(&figures, unit).0;
-            let first = if is_of_owners { delivered } else { figures.streams };
-            (!is_of_owners && row.kind() != ReportRowKind::Named, Reverse((first, figures.saves, delivered)))
+            (row.kind() != ReportRowKind::Named, Reverse((figures.streams, figures.saves, amounts(&figures, unit).0)))
         });
-        Self { by, unit, ranked }
+        let spent = ranked.iter().flat_map(|row| row.figures).map(|figures| figures.spent_micros);
+        let money = if let Unit::Money(currency) = unit { Some(Amounts::new(currency, spent)) } else { None };
+        Self { by, unit, money, ranked }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -77,7 +78,7 @@ impl<'a> Results<'a> {
         let largest = self.ranked.iter().filter_map(|row| row.figures).map(|figures| figures.streams).max();
         let rows = self.ranked.iter().take(ranks.end).skip(ranks.start);
         let subject = match self.by {
-            ReportDimension::Owner => "Owner",
+            ReportDimension::Campaign => "Campaign",
             ReportDimension::Artist => "Artist",
             ReportDimension::Surface => "Surface",
             ReportDimension::Market => "Market",
@@ -95,17 +96,20 @@ impl<'a> Results<'a> {
     fn outcomes(&self, row: &ReportRow, most_streams: u64) -> Outcomes {
         let (figures, key) = (row.figures.unwrap_or_default(), group(row, self.by));
         let name = match row.kind() {
-            _ if self.by == ReportDimension::Owner => key,
+            _ if row.opt_in => "Opt-in",
+            _ if !row.display_name.is_empty() && self.by == ReportDimension::Campaign => &row.display_name,
             ReportRowKind::Other => "All others",
             ReportRowKind::Unknown => "Not known",
             ReportRowKind::Opening | ReportRowKind::Unrecorded => "Earlier plays without details",
             _ if row.title.is_empty() => key,
             _ => row.title.as_str(),
         };
+        let has_page = self.by == ReportDimension::Campaign && !row.deleted && !row.opt_in;
+        let delivered = amounts(&figures, self.unit).0;
         Outcomes {
             key: key.to_owned(),
             name: if self.by == ReportDimension::Market { country(name) } else { name.to_owned() },
-            link: String::new(),
+            link: if has_page { campaign_link(&row.campaign) } else { String::new() },
             artist: row.artist.clone(),
             note: "",
             meter: Meter::share(figures.streams, most_streams),
@@ -113,7 +117,7 @@ impl<'a> Results<'a> {
             listeners: row.audience.map_or("Not known".to_owned(), |audience| count(audience.estimated_listeners)),
             saves: count(figures.saves),
             skips: count(figures.skips),
-            delivered: self.unit.show(amounts(&figures, self.unit).0),
+            delivered: self.money.map_or_else(|| self.unit.show(delivered), |money| money.show(delivered)),
         }
     }
 }
@@ -121,15 +125,15 @@ impl<'a> Results<'a> {
 /// The part of a long table that the query's field `page` names, with links to its neighbours.
 #[derive(Template)]
 #[template(path = "campaigns/paging.html")]
-pub(super) struct Paging {
-    pub(super) rows: Range<usize>,
+pub(crate) struct Paging {
+    pub(crate) rows: Range<usize>,
     place: String,
     previous: Option<String>,
     next: Option<String>,
 }
 
 impl Paging {
-    pub(super) fn new(path: &str, query: &Fields, total: usize) -> Self {
+    pub(crate) fn new(path: &str, query: &Fields, total: usize) -> Self {
         let last = total.div_ceil(PAGE_ROWS).max(1);
         let page = query.get("page").parse::<usize>().unwrap_or(1).clamp(1, last);
         let link = |page: usize| query.with("page", &page.to_string()).link(path);

@@ -4,13 +4,14 @@ use std::ops::Range;
 
 use andante_api::v1::{Campaign, ReportFigures, ReportRow};
 use andante_campaign::{limits::HISTORY_HOURS, traffic::HOUR_MS};
-use andante_frontend::{campaign::list::progress, look::of_plan};
+use andante_frontend::{campaign::list::progress, look::of_plan, report::Report};
 use andante_server::calendar;
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
 use crate::{
+    amounts::Amounts,
     chart::{Chart, Frame, Point, Series, Shape, Unit},
-    text,
+    text::{self, count},
 };
 
 /// A chart shows the rest of the flight once this share of it has passed. Earlier, the curves would be too small.
@@ -30,10 +31,10 @@ pub(super) struct Period {
 pub(super) struct Panel {
     pub(super) title: String,
     pub(super) chart: Chart,
-    /// The titles of the first two columns.
+    /// The titles of the first column, and of the others.
     pub(super) period: &'static str,
-    pub(super) verb: &'static str,
-    /// The period, what was delivered, what was planned, and the share of the plan. The latest comes first.
+    pub(super) columns: [&'static str; 3],
+    /// The latest period comes first.
     pub(super) rows: Vec<[String; 4]>,
 }
 
@@ -157,18 +158,55 @@ impl Flight<'_> {
     }
 }
 
-/// The days of a report from `first_day` to `last_day`. It is `None` if nothing was planned or delivered in this unit.
-pub(super) fn days(rows: &[ReportRow], [first_day, last_day]: [&str; 2], unit: Unit) -> Option<Panel> {
-    // The campaigns of an owner may have different time zones, so only the dates matter.
-    let zone = &TimeZone::UTC;
-    let mut days = periods(rows, zone, unit);
+/// The spend on the days of a report. It is `None` if nothing was planned or spent.
+pub(super) fn spent_by_day(report: &Report, unit: Unit) -> Option<Panel> {
+    let mut days = periods(&report.rows, &TimeZone::UTC, unit);
     days.retain(|day| day.delivered > 0 || day.planned > 0);
-    let used_ms = days.first()?.times_ms.start..days.last()?.times_ms.end;
-    let asked_ms = day_ms(first_day, zone).zip(day_ms(last_day, zone)).map(|(first, last)| first.start..last.end);
-    // A long period is narrowed to its days with figures, because their bars would be too thin.
+    let times_ms = shown_ms(report, days.first()?.times_ms.start..days.last()?.times_ms.end);
+    Some(bars(&Frame { times_ms, zone: &TimeZone::UTC, unit, is_daily: true }, "by day", "Day", &days))
+}
+
+/// The paid and the free plays on the days of a report, side by side. It is `None` if there were none.
+pub(super) fn plays_by_day(report: &Report, free_title: &'static str) -> Option<Panel> {
+    let zone = &TimeZone::UTC;
+    let day = |row: &ReportRow| {
+        Some((row.key.clone(), day_ms(&row.key, zone)?, [row.figures?.billed, row.figures?.goal_plays]))
+    };
+    let days: Vec<(String, Range<u64>, [u64; 2])> =
+        report.rows.iter().filter_map(day).filter(|day| day.2 != [0, 0]).collect();
+    let times_ms = shown_ms(report, days.first()?.1.start..days.last()?.1.end);
+    let sums = [0, 1].map(|kind| days.iter().map(|day| day.2[kind]).fold(0, u64::saturating_add));
+    let series = |(kind, title, class): (usize, &'static str, &'static str)| {
+        let half = |day: &Range<u64>| match (sums.contains(&0), kind) {
+            (true, _) => day.clone(),
+            (false, 0) => day.start..day.start.midpoint(day.end),
+            (false, _) => day.start.midpoint(day.end)..day.end,
+        };
+        Series { title, class, shape: Shape::Bars(days.iter().map(|day| (half(&day.1), day.2[kind])).collect()) }
+    };
+    let series =
+        [(0, "Paid", "actual"), (1, free_title, "third")].into_iter().filter(|(kind, ..)| sums[*kind] > 0).map(series);
+    let summary =
+        format!("Plays by day: {} paid and {} free in total. A table follows.", count(sums[0]), count(sums[1]));
+    let row = |(label, _, [paid, free]): &(String, Range<u64>, [u64; 2])| {
+        [label.clone(), count(*paid), count(*free), count(paid.saturating_add(*free))]
+    };
+    Some(Panel {
+        title: "Plays by day".to_owned(),
+        chart: Chart::new(&Frame { times_ms, zone, unit: Unit::Plays, is_daily: true }, series.collect(), summary),
+        period: "Day",
+        columns: ["Paid", free_title, "Together"],
+        rows: days.iter().rev().map(row).collect(),
+    })
+}
+
+/// The time that a chart of a report's days covers. The campaigns of an owner may have different time zones, so only the
+/// dates matter. A long period is narrowed to its days with figures, because their bars would be too thin.
+fn shown_ms(Report { summary, .. }: &Report, used_ms: Range<u64>) -> Range<u64> {
+    let zone = &TimeZone::UTC;
+    let asked = day_ms(&summary.first_day, zone).zip(day_ms(&summary.last_day, zone));
     let is_short = |times_ms: &Range<u64>| calendar::day_at(zone, times_ms.end.saturating_sub(times_ms.start)) <= 93;
-    let times_ms = asked_ms.filter(is_short).unwrap_or(used_ms);
-    Some(bars(&Frame { times_ms, zone, unit, is_daily: true }, "by day", "Day", &days))
+    asked.map(|(first, last)| first.start..last.end).filter(is_short).unwrap_or(used_ms)
 }
 
 fn bars(frame: &Frame, what: &str, period: &'static str, periods: &[Period]) -> Panel {
@@ -190,16 +228,24 @@ fn bars(frame: &Frame, what: &str, period: &'static str, periods: &[Period]) -> 
     panel(format!("{} {what}", unit.verb()), Chart::new(frame, series, summary), period, unit, periods)
 }
 
+/// Shows money in the currency's minor unit, like the account beside the chart. `exact` are the amounts that were spent.
+fn formatter(unit: Unit<'_>, exact: impl IntoIterator<Item = u64>) -> impl Fn(u64) -> String {
+    let amounts = if let Unit::Money(currency) = unit { Some(Amounts::new(currency, exact)) } else { None };
+    move |amount| amounts.map_or_else(|| unit.show(amount), |amounts| amounts.show(amount))
+}
+
 fn summary(what: &str, unit: Unit, delivered: u64, planned: u64) -> String {
-    let (delivered, planned) = (unit.show(delivered), unit.show_about(planned));
+    let (delivered, planned) = (formatter(unit, [delivered])(delivered), unit.show_about(planned));
     format!("{} {what}: {delivered} in total, against a plan of {planned}. A table follows.", unit.verb())
 }
 
 fn panel(title: String, chart: Chart, period: &'static str, unit: Unit, periods: &[Period]) -> Panel {
+    let show = formatter(unit, periods.iter().map(|period| period.delivered).collect::<Vec<_>>());
     let row = |&Period { ref label, delivered, planned, .. }| {
-        [label.clone(), unit.show(delivered), unit.show_about(planned), of_plan(delivered, planned)]
+        [label.clone(), show(delivered), show(planned), of_plan(delivered, planned)]
     };
-    Panel { title, chart, period, verb: unit.verb(), rows: periods.iter().rev().map(row).collect() }
+    let rows = periods.iter().rev().map(row).collect();
+    Panel { title, chart, period, columns: [unit.verb(), "Plan", "Share of plan"], rows }
 }
 
 #[cfg(test)]

@@ -6,15 +6,19 @@ use askama::Template;
 use axum::http::StatusCode;
 
 use super::{
-    aside, csv_file, dates, dialect, named_owner, owner_section,
+    PART_MAX, aside, csv_file, dates, dialect,
+    months::Months,
+    named_owner, owner_section,
     period::{self, PeriodForm},
     read_report,
     results::Paging,
 };
 use crate::{
+    amounts::Amounts,
     fields::link,
     layout::json,
-    missing::Missing,
+    missing::{Missing, within},
+    owner_tabs::OwnerTabs,
     problem::Problem,
     text::{self, count, money},
     visit::{Answer, Section, Visit},
@@ -25,7 +29,9 @@ use crate::{
 #[template(path = "campaigns/due.html")]
 pub(super) struct Summary {
     days: String,
-    due: String,
+    pub(super) due: String,
+    /// The title and the amount of each line that adds up to the amount due.
+    lines: Vec<(&'static str, String)>,
     is_final: bool,
     remarks: Vec<String>,
     /// The file with commas, and the one with semicolons.
@@ -37,18 +43,37 @@ fn exact_period(report: &Report) -> String {
     format!("{}..{}", report.summary.first_day, report.summary.last_day)
 }
 
-/// An amount such as `-1234.50` with thousands separators.
-fn grouped(amount: &str) -> String {
-    let whole = amount.trim_start_matches('-').split('.').next().unwrap_or_default();
-    whole.parse().map_or_else(|_| amount.to_owned(), |units| amount.replacen(whole, &count(units), 1))
+/// The amounts of a statement or of a report by campaign.
+pub(super) fn amounts(report: &Report) -> Amounts<'_> {
+    let figures = report.rows.iter().flat_map(|row| row.figures);
+    Amounts::new(&report.summary.currency, figures.flat_map(|figures| [figures.spent_micros, figures.credited_micros]))
+}
+
+/// The parts of the amount due. Each is rounded by itself, so a last line may have to make up for that.
+fn lines(statement: &Report) -> Vec<(&'static str, String)> {
+    let amounts = amounts(statement);
+    let of = |is_adjustment: bool| {
+        report::statement_figures(
+            statement.rows.iter().filter(|row| is_adjustment == (row.kind() == ReportRowKind::Adjustment)),
+        )
+    };
+    let (plays, adjustments) = (of(false), of(true));
+    let mut lines = vec![
+        ("Billed plays", amounts.units(plays.spent_micros)),
+        ("Credits for reversed plays", -amounts.units(plays.credited_micros)),
+        ("Charges by the service", amounts.units(adjustments.spent_micros)),
+        ("Credits by the service", -amounts.units(adjustments.credited_micros)),
+    ];
+    let due_units = amounts.units(due_micros(&statement.summary.total.unwrap_or_default()));
+    lines.push(("Rounding", due_units - lines.iter().map(|(_, units)| units).sum::<i64>()));
+    let shown = lines.into_iter().enumerate().filter(|(position, (_, units))| *position == 0 || *units != 0);
+    shown.map(|(_, (title, units))| (title, amounts.show_units(units))).collect()
 }
 
 impl Summary {
     pub(super) fn new(statement: &Report, owner: &str) -> Self {
         let (summary, period) = (&statement.summary, exact_period(statement));
         let total = summary.total.unwrap_or_default();
-        let exact = report::signed(due_micros(&total), |micros| money(micros, &summary.currency));
-        let rounded = statement.by_owner().find_map(|(_, due)| due.amount_due.as_deref().map(grouped));
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
         let changes =
             format!("The amount can still change. It is final from {} on.", dates::start(summary.final_from_ms, "UTC"));
@@ -65,7 +90,8 @@ impl Summary {
         ];
         Self {
             days: dates::of_report(summary),
-            due: rounded.map_or(exact, |rounded| format!("{rounded}\u{a0}{}", summary.currency)),
+            due: amounts(statement).show(due_micros(&total)),
+            lines: lines(statement),
             is_final: summary.is_final,
             remarks: remarks.into_iter().filter(|(applies, _)| *applies).map(|(_, remark)| remark).collect(),
             links: ["", "semicolon"].map(file),
@@ -77,9 +103,11 @@ impl Summary {
 #[template(path = "campaigns/statement.html")]
 struct Page {
     title: String,
+    tabs: OwnerTabs,
     form: PeriodForm,
     missing: Vec<String>,
     statement: Option<Statement>,
+    months: Option<Months>,
 }
 
 struct Statement {
@@ -87,6 +115,8 @@ struct Statement {
     /// The campaign, its link if it still exists, and its billed plays, amount, credits and amount due.
     rows: Vec<(String, Option<String>, [String; 4])>,
     paging: Paging,
+    /// What the rounded rows of all pages lack of the total, if anything.
+    rounding: Option<[String; 4]>,
     total: [String; 4],
     /// The command with the remarks that it prints.
     command: String,
@@ -95,18 +125,29 @@ struct Statement {
 
 impl Statement {
     fn new(visit: &Visit, report: &Report, owner: &str) -> Self {
-        let cells = |figures: Option<ReportFigures>| {
+        let amounts = amounts(report);
+        let units = |figures: Option<ReportFigures>| {
             let figures = figures.unwrap_or_default();
-            let amount = |micros| money(micros, &report.summary.currency);
-            let due = report::signed(due_micros(&figures), amount);
-            [count(figures.billed), amount(figures.spent_micros), amount(figures.credited_micros), due]
+            [
+                amounts.units(figures.spent_micros),
+                amounts.units(figures.credited_micros),
+                amounts.units(due_micros(&figures)),
+            ]
         };
+        let shown = |first: String, units: [i64; 3]| {
+            let [amount, credited, due] = units.map(|units| amounts.show_units(units));
+            [first, amount, credited, due]
+        };
+        let cells = |figures: Option<ReportFigures>| shown(count(figures.unwrap_or_default().billed), units(figures));
+        let rest = report.rows.iter().map(|row| units(row.figures)).fold(units(report.summary.total), |rest, row| {
+            [0, 1, 2].map(|column| rest[column].saturating_sub(row[column]))
+        });
         let row = |row: &ReportRow| {
             if row.kind() == ReportRowKind::Adjustment {
                 return (text::capitalised(&report::adjustment_title(row)), None, cells(row.figures));
             }
             let title = if row.display_name.is_empty() { &row.campaign } else { &row.display_name };
-            let link = (!row.deleted).then(|| link("/campaign", &[("name", &row.campaign)]));
+            let link = (!row.deleted && !row.opt_in).then(|| link("/campaign", &[("name", &row.campaign)]));
             (if row.deleted { format!("{title} (deleted)") } else { title.clone() }, link, cells(row.figures))
         };
         let (paging, period) =
@@ -115,6 +156,7 @@ impl Statement {
             summary: Summary::new(report, owner),
             rows: report.rows[paging.rows.clone()].iter().map(row).collect(),
             paging,
+            rounding: (rest != [0; 3]).then(|| shown(String::new(), rest)),
             total: cells(report.summary.total),
             command: text::command(["report", &period, "--statement", &format!("--owner={owner}"), "--format", "csv"]),
             remarks: report::remarks(&report.summary, |ms| text::time(ms, "UTC")),
@@ -136,10 +178,16 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
         report => (missing.note_unless_refused("the statement", report)?, None),
     };
+    let mut months = None;
+    if report.is_some() && !visit.query.wants_json() {
+        months = missing.note("the list of months", within(PART_MAX, Months::read(&visit, &name)).await);
+    }
     aside(move || {
         let report = report.map(Report::into_statement);
         let page = Page {
             title: format!("Statements of {name}"),
+            tabs: OwnerTabs::new(&visit, &name, "/owner/statements"),
+            months,
             form: PeriodForm::new("/owner/statements", &visit, refusal.as_ref()),
             missing: missing.into_messages(),
             statement: report.as_ref().map(|report| Statement::new(&visit, report, &name)),
@@ -161,4 +209,35 @@ pub(super) async fn download(visit: Visit) -> Answer {
         csv_file(&["statement", &name, &statement.summary.first_day, &statement.summary.last_day], text)
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::{GetReportResponse, ReportSummary};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_lines_add_up_to_the_amount_to_invoice(
+            rows in prop::collection::vec((any::<bool>(), 0..99_000_000_u64, 0..9_000_000_u64), 1..6),
+            currency in prop::sample::select(vec!["EUR", "JPY", "KWD", ""]),
+        ) {
+            let row = |&(is_adjustment, spent_micros, credited_micros): &(bool, u64, u64)| ReportRow {
+                kind: if is_adjustment { ReportRowKind::Adjustment } else { ReportRowKind::Named }.into(),
+                figures: Some(ReportFigures { spent_micros, credited_micros, ..Default::default() }),
+                ..Default::default()
+            };
+            let summary = Some(ReportSummary { currency: currency.into(), ..Default::default() });
+            let answer = GetReportResponse { summary, rows: rows.iter().map(row).collect() };
+            let statement = Report::new(report::STATEMENT.into(), answer).into_statement();
+            let units = |text: &str| text.replace(|c: char| !c.is_ascii_digit() && c != '-', "").parse::<i64>().unwrap();
+            let shown = Summary::new(&statement, "label");
+            prop_assert_eq!(shown.lines.iter().map(|(_, amount)| units(amount)).sum::<i64>(), units(&shown.due));
+            if let Some(invoiced) = statement.by_owner().find_map(|(_, due)| due.amount_due.clone()) {
+                prop_assert_eq!(units(&invoiced), units(&shown.due));
+            }
+        }
+    }
 }

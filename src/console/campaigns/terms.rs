@@ -1,4 +1,4 @@
-//! An owner's terms and credit in plain words. Operators change them on a page of their own.
+//! An owner's terms and credit in plain words. Sellers change them on a page of their own.
 
 use andante_api::v1::{BillableKind, GetOwnerRequest, GetOwnerResponse, Owner, OwnerTerms, OwnerUsage, Role};
 use andante_files::value::length_text;
@@ -7,9 +7,11 @@ use askama::Template;
 
 use super::{PART_MAX, figures::Figure, named_owner, owner_section};
 use crate::{
+    amounts::Amounts,
     chart::Meter,
     fields::link,
     missing::{Missing, shard_outage, unless_down, within},
+    owner_tabs::OwnerTabs,
     text::{self, count, money},
     visit::{Answer, Section, Visit},
 };
@@ -18,6 +20,7 @@ use crate::{
 #[template(path = "campaigns/terms.html")]
 struct Page {
     name: String,
+    tabs: OwnerTabs,
     edit_link: Option<String>,
     missing: Vec<String>,
     /// Why the owner is suspended, if it is. The reason may be empty.
@@ -42,6 +45,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let usage = missing.note("the booked amount", counted).and_then(|counted| counted.usage);
     let currency = &visit.info.currency;
     let page = Page {
+        tabs: OwnerTabs::new(&visit, &name, "/owner/terms"),
         edit_link: visit.may(Role::Seller).then(|| link("/terms", &[("name", &name)])),
         missing: missing.into_messages(),
         suspension: owner.suspended.then(|| text::sentence(&owner.suspension_reason)),
@@ -58,14 +62,17 @@ pub(super) async fn show(visit: Visit) -> Answer {
 }
 
 fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figure> {
-    let limit = owner.credit_limit_micros.map_or("No limit".to_owned(), |limit| money(limit, currency));
-    let mut figures = vec![("Credit limit", limit, String::new())];
+    let amounts = Amounts::new(currency, owner.credit_limit_micros.into_iter().chain(usage.map(|it| it.booked_micros)));
+    let limit = owner.credit_limit_micros.map_or("No limit".to_owned(), |limit| amounts.show(limit));
+    let with_payments = owner.credit_limit_micros.is_some() && owner.paid_micros > 0;
+    let mut figures = vec![("Credit limit", limit, if with_payments { "with the payments" } else { "" }.to_owned())];
     if let Some(usage) = usage
         && let Some(left_micros) = terms::credit_left_micros(owner, usage)
     {
+        let booked = amounts.show_at_least(usage.booked_micros.cast_signed());
         figures.extend([
-            ("Booked", money(usage.booked_micros, currency), "spent, or still in budgets".to_owned()),
-            ("Credit left", money(left_micros, currency), "for new budgets".to_owned()),
+            ("Booked", booked, "spent, or still in budgets".to_owned()),
+            ("Free credit", amounts.show_at_most(left_micros.cast_signed()), "for new budgets".to_owned()),
         ]);
     }
     let most = owner.terms.map(|terms| terms.max_campaigns()).filter(|most| *most > 0);

@@ -29,18 +29,19 @@ pub(super) struct Activity {
     /// The title and the chart.
     charts: [(&'static str, Chart); 3],
     gaps: Option<String>,
-    nodes: Vec<NodeRow>,
+    /// The page's table of nodes shows them.
+    pub(super) resources: Vec<Resources>,
     /// The newest comes first.
     latest_events: Vec<EventRow>,
     older_events: Vec<EventRow>,
 }
 
-struct NodeRow {
-    node_id: u64,
-    /// Why there are no figures, or empty.
-    error: String,
-    /// The figures, some of them with their course over the last hour.
-    cells: Vec<(String, Option<Sparkline>)>,
+pub(super) struct Resources {
+    pub(super) node_id: u64,
+    /// The version, the uptime, the cores, the memory, and the used and the free disk space.
+    pub(super) figures: [String; 6],
+    /// The course of the cores, the memory and the disk space over the last hour.
+    pub(super) courses: [Option<Sparkline>; 3],
 }
 
 struct EventRow {
@@ -70,7 +71,7 @@ impl Activity {
                 ("Failed requests", hour.rates(&read.periods, "failed requests", |calls| calls.failed)),
             ],
             gaps: activity::gaps(read).map(|gaps| sentence(&gaps)),
-            nodes: read.nodes.iter().map(|node| hour.node(node)).collect(),
+            resources: read.nodes.iter().filter(|node| node.error.is_empty()).map(|node| hour.node(node)).collect(),
             older_events: events.split_off(events.len().min(EVENTS_SHOWN)),
             latest_events: events,
         }
@@ -145,7 +146,7 @@ impl Hour {
         self.chart(periods, "Milliseconds", lines.into_iter().flatten().collect(), summary)
     }
 
-    fn node(&self, node: &NodeActivity) -> NodeRow {
+    fn node(&self, node: &NodeActivity) -> Resources {
         let course = |amount: fn(&NodePeriod) -> u64, show: fn(u64) -> String| {
             let highest = node.periods.iter().map(amount).max().filter(|highest| *highest > 0)?;
             let pieces = self.pieces(node.periods.iter().map(|period| (period.start_ms, amount(period))));
@@ -157,8 +158,7 @@ impl Hour {
         );
         let memory = course(|period| period.memory_bytes, activity::size);
         let disk = course(|period| period.disk_used_bytes, activity::size);
-        let cells = activity::node(node).into_iter().zip([None, None, cpu, memory, disk, None]);
-        NodeRow { node_id: node.node_id, error: sentence(&node.error), cells: cells.collect() }
+        Resources { node_id: node.node_id, figures: activity::node(node), courses: [cpu, memory, disk] }
     }
 }
 

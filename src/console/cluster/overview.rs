@@ -3,21 +3,19 @@
 use std::sync::Arc;
 
 use andante_api::v1::{
-    BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load,
-    NodeStatus, Remark, Role, ShardStatus,
+    BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark,
+    Role, ShardStatus,
 };
-use andante_frontend::{
-    look::mb,
-    status::{self, Reach},
-    time,
-};
+use andante_frontend::{look::mb, status, time};
+use andante_server::status::REBALANCE;
 use askama::Template;
 use serde::Serialize;
 
 use super::{
     Badge,
-    activity::Activity,
+    activity::{Activity, Resources},
     feed::{Feed, SharedFeed},
+    nodes::Nodes,
     picture::{self, NodeShards},
     recent_status,
     traffic::Traffic,
@@ -63,10 +61,12 @@ pub(super) async fn page(visit: Visit, shared_feed: Arc<SharedFeed>) -> Answer {
     let activity = missing.note_unless_refused("the last hour", activity.map_err(Into::into))?.flatten();
     let feed = missing.note_unless_refused("the status of the feed", feed)?.flatten();
     let missing = missing.into_messages();
+    let mut hour = activity.as_ref().map(Activity::new);
+    let resources = hour.as_mut().map(|hour| std::mem::take(&mut hour.resources)).unwrap_or_default();
     let page = Page {
         missing: &missing,
-        cluster: status.as_ref().map(Cluster::new),
-        activity: activity.as_ref().map(Activity::new),
+        cluster: status.as_ref().map(|status| Cluster::new(status, resources)),
+        activity: hour,
         is_operator,
         feed: feed.as_ref().map(Feed::new),
     };
@@ -78,12 +78,13 @@ struct Cluster<'a> {
     health: Badge,
     verdict: String,
     troubles: Vec<Remark>,
+    /// The notes about an uneven cluster, which stand beside the verdict, and the others.
+    imbalances: Vec<Remark>,
     notes: Vec<Remark>,
     nodes_up: usize,
     shards_up: usize,
     status: &'a GetClusterStatusResponse,
-    nodes: Vec<NodeRow<'a>>,
-    has_zones: bool,
+    nodes: Nodes<'a>,
     picture: Vec<NodeShards>,
     shards: Vec<ShardRow>,
     traffic: Traffic,
@@ -92,10 +93,11 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(status: &'a GetClusterStatusResponse) -> Self {
-        let sentences = |remarks: &[Remark]| {
+    fn new(status: &'a GetClusterStatusResponse, resources: Vec<Resources>) -> Self {
+        let sentences = |remarks: &[Remark]| -> Vec<Remark> {
             remarks.iter().map(|remark| Remark { text: sentence(&remark.text), ..remark.clone() }).collect()
         };
+        let (imbalances, notes) = sentences(&status.notes).into_iter().partition(|note| note.command == REBALANCE);
         let numbered = status.shards.iter().map(|shard| ShardRow::new(shard.shard.to_string(), shard));
         let directory = status.directory.iter().map(|directory| ShardRow::new("Directory".into(), directory));
         Self {
@@ -106,12 +108,12 @@ impl<'a> Cluster<'a> {
             },
             verdict: sentence(&status.verdict),
             troubles: sentences(&status.troubles),
-            notes: sentences(&status.notes),
+            imbalances,
+            notes,
             nodes_up: status.nodes.iter().filter(|node| node.error.is_empty()).count(),
             shards_up: status.shards.iter().filter(|shard| shard.probe_error.is_empty()).count(),
             status,
-            nodes: status.nodes.iter().map(|node| NodeRow::new(node, &status.nodes)).collect(),
-            has_zones: status.nodes.iter().any(|node| !node.zone.is_empty()),
+            nodes: Nodes::new(status, resources),
             picture: picture::present(status),
             shards: numbered.chain(directory).collect(),
             traffic: Traffic::new(&status.nodes),
@@ -121,48 +123,9 @@ impl<'a> Cluster<'a> {
     }
 }
 
-struct NodeRow<'a> {
-    node: &'a NodeStatus,
-    states: Vec<Badge>,
-    /// Why the node does not answer, and who has cordoned it.
-    details: Vec<String>,
-    catalog: String,
-    load: [String; 3],
-    /// How it reaches each node.
-    links: Vec<Badge>,
-}
-
-impl<'a> NodeRow<'a> {
-    fn new(node: &'a NodeStatus, all: &[NodeStatus]) -> Self {
-        let is_up = node.error.is_empty();
-        let mut states = vec![if is_up { Badge::new("ok", "up") } else { Badge::new("bad", "no answer") }];
-        states.extend(node.serve_only.then(|| Badge::new("info", "serve-only")));
-        states.extend(node.flaws.iter().map(|flaw| Badge::new("warn", flaw)));
-        let cordon = node.cordon.as_ref();
-        states.extend(
-            cordon.map(|cordon| Badge::new("info", if cordon.maintenance { "maintenance" } else { "cordoned" })),
-        );
-        let details = (!is_up).then(|| node.error.clone()).into_iter().chain(cordon.map(status::cordoned));
-        let link = |to| match Reach::of(node, to) {
-            Reach::Itself => Badge::new("blank", "–"),
-            Reach::Unknown => Badge::new("", "unknown"),
-            Reach::Broken => Badge::new("bad", "no"),
-            Reach::Through(other) => Badge::new("warn", format!("through {other}")),
-            Reach::Direct => Badge::new("ok", "yes"),
-        };
-        Self {
-            node,
-            states,
-            details: details.map(|detail| sentence(&detail)).collect(),
-            catalog: status::catalog(node),
-            load: load(node.scores_per_second, node.load.filter(|_| is_up)),
-            links: status::with_shards(all).map(link).collect(),
-        }
-    }
-}
-
-/// The scores or candidates per second, the leaders' work per second, and megabytes.
-fn load(scored: Option<u64>, load: Option<Load>) -> [String; 3] {
+/// The candidates per second, the leader's work per second, and megabytes.
+fn load(load: Option<Load>) -> [String; 3] {
+    let scored = load.map(|load| load.candidates_per_second);
     let (work, size) = load.map(|load| (count(load.leader_work_per_second), mb(load.bytes))).unzip();
     [scored.map(count), work, size].map(|figure| figure.unwrap_or_else(|| "–".to_owned()))
 }
@@ -182,7 +145,7 @@ impl ShardRow {
             name,
             leader: status::leader(shard),
             replicas: status::replicas(shard),
-            load: load(shard.load.map(|load| load.candidates_per_second), shard.load),
+            load: load(shard.load),
             probe: status::probe(shard),
             remarks: status::remarks(shard),
         }

@@ -5,8 +5,8 @@ use andante_frontend::time::roughly;
 
 use crate::text::count;
 
-/// The methods in the order of the table's columns.
-const METHODS: [&str; 3] = ["Score", "Claim", "Report"];
+/// The methods in the order in which they are shown, each with what its calls are named.
+const METHODS: [(&str, &str); 3] = [("Score", "scores"), ("Claim", "claims"), ("Report", "reports")];
 const NO_VALUE: &str = "–";
 
 pub(super) struct Traffic {
@@ -17,20 +17,11 @@ pub(super) struct Traffic {
     /// The highest 99th percentile of a node's scores.
     pub(super) slowest: String,
     pub(super) slowest_covers: String,
-    pub(super) nodes: Vec<NodeTraffic>,
-}
-
-pub(super) struct NodeTraffic {
-    pub(super) node_id: u64,
-    /// The time that the figures cover, or why there are none.
-    pub(super) covers: String,
-    /// The rate, the median and the 99th percentile of each method, and then the failed calls. It may be empty.
-    pub(super) cells: Vec<String>,
 }
 
 impl Traffic {
     pub(super) fn new(nodes: &[NodeStatus]) -> Self {
-        let scores: Vec<_> = nodes.iter().filter_map(|node| Some((node.node_id, calls(node, METHODS[0])?))).collect();
+        let scores: Vec<_> = nodes.iter().filter_map(|node| Some((node.node_id, calls(node, METHODS[0].0)?))).collect();
         let windows = || scores.iter().map(|(_, calls)| calls.window_ms);
         let mut rate_covers = match (windows().min().map(roughly), windows().max().map(roughly)) {
             (Some(shortest), Some(longest)) if shortest == longest => format!("over the last {longest}"),
@@ -51,26 +42,23 @@ impl Traffic {
                 Some((node, _)) => format!("on node {node}"),
                 None => "no recent score requests".to_owned(),
             },
-            nodes: nodes.iter().map(NodeTraffic::new).collect(),
         }
     }
 }
 
-impl NodeTraffic {
-    fn new(node: &NodeStatus) -> Self {
-        let covers = match node.calls.first() {
-            Some(calls) => format!("last {}", roughly(calls.window_ms)),
-            None if node.error.is_empty() => "This node reports no figures. It may run an older version.".to_owned(),
-            None => "This node did not answer.".to_owned(),
-        };
-        let figures = |method| match calls(node, method) {
-            Some(calls) => [rate(per_second(calls)), at_most(calls.p50_micros), at_most(calls.p99_micros)],
-            None => [NO_VALUE; 3].map(str::to_owned),
-        };
-        let failed = count(node.calls.iter().map(|calls| calls.failed).sum());
-        let cells = METHODS.into_iter().flat_map(figures).chain([failed]);
-        Self { node_id: node.node_id, covers, cells: if node.calls.is_empty() { Vec::new() } else { cells.collect() } }
+/// A node's requests, with one line for each method that it has had, and one for the failed calls.
+pub(super) fn of_node(node: &NodeStatus) -> Vec<String> {
+    let line = |(method, name): (&str, &str)| {
+        let calls = calls(node, method).filter(|calls| calls.count > 0)?;
+        Some(format!("{} {name}, 99\u{a0}% {}", rate(per_second(calls)), at_most(calls.p99_micros)))
+    };
+    let failed = Some(node.calls.iter().map(|calls| calls.failed).sum()).filter(|failed| *failed > 0);
+    let failed = failed.map(|failed| format!("{} failed in {}", count(failed), roughly(node.calls[0].window_ms)));
+    let mut lines: Vec<String> = METHODS.into_iter().filter_map(line).chain(failed).collect();
+    if lines.is_empty() {
+        lines.push(if node.calls.is_empty() { NO_VALUE } else { "none" }.to_owned());
     }
+    lines
 }
 
 fn calls<'a>(node: &'a NodeStatus, method: &str) -> Option<&'a RecentCalls> {
@@ -115,8 +103,11 @@ mod tests {
         let traffic = Traffic::new(&[node(1, 10_000, 12_000, 2_000), node(2, 300_000, 30_000, 5_000), older]);
         assert_eq!([traffic.rate, traffic.rate_covers], ["1,300", "over the last 10 s to 5 min, on 2 of 3 nodes"]);
         assert_eq!([traffic.slowest, traffic.slowest_covers], ["≤\u{a0}5\u{a0}ms", "on the slowest node, node 2"]);
-        assert_eq!(traffic.nodes[0].cells[..4], ["1,200", "≤\u{a0}0.05\u{a0}ms", "≤\u{a0}2\u{a0}ms", "–"]);
-        assert!(traffic.nodes[2].cells.is_empty() && traffic.nodes[2].covers.contains("older version"));
+        assert_eq!(
+            of_node(&node(1, 10_000, 12_000, 2_000)),
+            ["1,200 scores, 99\u{a0}% ≤\u{a0}2\u{a0}ms", "1 failed in 10 s"]
+        );
+        assert_eq!(of_node(&NodeStatus::default()), ["–"]);
     }
 
     #[test]

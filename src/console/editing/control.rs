@@ -4,7 +4,7 @@ use andante_frontend::{failure::Failure, look::shortened};
 use andante_server::words;
 use askama::Template;
 
-use crate::text::sentence;
+use crate::{fields::Fields, text::sentence};
 
 /// How a value is entered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +16,10 @@ pub(crate) enum Input {
     Time,
     /// The options, each with its value and its title.
     Choice(Vec<(String, String)>),
+    /// The same, for a few options that are all visible at once.
+    Switch(Vec<(String, String)>),
+    /// A line, and a check box with this title for the value `none`. The box has the input's name with `-none`.
+    LineOrNone(&'static str),
 }
 
 /// One input. Its name is also its id in the page.
@@ -35,6 +39,35 @@ pub(crate) struct Control {
 }
 
 impl Control {
+    /// An input with what the visitor has typed into it, and its error.
+    pub(crate) fn of(name: &'static str, [label, hint]: [&'static str; 2], typed: &Fields, errors: &Errors) -> Self {
+        let (label, value) = (label.to_owned(), typed.get(name).to_owned());
+        Self { name, label, hint, value, error: errors.of(name), ..Self::default() }
+    }
+
+    /// The same input with these options, of which the first is chosen by default.
+    pub(crate) fn choosing(mut self, input: fn(Vec<(String, String)>) -> Input, options: &[(&str, &str)]) -> Self {
+        if options.iter().all(|(value, _)| *value != self.value) {
+            self.value = options.first().map_or("", |(value, _)| value).to_owned();
+        }
+        self.input = input(options.iter().map(|(value, title)| ((*value).to_owned(), (*title).to_owned())).collect());
+        self
+    }
+
+    fn is_switch(&self) -> bool {
+        matches!(self.input, Input::Switch(_))
+    }
+
+    /// The title of the check box for `none`, and whether it is ticked.
+    fn none(&self) -> Option<(&'static str, bool)> {
+        let Input::LineOrNone(title) = self.input else { return None };
+        Some((title, self.value == "none"))
+    }
+
+    fn text(&self) -> &str {
+        if matches!(self.none(), Some((_, true))) { "" } else { &self.value }
+    }
+
     fn kind(&self) -> &'static str {
         match self.input {
             Input::Day => "date",
@@ -45,7 +78,7 @@ impl Control {
 
     /// The value and the title of each option, and whether it is chosen.
     fn options(&self) -> Vec<(&str, &str, bool)> {
-        let Input::Choice(options) = &self.input else { return Vec::new() };
+        let (Input::Choice(options) | Input::Switch(options)) = &self.input else { return Vec::new() };
         options.iter().map(|(value, title)| (value.as_str(), title.as_str(), *value == self.value)).collect()
     }
 }

@@ -88,6 +88,12 @@ impl Draft {
         Self { typed, base: None }
     }
 
+    /// The time from now until the end of the flight that [`Draft::suggested`] has.
+    pub(super) fn suggested_flight_ms(now_ms: u64) -> u64 {
+        let zone = words::zone("");
+        calendar::start_ms(&zone, calendar::day_at(&zone, now_ms) + SUGGESTED_DAYS + 1) - now_ms
+    }
+
     pub(super) fn of_campaign(campaign: &Campaign) -> Self {
         let spec = campaign.spec.clone().unwrap_or_default();
         let typed =
