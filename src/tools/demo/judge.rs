@@ -5,6 +5,7 @@ use crate::{
         DEFAULT_REQUESTS_PER_S, Options, Plan,
         faults::Faults,
         load::Played,
+        plan::{self, Reading},
         verdict::{self, Delivery, ON_PLAN_SHARE, Verdict},
     },
     verify::{self, MeteredClient, Tally},
@@ -17,6 +18,7 @@ pub(super) async fn judge(
     plan: &Plan,
     played: &Played,
     faults: &Faults,
+    readings: &[Reading],
 ) -> anyhow::Result<Verdict> {
     let mut findings = played.findings.clone();
     let audit = verify::repeat_tokens(client, &played.billed_tokens).await?;
@@ -85,6 +87,7 @@ pub(super) async fn judge(
         delivered_share,
         stranded_micros,
         on_plan: (1.0 - possible_share).abs() <= ON_PLAN_SHARE,
+        plan_distance_share: plan::distance(readings, &played.spend_micros, planned_micros),
         delivered_share_min: verdict::quantile(&shares, 0.0),
         delivered_share_p10: verdict::quantile(&shares, 0.1),
         delivered_share_p50: verdict::quantile(&shares, 0.5),

@@ -2,8 +2,8 @@
 //! crash during the day. A cluster of one node is restarted instead.
 //!
 //! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` acts as the ranker. It asks for
-//! offers for its slate, claims the paid ones, and reports their outcomes. `faults` causes the crashes, and `judge`
-//! compares the ledgers with what was acknowledged.
+//! offers for its slate, claims the paid ones, and reports their outcomes. `faults` causes the crashes, `plan` reads
+//! what the campaigns should have spent, and `judge` compares the ledgers with what was acknowledged.
 //!
 //! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or
 //! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node
@@ -17,6 +17,7 @@ mod faults;
 mod judge;
 mod load;
 mod outcomes;
+mod plan;
 mod plot;
 mod profile;
 mod report;
@@ -37,6 +38,7 @@ use std::{
 
 use andante_cluster::env::Env;
 use anyhow::ensure;
+use futures::FutureExt as _;
 use tokio::time::{Instant, sleep_until};
 
 pub use cluster::MakePages;
@@ -57,7 +59,7 @@ use andante_client::ClientConfig;
 
 /// The highest request rate that the demo chooses by itself.
 pub const DEFAULT_REQUESTS_PER_S: u64 = 2_000;
-/// The cluster's limit on listener cost during the day.
+/// The limit on listener cost that we recommend.
 const LISTENER_COST_LIMIT: f64 = 0.01;
 /// The flights start at least this long after the import begins.
 const LEAD_MIN: Duration = Duration::from_millis(300);
@@ -156,7 +158,8 @@ pub async fn run(
     let (day, flight) = (plan.day.clone(), plan.flight);
     let load = Load::new(day.clone(), flight, client.clone(), progress.clone());
     let schedule: Vec<Instant> = day.requests.iter().map(|request| flight.at(request.at)).collect();
-    let ((), faults) = tokio::try_join!(load.clone().play(schedule.into_iter()), async {
+    let readings = plan::follow(client.inner().clone(), flight).map(Ok);
+    let ((), readings, faults) = tokio::try_join!(load.clone().play(schedule.into_iter()), readings, async {
         let faults = faults::inject(&mut cluster, &mut client, &day, flight, &progress).await?;
         sleep_until(flight.at(1.0)).await;
         progress.enter("waiting for the last outcomes");
@@ -165,9 +168,9 @@ pub async fn run(
 
     progress.enter("comparing the ledgers");
     let played = std::mem::take(&mut *load.played.lock());
-    let verdict = judge::judge(&mut client, &options, &plan, &played, &faults).await?;
+    let verdict = judge::judge(&mut client, &options, &plan, &played, &faults, &readings).await?;
     cluster.end().await?;
-    let html = report::render(&verdict, options.seconds, &played.spend_micros, &played.samples)?;
+    let html = report::render(&verdict, options.seconds, &played.spend_micros, &readings, &played.samples)?;
     Ok(Outcome { verdict, html })
 }
 
@@ -201,6 +204,8 @@ async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress
 struct Flight {
     start: Instant,
     length: Duration,
+    /// Its end on the cluster's clock, in UTC milliseconds.
+    end_ms: u64,
 }
 
 impl Flight {
@@ -232,6 +237,6 @@ impl Flight {
         let now_ms = client.server_info().await?.now_ms;
         ensure!(now_ms < end_ms, "importing the campaigns took longer than the whole day; raise --seconds");
         let start = Instant::now() + Duration::from_millis(start_ms.saturating_sub(now_ms));
-        Ok(Flight { start, length: Duration::from_millis(end_ms - start_ms.max(now_ms)) })
+        Ok(Flight { start, length: Duration::from_millis(end_ms - start_ms.max(now_ms)), end_ms })
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     demo::{
         faults::{ACTOR_CRASH_AT, NODE_CRASH_AT},
         load::Sample,
-        profile,
+        plan::Reading,
         verdict::Verdict,
     },
 };
@@ -24,17 +24,14 @@ fn over_the_day(verdict: &Verdict, curves: Vec<Curve>) -> Chart {
 }
 
 /// The money billed so far, and the plan. `spend_micros` divides the day into equal slices.
-pub(super) fn spend(verdict: &Verdict, spend_micros: &[u64]) -> anyhow::Result<String> {
-    let curve = |name, colour, micros: &dyn Fn(usize, f64) -> f64| {
-        let point = |slices| {
-            let at = slices as f64 / spend_micros.len() as f64;
-            (at * 24.0, micros(slices, at) / 1e6)
-        };
-        Curve { points: (0..=spend_micros.len()).map(point).collect(), colour, name }
+pub(super) fn spend(verdict: &Verdict, spend_micros: &[u64], plan: &[Reading]) -> anyhow::Result<String> {
+    let planned = |reading: &Reading| (reading.at * 24.0, reading.share * verdict.planned_micros as f64 / 1e6);
+    let billed = |slices: usize| {
+        (slices as f64 / spend_micros.len() as f64 * 24.0, spend_micros[..slices].iter().sum::<u64>() as f64 / 1e6)
     };
     let curves = vec![
-        curve("planned", GREY, &|_, at| profile::day_share(at) * verdict.planned_micros as f64),
-        curve("billed", BLUE, &|slices, _| spend_micros[..slices].iter().sum::<u64>() as f64),
+        Curve { points: plan.iter().map(planned).collect(), colour: GREY, name: "planned" },
+        Curve { points: (0..=spend_micros.len()).map(billed).collect(), colour: BLUE, name: "billed" },
     ];
     over_the_day(verdict, curves).linear("spend (currency units)")
 }

@@ -103,22 +103,13 @@ pub(super) fn track(rng: &mut impl Rng, tracks: usize) -> usize {
     (rank as usize).min(tracks - 1)
 }
 
-/// Share of the day's plays before the time of day `at`, both from 0 to 1.
-pub(super) fn day_share(at: f64) -> f64 {
-    let whole: f64 = PLAYS_BY_HOUR.iter().sum();
-    let hours = at.clamp(0.0, 1.0) * 24.0;
-    let full = hours as usize;
-    let before: f64 = PLAYS_BY_HOUR[..full].iter().sum();
-    (before + PLAYS_BY_HOUR.get(full).map_or(0.0, |share| share * hours.fract())) / whole
-}
-
 /// Requests of the busiest hour over those of an average one.
 pub(super) fn peak_to_mean() -> f64 {
     let whole: f64 = PLAYS_BY_HOUR.iter().sum();
     24.0 * PLAYS_BY_HOUR.iter().copied().fold(0.0, f64::max) / whole
 }
 
-/// Time of day before which `share` of the day's plays come: the inverse of [`day_share`].
+/// Time of day before which `share` of the day's plays come.
 pub(super) fn time_of_day(share: f64) -> f64 {
     let whole: f64 = PLAYS_BY_HOUR.iter().sum();
     let mut left = share.clamp(0.0, 1.0) * whole;
@@ -165,6 +156,15 @@ mod tests {
         let mean = |from: usize, to: usize| plays[from..to].iter().sum::<u32>() as f64 / (to - from) as f64;
         let slope = (mean(450, 550) / mean(45, 55)).ln() / 10f64.ln();
         assert!((slope - POPULARITY_SLOPE).abs() < 0.05, "{slope}");
+    }
+
+    /// Share of the day's plays before the time of day `at`, both from 0 to 1.
+    fn day_share(at: f64) -> f64 {
+        let whole: f64 = PLAYS_BY_HOUR.iter().sum();
+        let hours = at.clamp(0.0, 1.0) * 24.0;
+        let full = hours as usize;
+        let before: f64 = PLAYS_BY_HOUR[..full].iter().sum();
+        (before + PLAYS_BY_HOUR.get(full).map_or(0.0, |share| share * hours.fract())) / whole
     }
 
     #[test]

@@ -5,6 +5,7 @@ use askama::Template;
 
 use crate::demo::{
     load::Sample,
+    plan::Reading,
     plot,
     verdict::{Delivery, Verdict, money, ms},
 };
@@ -31,6 +32,7 @@ pub(super) fn render(
     verdict: &Verdict,
     seconds: u64,
     spend_micros: &[u64],
+    plan: &[Reading],
     samples: &[Sample],
 ) -> anyhow::Result<String> {
     let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
@@ -49,7 +51,7 @@ pub(super) fn render(
             (verdict.incomplete.to_string(), "replies lacked shards"),
             (ms(verdict.score_p50_us), "median score latency"),
         ],
-        spend: plot::spend(verdict, spend_micros)?,
+        spend: plot::spend(verdict, spend_micros, plan)?,
         latency: plot::latency(verdict, samples)?,
         deliveries: plot::deliveries(verdict)?,
         lowest: lowest.into_iter().take(LOWEST).map(row).collect(),
@@ -62,6 +64,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    const PLAN: [Reading; 2] = [Reading { at: 0.0, share: 0.0 }, Reading { at: 1.0, share: 1.0 }];
 
     /// A day that kept every promise, although the machine fell behind and some replies lacked shards.
     fn day() -> Verdict {
@@ -83,7 +87,7 @@ mod tests {
 
     fn html(verdict: &Verdict) -> String {
         let sample = |i: u32| Sample { at: f64::from(i) / 500.0, latency: Duration::from_micros(300) * (1 + i % 7) };
-        render(verdict, 20, &[19_000; 96], &(0..500).map(sample).collect::<Vec<_>>()).unwrap()
+        render(verdict, 20, &[19_000; 96], &PLAN, &(0..500).map(sample).collect::<Vec<_>>()).unwrap()
     }
 
     #[test]
@@ -92,7 +96,10 @@ mod tests {
         let (html, text) = (html(&verdict), verdict.to_string());
         for report in [&html, &text] {
             assert!(report.contains("Of 10000 requests, 9480 were answered, 3 failed and 517 were not sent"), "{text}");
-            assert!(report.contains("117 replies lacked shards (MISSING_REASON_CATALOG in 117)"), "{text}");
+            assert!(
+                report.contains("117 replies lacked shards (117 because the node was still catching up)"),
+                "{text}"
+            );
         }
         assert!(html.contains("<b>9480 of 10000</b>") && html.contains("<b>117</b>"));
     }
@@ -128,7 +135,7 @@ mod tests {
 
     #[test]
     fn the_two_faults_have_colours_of_their_own() {
-        let svg = plot::spend(&day(), &[19_000; 96]).unwrap();
+        let svg = plot::spend(&day(), &[19_000; 96], &PLAN).unwrap();
         let lines = svg.lines().filter(|line| line.contains("stroke-width=\"2\""));
         let colours: std::collections::BTreeSet<_> = lines.map(|line| &line.split('#').nth(1).unwrap()[..6]).collect();
         assert_eq!(colours.len(), 4, "two curves and two faults: {colours:?}");

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use andante_api::v1::{ClaimStatus, MissingReason};
 use andante_files::value::{money_text, percent, rounded_micros};
 use serde::Serialize;
 
@@ -106,6 +107,8 @@ pub struct Verdict {
     pub stranded_micros: u64,
     /// Whether the delivery is within 5 % of the budgets minus the stranded money.
     pub on_plan: bool,
+    /// The largest difference between all campaigns' spend and their plan during the day, as a share of the budgets.
+    pub plan_distance_share: f64,
     /// The lowest share of its budget that a campaign delivered.
     pub delivered_share_min: f64,
     /// The 10th percentile of those shares.
@@ -214,6 +217,7 @@ impl Verdict {
             }
         };
         let [cost, limit] = [self.listener_cost, self.listener_cost_limit].map(percent::<2>);
+        let distance = percent::<1>(self.plan_distance_share);
         let (gain, gain_share) = (self.net_gain, percent::<1>(self.net_gain_share));
         vec![
             ("load", self.load()),
@@ -229,6 +233,7 @@ impl Verdict {
                 format!("The campaigns gained {gain} plays, which is {gain_share} of those that were billed."),
             ),
             ("budgets", budgets),
+            ("plan", format!("Their spend differed from their plan by at most {distance} of the budgets.")),
             ("campaigns", format!("Of {campaigns} campaigns, the median delivered {middle} and the lowest {lowest}.")),
             (
                 "actor",
@@ -269,13 +274,11 @@ impl Verdict {
 
     fn offers(&self) -> String {
         let Self { offers, protections, claimed, claims_refused: refused, .. } = self;
-        let statuses: Vec<_> =
-            self.claims_refused_by_status.iter().map(|(status, count)| format!("{status} for {count}")).collect();
         let all =
             format!("Of {offers} offers, {protections} only protected a track, and the ranker claimed {claimed}.");
         match refused {
             0 => format!("{all} None was refused."),
-            _ => format!("{all} {refused} were refused ({}).", statuses.join(", ")),
+            _ => format!("{all} {refused} were refused ({}).", causes(&self.claims_refused_by_status)),
         }
     }
 
@@ -283,11 +286,28 @@ impl Verdict {
         if self.incomplete == 0 {
             return "No reply lacked a shard.".into();
         }
-        let reasons: Vec<_> =
-            self.incomplete_by_reason.iter().map(|(why, count)| format!("{why} in {count}")).collect();
-        let (count, reasons) = (self.incomplete, reasons.join(", "));
+        let (count, reasons) = (self.incomplete, causes(&self.incomplete_by_reason));
         format!("{count} replies lacked shards ({reasons}), so some campaigns did not compete in them.")
     }
+}
+
+/// Puts counts by the names of the API's statuses and reasons into words.
+fn causes(counts: &BTreeMap<&'static str, u64>) -> String {
+    let mut by_cause = BTreeMap::<&str, u64>::new();
+    for (name, count) in counts {
+        let cause = match (ClaimStatus::from_str_name(name), MissingReason::from_str_name(name)) {
+            (Some(ClaimStatus::NoBudget), _) => "because the campaign had no money free",
+            (Some(ClaimStatus::Expired), _) => "because the offer had expired",
+            (Some(ClaimStatus::Unavailable), _) | (_, Some(MissingReason::NoLeader | MissingReason::Unreachable)) => {
+                "because a shard's leader was out of reach"
+            }
+            (Some(_), _) => "because a rule of the campaign forbade the placement",
+            (_, Some(MissingReason::Catalog)) => "because the node was still catching up",
+            (None, _) => "because the node was too busy",
+        };
+        *by_cause.entry(cause).or_default() += count;
+    }
+    by_cause.iter().map(|(cause, count)| format!("{count} {cause}")).collect::<Vec<_>>().join(", ")
 }
 
 const NOT_SENT: &str = "were not sent because the demo fell behind.";

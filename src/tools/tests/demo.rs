@@ -35,6 +35,7 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert!(outcome.html.contains("The listener cost was") && outcome.html.contains("were a net gain"));
     assert!(verdict.released > 0 && verdict.placements >= verdict.billed + verdict.released, "{verdict}");
     assert!(outcome.html.contains("every promise kept"));
+    assert!(outcome.html.find("<svg") < outcome.html.find("<table") && !outcome.html.contains("_STATUS_"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,9 @@
 //! The ranker and the listeners of the showcase.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use andante_api::v1::{OutcomeEvent, Placement};
-use andante_client::{CallError, Client, HoldOut, RankRequest, event};
+use andante_client::{Client, HoldOut, RankRequest, event};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
 use super::{
@@ -16,13 +16,16 @@ use crate::{
 };
 
 const LISTENERS: u32 = 20_000;
-/// The number of candidates in each request that belong to no campaign.
-const OTHER_CANDIDATES: usize = 12;
-const SLATE: usize = 10;
+/// The numbers of candidates in each request that are opted in, and that nobody promotes.
+const OTHER_CANDIDATES: (usize, usize) = (4, 30);
+const SLATE: usize = 20;
+const RELEVANCES: Range<f64> = 0.5..1.0;
 /// It is larger than a service would choose, so that a few days of light traffic give an estimate of the lift.
 const HOLD_OUT_SHARE: f64 = 0.2;
-/// The chance that a track is played, with its promotion and without it.
-const PLAY_CHANCE: (f64, f64) = (0.95, 0.45);
+/// The chance that a listener goes on to the slate's next track.
+const STAY_CHANCE: f64 = 0.99;
+/// The chance that a listener finds a track with a relevance of 1 without the slate, for example through a search.
+const FIND_CHANCE: f64 = 0.1;
 const SAVE_CHANCE: f64 = 0.04;
 
 /// The campaigns that have a track among the candidates of a request.
@@ -32,8 +35,6 @@ pub(super) enum Demand {
     Regular,
     /// Only the campaign that starts at the present.
     ReleaseDay,
-    /// Only the opt-ins. These requests state their slate length, without which no opt-in is promoted.
-    Catalogue,
 }
 
 pub(super) struct Audience {
@@ -47,37 +48,41 @@ impl Audience {
         Ok(Self { client, seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")? })
     }
 
-    /// Ranks one slate and claims its offers. Returns the outcomes that have to be reported.
-    pub(super) async fn listen(&self, number: u64, demand: Demand) -> Result<Vec<OutcomeEvent>, CallError> {
+    /// Builds one slate, and lets its listener play it. Returns the outcomes that have to be reported.
+    pub(super) async fn listen(&self, number: u64, demand: Demand) -> Vec<OutcomeEvent> {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let request = Self::request(demand, &mut rng);
-        let offers = self.client.rank(&request).await?.offers_in(SLATE);
-        let results = self.client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
-        let placements = results.into_iter().filter_map(|result| result.placement);
-        Ok(placements.flat_map(|placement| outcomes(&placement, &mut rng)).collect())
+        let slate = self.client.slate(&request, SLATE, &self.hold_out).await;
+        let heard: Vec<_> = slate.tracks.iter().take_while(|_| rng.random_bool(STAY_CHANCE)).collect();
+        let mut events = Vec::new();
+        for placement in slate.placements().chain(&slate.held_out) {
+            let candidate = request.candidates.iter().find(|(track, _)| *track == placement.track_id);
+            let is_found = rng.random_bool(FIND_CHANCE * candidate.map_or(0.0, |(_, relevance)| *relevance));
+            if is_found || heard.iter().any(|track| track.track_id == placement.track_id) {
+                events.extend(play(placement, &mut rng));
+            } else {
+                events.push(event::not_used(&placement.token));
+            }
+        }
+        events
     }
 
     fn request(demand: Demand, rng: &mut StdRng) -> RankRequest {
         let releases =
             RELEASES.iter().filter(|release| demand == Demand::Regular || release.twist == Twist::ReleaseDay);
-        let mut tracks: Vec<String> = match demand {
-            Demand::Catalogue => ACTS.iter().flat_map(|(_, titles)| titles.iter().map(|title| slug(title))).collect(),
-            _ => releases.filter_map(|release| release.tracks().choose(rng)).collect(),
-        };
-        tracks.extend((0..OTHER_CANDIDATES).map(|i| format!("catalogue-{i}")));
+        let mut tracks: Vec<String> = releases.filter_map(|release| release.tracks().choose(rng)).collect();
+        let opted_in = ACTS.iter().flat_map(|(_, titles)| titles.iter().map(|title| slug(title)));
+        tracks.extend(opted_in.sample(rng, OTHER_CANDIDATES.0));
+        tracks.extend((0..OTHER_CANDIDATES.1).map(|i| format!("catalogue-{i}")));
         let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
         let (surface, market) = (traffic::surface(rng), profile::market(rng));
-        let candidates = tracks.into_iter().map(|track| (track, rng.random::<f64>()));
-        let slate_length = if demand == Demand::Catalogue { SLATE as u32 } else { 0 };
-        RankRequest { slate_length, ..RankRequest::new(listener, surface, market, candidates) }
+        let candidates = tracks.into_iter().map(|track| (track, rng.random_range(RELEVANCES)));
+        RankRequest::new(listener, surface, market, candidates)
     }
 }
 
-fn outcomes(placement: &Placement, rng: &mut StdRng) -> Vec<OutcomeEvent> {
+fn play(placement: &Placement, rng: &mut StdRng) -> Vec<OutcomeEvent> {
     let token = &placement.token;
-    if !rng.random_bool(if placement.hold_out { PLAY_CHANCE.1 } else { PLAY_CHANCE.0 }) {
-        return vec![event::not_used(token)];
-    }
     let played_ms = profile::played_ms(rng);
     let mut events = vec![event::impression(token)];
     if Event::end_of_play(played_ms).ends_unbilled() {

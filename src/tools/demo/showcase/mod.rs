@@ -24,7 +24,7 @@ use self::{
     roster::{RELEASES, Release, Twist},
 };
 use super::{
-    Progress,
+    LISTENER_COST_LIMIT, Progress,
     cluster::{Extras, LocalCluster, MakePages},
 };
 
@@ -44,10 +44,6 @@ const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR as u64 * PAST.0));
 /// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
-/// One request for the opted-in catalogue comes with this many others.
-const OTHERS_PER_CATALOGUE: u64 = 3;
-/// The limit on listener cost, which the opt-ins fill.
-const COST_LIMIT: f64 = 0.02;
 /// Nothing here is urgent, so a slow machine gets time.
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// How long before the present some campaigns are paused, edited or blocked.
@@ -105,8 +101,11 @@ impl Showcase {
     /// The cluster refuses a campaign or a setting.
     #[boxed]
     pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        let settings =
-            v1::ClusterSettings { currency: "EUR".into(), listener_cost_limit: COST_LIMIT, ..Default::default() };
+        let settings = v1::ClusterSettings {
+            currency: "EUR".into(),
+            listener_cost_limit: LISTENER_COST_LIMIT,
+            ..Default::default()
+        };
         let mut update = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
         update.update_mask.get_or_insert_default().paths = vec!["currency".into(), "listener_cost_limit".into()];
         self.client.update_cluster_settings(update).await?;
@@ -186,12 +185,9 @@ impl Showcase {
     }
 
     async fn try_to_send(&self, numbers: Range<u64>, demand: Demand) -> Result<(), CallError> {
-        let catalogue = numbers.clone().filter(|number| number.is_multiple_of(OTHERS_PER_CATALOGUE));
-        let requests =
-            numbers.map(|number| (number, demand)).chain(catalogue.map(|number| (!number, Demand::Catalogue)));
-        let listening: Vec<_> = requests.map(|(number, demand)| self.audience.listen(number, demand)).collect();
+        let listening: Vec<_> = numbers.map(|number| self.audience.listen(number, demand)).collect();
         let outcomes = join_all(listening).await;
-        let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().flatten().collect();
+        let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().collect();
         for batch in events.chunks(andante_api::EVENTS_MAX) {
             self.client.report(batch.to_vec()).await?;
         }

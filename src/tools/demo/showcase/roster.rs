@@ -113,7 +113,7 @@ impl Release {
             end_ms,
             budget_micros: plays * price_micros,
             price_micros,
-            expected_billable_share: 0.7,
+            expected_billable_share: 0.6,
             ..CampaignSpec::default()
         };
         match self.twist {
