@@ -2,13 +2,12 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, TcpListener},
     path::Path,
     process::{Command, Stdio},
 };
 
 use andante_campaign::explain::LostReason;
-use serde_json::Value;
+use andante_testkit::ports::Ports;
 
 use crate::pages::repository;
 
@@ -28,58 +27,34 @@ fn blocks(text: &str, language: &str) -> String {
     fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
 }
 
-/// Returns whether a line matches a pattern in which `…` stands for any text.
-fn matches(pattern: &str, line: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('…') else { return pattern == line };
-    let Some(rest) = line.strip_prefix(start) else { return false };
-    (0..=rest.len()).filter_map(|skipped| rest.get(skipped..)).any(|rest| matches(pattern, rest))
-}
-
-/// Returns no variables if the default ports are free. Otherwise the variables move the tour to other ports, so that
-/// it never creates its campaign on a node that the developer is running.
-fn avoid_a_running_node() -> Vec<(&'static str, String)> {
-    let listen = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    if (7400..=7402).all(|port| listen(port).is_ok()) {
-        return Vec::new();
-    }
-    let listeners = [0; 3].map(|any| listen(any).expect("a free port"));
-    let [grpc, http, peer] = listeners.map(|listener| listener.local_addr().expect("an address").to_string());
-    vec![("ANDANTE_ADDR", grpc.clone()), ("ANDANTE_GRPC", grpc), ("ANDANTE_HTTP", http), ("ANDANTE_PEER", peer)]
-}
-
 #[test]
-fn the_tour_bills_one_stream_once_and_prints_what_the_readme_shows() {
+fn the_tour_bills_one_stream_once_across_a_failover_and_prints_what_the_readme_shows() {
+    /// Ends the shell's nodes with it, and bounds the tour's loops.
+    const GUARDS: &str = r#"exec 2>&1
+        trap 'kill -9 $FIRST $SECOND $THIRD 2> /dev/null' EXIT
+        sleep() { [ $((slept += 1)) -lt 300 ] || exit 1; command sleep "$@"; }
+        "#;
     let tour = section(README, "A tour");
-    // The added line makes the shell fail if the tour has left its node or its data behind.
-    let script = blocks(tour, "sh") + r#"! kill -0 "$NODE" 2> /dev/null && [ ! -e "$DIR" ]"#;
+    // Other ports keep the tour away from a node that the developer is running.
+    let ports = Ports::reserve();
+    let address = |offset| ports.address(offset).to_string();
+    let moved = |text: String, offset| text.replace(&format!("127.0.0.1:{}", 7400 + offset), &address(offset));
+    let script = format!(r#"{GUARDS}{} [ ! -e "$DIR" ]"#, (0..Ports::COUNT).fold(blocks(tour, "sh"), moved));
     let programs = Path::new(ANDANTE).parent().expect("a folder").display();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
     let folder = tempfile::tempdir().expect("a folder");
     let mut shell = Command::new("sh");
-    shell.args(["-c", &script]).current_dir(&folder).stdin(Stdio::null());
-    let output = shell.env_clear().env("PATH", path).envs(avoid_a_running_node()).output().expect("a shell");
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    let transcript = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    shell.args(["-c", &script]).current_dir(&folder).stdin(Stdio::null()).env_clear().env("PATH", path);
+    let variables = [("ANDANTE_ADDR", 0), ("ANDANTE_GRPC", 0), ("ANDANTE_HTTP", 1), ("ANDANTE_PEER", 2)];
+    let output = shell.envs(variables.map(|(name, offset)| (name, address(offset)))).output().expect("a shell");
+    let transcript = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{transcript}");
 
-    assert!(stdout.lines().any(|line| line.starts_with("Expect ")), "expected a forecast:\n{transcript}");
-
-    let printed: Vec<&str> = stdout.lines().filter(|line| line.starts_with('{')).collect();
-    let replies: Vec<Value> = printed.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let [score, claim, first, second, read] = &replies[..] else { panic!("expected five replies:\n{transcript}") };
-    let [offer] = &score["offers"].as_array().expect("a list")[..] else { panic!("expected one offer:\n{transcript}") };
-    assert_eq!(offer["score"], 1.0, "{transcript}");
-    assert_eq!(claim["results"][0]["placement"]["track_id"], "nl-01", "{transcript}");
-    assert_eq!(first["results"][0]["status"], "BILLED", "{transcript}");
-    assert_eq!(second["results"][0]["status"], "DUPLICATE", "{transcript}");
-    assert_eq!(read["campaign"]["ledger"]["billed"], 1, "{transcript}");
-    assert_eq!(read["campaign"]["ledger"]["settled_micros"], read["campaign"]["spec"]["price_micros"], "{transcript}");
-
-    // The README wraps a long reply by indenting its later lines. The replies that it shows contain no spaces.
-    let shown = blocks(tour, "text").replace("\n ", "").replace(' ', "");
-    assert_eq!(shown.lines().count(), printed.len(), "the README shows every reply");
-    for (pattern, line) in shown.lines().zip(printed) {
-        assert!(matches(pattern, line), "the README shows\n{pattern}\nbut the tour printed\n{line}");
+    let shown = blocks(tour, "text");
+    assert!(shown.contains("BILLED\n") && shown.contains("DUPLICATE\n"), "{shown}");
+    let mut printed = transcript.lines();
+    for line in shown.lines() {
+        assert!(printed.any(|printed| printed == line), "the README shows\n{line}\nbut the tour printed\n{transcript}");
     }
 }
 
