@@ -129,7 +129,8 @@ fn expected_roles(method: Method) -> Vec<Role> {
         (_, Method::Reverse) => vec![Role::Reversal],
         (_, Method::LookUpListeners) => vec![Role::Privacy],
         (_, Method::SetFeedLimit) => vec![],
-        (_, Method::BookAdjustment) | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
+        (_, Method::BookAdjustment | Method::GetSetup | Method::ListTokens | Method::RevokeToken)
+        | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
@@ -706,7 +707,7 @@ async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code
 
     let list: &[&str] = &["token", "list"];
     for (token, exit, reason, message) in [
-        (Some(score.as_str()), 4, reason::ROLE_NEEDED, "operator"),
+        (Some(score.as_str()), 4, reason::ROLE_NEEDED, "seller"),
         (Some(expired.as_str()), 4, reason::UNAUTHENTICATED, "expired"),
         (Some(unknown.as_str()), 4, reason::UNAUTHENTICATED, "access token"),
         (Some("nonsense"), 4, reason::UNAUTHENTICATED, "access token"),

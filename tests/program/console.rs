@@ -6,6 +6,7 @@ mod cluster;
 mod http;
 mod results;
 mod safety;
+mod selling;
 mod sign_on;
 mod uploads;
 #[cfg(target_os = "linux")]

@@ -35,6 +35,7 @@ mod released;
 mod runbook;
 #[cfg(target_os = "linux")]
 mod service;
+mod setup;
 mod sheets;
 mod tidy;
 #[cfg(unix)]

@@ -39,6 +39,7 @@ fn cluster_settings() -> String {
             Kind::CountOrNone(max) => format!("0 to {max}"),
             Kind::Switch => "true or false".to_owned(),
             Kind::Zones => "up to 64 zones".to_owned(),
+            Kind::SetupItems => "[items of the set-up](install.md#finish-the-set-up)".to_owned(),
             Kind::Currency => "an ISO 4217 code".to_owned(),
         };
         let default = setting.get(&ClusterSettings::default());

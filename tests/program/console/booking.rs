@@ -7,7 +7,7 @@ use super::{Guarded, http::Reply};
 const FORM: &str = "display-name=Catalogue+1&owner=fjord&track=fj-1&end=%2B3d&budget=5.00";
 
 /// The hidden inputs of a page, as a browser would send them. Their values need no more escaping than this.
-fn hidden(page: &Reply) -> String {
+pub(super) fn hidden(page: &Reply) -> String {
     let inputs = page.body.split(r#"<input type="hidden" name=""#).skip(1);
     let pairs = inputs.filter_map(|input| input.split_once(r#"">"#)?.0.split_once(r#"" value=""#));
     pairs.map(|(name, value)| format!("{name}={}&", value.replace('+', "%2B").replace(' ', "+"))).collect()

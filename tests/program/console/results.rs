@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{Guarded, http::Visitor};
 
 /// The text of a page without its folded sections.
-fn unfolded(visitor: &Visitor, target: &str) -> String {
+pub(super) fn unfolded(visitor: &Visitor, target: &str) -> String {
     let page = visitor.get(target);
     assert_eq!(page.status, 200, "{page:?}");
     let open: String = page.body.split("</details>").filter_map(|part| part.split("<details").next()).collect();
@@ -41,7 +41,7 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     let weeks = "period=last-week..this-week";
     assert_eq!(label.get("/").header("location"), "/overview");
     for (target, expected) in [
-        (format!("/overview?{weeks}"), "Overview Campaigns Catalogue Statements Terms label"),
+        (format!("/overview?{weeks}"), "Overview Campaigns Catalogue Statements Account Terms label"),
         (format!("/overview?{weeks}"), "Needs attention Stuck It cannot deliver"),
         (
             format!("/overview?{weeks}"),
@@ -50,6 +50,7 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
         ("/overview?from=2026-03-03".into(), "They are counted for whole months"),
         (format!("/owner/results?by=artist&{weeks}"), "Mörk Älv 1 1 0 0.02"),
         (format!("/owner/statements?{weeks}"), "0.02 Not final yet"),
+        ("/owner/account".into(), "Balance 0.00"),
         ("/owner/terms".into(), "At least 0.02 for each billed play."),
         ("/campaigns?order=-streams".into(), "Campaigns 3 1 needs attention Streams 1 Saves 0 Spent 0.02 of 510.00"),
         ("/campaigns?search=mork+alv".into(), "Campaigns 1 Streams 1"),

@@ -1,0 +1,91 @@
+//! From a formed cluster to a first label, with two commands.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::PermissionsExt as _,
+};
+
+use serde_json::Value;
+
+use crate::common::console::Guarded;
+
+impl Guarded {
+    /// The exit code and the notes of a command whose output goes to a file that everybody can read.
+    fn to_file(&self, token: &str, line: &str, name: &str) -> (i32, String) {
+        let file = File::create(self.cluster.dir().join(name)).expect("the folder can be written");
+        file.set_permissions(fs::Permissions::from_mode(0o644)).expect("the file is ours");
+        let output = self.command(token, line).stdout(file).output().expect("the program starts");
+        (output.status.code().expect("an exit code"), String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --json"))).expect("JSON")
+    }
+
+    fn open_items(&self) -> String {
+        let listed = self.json("cluster setup");
+        let open = listed["items"].as_array().expect("items").iter().filter(|item| item["declined"] == false);
+        open.map(|item| item["name"].as_str().expect("a name")).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
+    let node = Guarded::start();
+    let read = |name: &str| fs::read_to_string(node.cluster.dir().join(name)).expect("a file").trim().to_owned();
+    let left = "own-tracks opt-ins backup alerts certificate";
+    let all = "currency terms credit-limit own-tracks frequency-cap listener-cost late-window opt-ins backup alerts certificate";
+    assert!(node.run("cluster setup --currency EUR").ends_with("To apply them, add --yes."));
+    assert_eq!(node.open_items(), all, "a preview changes nothing");
+    let status = node.run("cluster status");
+    let last: Vec<&str> = status.lines().rev().take(2).collect();
+    assert!(last[0].starts_with("healthy") && last[1].contains("11 open items"), "{status}");
+
+    node.run("cluster setup --currency eur --yes");
+    assert_eq!(node.open_items(), left);
+    let seller = node.run("access token create sales --role seller");
+    let add = "owner add lowtide --set credit-limit=5000.00";
+    let (code, notes) = node.to_file(&seller, add, "label");
+    assert!(code == 0 && !notes.contains("warning"), "{notes}");
+    assert_eq!(fs::metadata(node.cluster.dir().join("label")).expect("a file").permissions().mode() & 0o777, 0o600);
+    let book = |token: &str, name: &str, budget: &str| {
+        node.to_file(token, &format!("campaign create {name} --track song --budget {budget} --end +30d"), "out").0
+    };
+    assert_eq!([book(&read("label"), "a", "5000.01"), book(&read("label"), "a", "5000.00")], [4, 0]);
+    let spec = &node.json("campaign get a")["campaign"]["spec"];
+    assert_eq!([&spec["late_window_ms"], &spec["frequency_cap"], &spec["price_micros"]], [604_800_000, 3, 10_000]);
+
+    let (code, notes) = node.to_file(&seller, add, "again");
+    assert!(code == 4 && notes.contains("already added") && read("again").is_empty(), "{notes}");
+    assert_eq!(node.to_file(&seller, "owner add lowtide --set credit-limit=9.00", "again").0, 4);
+    for line in ["owner add Lowtide", "access token create typo --role campaign --owner lowtdie"] {
+        let (code, notes) = node.to_file(&node.operator, line, "typo");
+        assert!(
+            code == 0 && notes.contains("nearly matches the known owner") && notes.contains("\"lowtide\""),
+            "{notes}"
+        );
+        assert_eq!(book(&read("typo"), "b", "0.01"), 4, "{line}");
+    }
+    let (_, notes) = node.to_file(&node.operator, "access token create all --role campaign", "all");
+    assert!(notes.contains("campaigns of all owners") && notes.contains("chmod 600"), "{notes}");
+    let (_, notes) = node.to_file(&seller, "owner add free --set credit-limit=none", "free");
+    assert!(notes.contains("has no credit limit"), "{notes}");
+
+    // A seller manages the tokens of labels, and no others.
+    assert_eq!(node.to_file(&seller, "access token list --json", "listed").0, 0);
+    let tokens = node.json("access token list");
+    for token in tokens["access_tokens"].as_array().expect("tokens") {
+        let (id, is_bound) = (token["id"].as_str().expect("an id"), token["owners"] != Value::Array(Vec::new()));
+        assert_eq!(read("listed").contains(id), is_bound, "{token}");
+        assert_eq!(node.to_file(&seller, &format!("access token revoke {id}"), "out").0, if is_bound { 0 } else { 3 });
+    }
+    assert_eq!(node.to_file(&seller, add, "label").0, 0, "a label whose token is revoked gets a new one");
+
+    let register = node.cluster.dir().join("tracks.csv");
+    fs::write(&register, "track_id,owner\nsong,northlight\n").expect("the folder can be written");
+    node.run(&format!("track import {}", register.display()));
+    let applied = node.json("cluster setup --decline opt-ins,backup,alerts,certificate --yes");
+    assert_eq!((&applied["misfit_count"], &applied["applied"]), (&1.into(), &true.into()), "{applied}");
+    assert_eq!(node.open_items(), "");
+    assert_eq!(node.json("cluster status")["open_setup_items"], 0);
+}
