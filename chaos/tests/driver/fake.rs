@@ -128,7 +128,7 @@ say() {
     }
 
     pub(super) fn command(&self, args: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_andante-chaos"));
+        let mut command = Command::new(super::built_driver());
         command.args(args.split_whitespace()).arg("--sim").arg(self.path("sim")).current_dir(self.folder.path());
         command
     }

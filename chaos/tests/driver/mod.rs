@@ -322,6 +322,12 @@ fn an_interrupt_ends_the_runs_too_and_leaves_nothing_behind() {
     assert!(!Path::new(scratch).exists(), "{scratch}");
 }
 
+/// Cargo's variable for this path has a hyphen in its name, which the shell of `.cargo/rustc` does not pass on.
+fn built_driver() -> std::path::PathBuf {
+    let tests = std::env::current_exe().expect("the test has a path");
+    tests.ancestors().nth(2).expect("it is in target/debug/deps").join("andante-chaos")
+}
+
 /// No such process, or a zombie whose parent has not waited for it yet.
 fn is_gone(id: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
@@ -332,10 +338,10 @@ fn is_gone(id: &str) -> bool {
 fn a_missing_simulation_is_reported_with_the_command_that_builds_it() {
     // The driver alone in a folder. Linked: a copy that is just written can't be run while another test's child, begun
     // meanwhile, still holds it open.
-    let built = Path::new(env!("CARGO_BIN_EXE_andante-chaos"));
+    let built = built_driver();
     let folder = tempfile::tempdir_in(built.parent().unwrap()).unwrap();
     let driver = folder.path().join("andante-chaos");
-    fs::hard_link(built, &driver).unwrap();
+    fs::hard_link(&built, &driver).unwrap();
     let ended = Command::new(&driver).args(["replay", "--seed", "1"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();
