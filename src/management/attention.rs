@@ -183,7 +183,10 @@ impl Campaigns {
             Trouble::Short(_, offered) => {
                 // The flag may be minutes old, so the figure comes from the present delivery, as in the checklist.
                 let (part, _) = shortfall(campaign, &self.delivery(campaign, shard, now_ms), offered, true)??;
-                format!("It is expected to deliver {} of its {whole}.{}", share(part), cause())
+                let cause = Some(cause()).filter(|cause| !cause.is_empty()).unwrap_or_else(|| {
+                    format!(" For a {whole} of that size, its tracks get too few chances to be promoted.")
+                });
+                format!("It is expected to deliver {} of its {whole}.{cause}", share(part))
             }
         };
         Some(Attention { kind: trouble.kind().into(), reason })

@@ -32,16 +32,16 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// Every shard adds writes to each round of traffic, so fewer shards make the history quicker to play.
 const SHARDS: u32 = 6;
-/// The rounds of traffic in one hour of the history. A small campaign gets only a few tokens at a time, so it needs
-/// several rounds to keep up with its plan.
-const ROUNDS_PER_HOUR: u32 = 6;
+/// The rounds of traffic in one hour of the history. With longer jumps between them, the campaigns would overestimate
+/// their traffic and lag.
+const ROUNDS_PER_HOUR: u64 = 4;
 /// A round of the history sends this many requests after this pause.
-const PAST: (u64, Duration) = (12, Duration::from_millis(15));
+const PAST: (u64, Duration) = (18, Duration::from_millis(25));
 /// In the present, this many requests are sent at this interval.
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 /// The campaigns with a history are in a live request at this interval, which is as often as before. It is less than a
 /// minute, so that they never count as being without traffic. The other live requests are for the release of the day.
-const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR as u64 * PAST.0));
+const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR * PAST.0));
 /// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// Nothing here is urgent, so a slow machine gets time.
@@ -109,6 +109,7 @@ impl Showcase {
         let mut update = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
         update.update_mask.get_or_insert_default().paths = vec!["currency".into(), "listener_cost_limit".into()];
         self.client.update_cluster_settings(update).await?;
+        roster::set_terms(&self.client).await?;
         catalogue::set_up(&self.client).await?;
         let (first_ms, lag_ms) = (self.clock.now_ms(), self.clock.lag_ms());
         let specs = RELEASES.iter().map(|release| release.spec(first_ms, first_ms + lag_ms)).collect();
@@ -153,11 +154,9 @@ impl Showcase {
     async fn play_until(&mut self, lag_ms: u64, progress: &Progress) {
         while self.clock.lag_ms() > lag_ms {
             progress.enter(format!("playing the history, {} hours remain", self.clock.lag_ms() / HOUR_MS));
-            self.clock.jump(HOUR_MS);
-            for _ in 0..ROUNDS_PER_HOUR {
-                sleep(PAST.1).await;
-                self.send(PAST.0, Demand::Regular).await;
-            }
+            self.clock.jump(HOUR_MS / ROUNDS_PER_HOUR);
+            sleep(PAST.1).await;
+            self.send(PAST.0, Demand::Regular).await;
         }
     }
 

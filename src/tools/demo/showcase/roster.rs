@@ -1,6 +1,7 @@
 //! The labels, acts, tracks and campaigns of the showcase. All of them are invented.
 
-use andante_api::v1::CampaignSpec;
+use andante_api::v1::{CampaignSpec, OwnerTerms, SetTermsRequest};
+use andante_client::{CallError, Client};
 
 use super::{DAY_MS, HOUR_MS};
 
@@ -79,6 +80,16 @@ pub(super) const RELEASES: [Release; 14] = [
     release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 100, 12), Twist::Blocked),
     release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 110, 5), Twist::Goal),
 ];
+
+/// Sets default terms that allow opt-ins, and gives each paying label a credit limit.
+pub(super) async fn set_terms(client: &Client) -> Result<(), CallError> {
+    let defaults = OwnerTerms { max_opt_in_tracks: Some(10_000), ..OwnerTerms::default() };
+    let credit = OwnerTerms { credit_limit_micros: Some(25_000_000_000), ..OwnerTerms::default() };
+    for (owner, terms) in [("", defaults), (KETTLE, credit), (TRAM, credit), (MOSS, credit)] {
+        client.set_terms(SetTermsRequest { owner: owner.into(), terms: Some(terms), ..Default::default() }).await?;
+    }
+    Ok(())
+}
 
 pub(super) fn slug(text: &str) -> String {
     text.trim_start_matches("The ").to_lowercase().replace(' ', "-")
