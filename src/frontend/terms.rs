@@ -202,9 +202,10 @@ pub async fn journal(client: &Client, owner: &str) -> Result<v1::ListJournalResp
 pub fn change_in_words(v1::FieldChange { field, before, after }: &v1::FieldChange) -> Option<String> {
     let signed = |micros| super::report::signed(micros, money_text);
     let title = match &**field {
-        "ignored_paid_micros" => "cancelled payments",
+        "ignored_paid_micros" => "payments that no longer add to the free credit",
         "ignored_owed_micros" => "debts outside the limit",
-        "has_own_terms" => "own terms",
+        "has_own_terms" if after == "true" => return Some("got terms of its own".to_owned()),
+        "has_own_terms" => return Some("returned to the default terms".to_owned()),
         "due_micros" => return Some(format!("{} due", signed(after.parse().ok()?))),
         _ => TERMS.iter().find(|term| term.field == field)?.name,
     };

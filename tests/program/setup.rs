@@ -41,6 +41,8 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let last: Vec<&str> = status.lines().rev().take(2).collect();
     assert!(last[0].starts_with("healthy") && last[1].contains("11 open items"), "{status}");
 
+    let (code, notes) = node.to_file(&node.operator, "cluster setup --currency eru --yes", "out");
+    assert!(code == 4 && notes.contains("no currency ERU"), "{code}: {notes}");
     node.run("cluster setup --currency eur --yes");
     assert_eq!(node.open_items(), left);
     let seller = node.run("access token create sales --role seller");
@@ -71,6 +73,10 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let (_, notes) = node.to_file(&seller, "owner add free --set credit-limit=none", "free");
     assert!(notes.contains("has no credit limit"), "{notes}");
 
+    for line in ["owner pay lowtied 5.00 --reference a", "adjust a --owner lotwide --credit 5.00 --reason gift"] {
+        assert!(node.to_file(&seller, line, "out").1.contains("Check the spelling"), "{line}");
+    }
+
     // A seller manages the tokens of labels, and no others.
     assert_eq!(node.to_file(&seller, "access token list --json", "listed").0, 0);
     let tokens = node.json("access token list");
@@ -84,6 +90,9 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let register = node.cluster.dir().join("tracks.csv");
     fs::write(&register, "track_id,owner\nsong,northlight\n").expect("the folder can be written");
     node.run(&format!("track import {}", register.display()));
+    let warns =
+        |name| node.to_file(&seller, &format!("owner add {name} --dry-run"), "out").1.contains("gives no track");
+    assert_eq!(["Northlight", "northlight"].map(warns), [true, false]);
     let applied = node.json("cluster setup --decline opt-ins,backup,alerts,certificate --yes");
     assert_eq!((&applied["misfit_count"], &applied["applied"]), (&1.into(), &true.into()), "{applied}");
     assert_eq!(node.open_items(), "");

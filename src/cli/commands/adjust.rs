@@ -8,7 +8,7 @@ use andante_frontend::{
     connect::Common,
     look::{in_line, money},
     output::Output,
-    typed,
+    terms, typed,
 };
 
 #[derive(Debug, clap::Args)]
@@ -52,8 +52,7 @@ pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args
     let booked =
         client.book_adjustment(BookAdjustmentRequest { id, owner: owner.clone(), amount_micros, reason }).await?;
     if matches!(known, Ok(false)) {
-        output
-            .note("warning: this owner has no campaigns, terms, credit limit or spend. Check the spelling of its name");
+        output.note(UNKNOWN_OWNER);
     }
     output.result(&Booked { day: booked.day, repeated: booked.repeated }, |Booked { day, repeated }| {
         let verb = if *repeated { "had already been" } else { "was" };
@@ -62,11 +61,18 @@ pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether anything in the cluster has this owner's name.
-async fn is_known(client: &Client, name: &str) -> Result<bool, CallError> {
+pub(super) const UNKNOWN_OWNER: &str =
+    "warning: this owner has no campaigns, terms, credit limit or spend. Check the spelling of its name";
+
+/// Whether anything in the cluster has this owner's name. A default credit limit says nothing about that.
+pub(super) async fn is_known(client: &Client, name: &str) -> Result<bool, CallError> {
     let owner = client.get_owner(GetOwnerRequest { owner: name.into(), with_usage: false }).await?.owner;
+    let owner = owner.unwrap_or_default();
     let list = ListCampaignsRequest { owner: name.into(), page_size: 1, ..Default::default() };
-    Ok(owner.is_some_and(|owner| owner.own_terms.is_some() || owner.credit_limit_micros.is_some() || owner.suspended)
+    Ok(owner.own_terms.is_some()
+        || owner.suspended
+        || owner.paid_micros > 0
+        || owner.credit_limit_micros != terms::read(client, "").await?.credit_limit_micros
         || !client.list_campaigns(list).await?.campaigns.is_empty()
         || !client.get_report(GetReportRequest { owner: name.into(), ..Default::default() }).await?.rows.is_empty())
 }

@@ -209,9 +209,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
         }
         Command::Pay { named: Named { owner, .. }, amount, reference, correct } => {
+            let known = super::adjust::is_known(&client, &owner).await;
             let paid = client
                 .record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference, corrects: correct })
                 .await?;
+            if matches!(known, Ok(false)) {
+                output.note(super::adjust::UNKNOWN_OWNER);
+            }
             if paid.repeated {
                 output.note("this payment was already recorded, so nothing was changed");
             }

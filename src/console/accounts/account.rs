@@ -83,7 +83,10 @@ fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Respons
     });
     let mut figures = Vec::new();
     if state.journal.is_some() {
-        let remark = "closed months and adjustments, less payments".to_owned();
+        let remark = match owner.last_closed_day.get(..7) {
+            Some(month) => format!("plays until the end of {}, and adjustments, less payments", dates::month(month)),
+            None => "adjustments less payments; no month's plays are booked yet".to_owned(),
+        };
         figures.push(("Balance", amounts.show_units(state.balance_units(amounts)), remark));
         figures.push(("Payments", amounts.show(owner.paid_micros), "in total".to_owned()));
     }

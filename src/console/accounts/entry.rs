@@ -1,9 +1,10 @@
 //! Decides what a form of an account asks for, and what that would do. Nothing here calls the cluster.
 
 use andante_api::v1::{
-    AddOwnerRequest, BookAdjustmentRequest, RecordPaymentRequest, RevokeTokenRequest, SetCreditLimitRequest,
-    SetSuspensionRequest,
+    AddOwnerRequest, BookAdjustmentRequest, JournalEntry, RecordPaymentRequest, RevokeTokenRequest,
+    SetCreditLimitRequest, SetSuspensionRequest,
 };
+use andante_files::value::slug;
 use andante_frontend::{look::counted, typed};
 
 use super::{review::Review, state::State, token};
@@ -19,7 +20,7 @@ pub(super) type Field = (&'static str, [&'static str; 2]);
 
 pub(super) const AMOUNT: Field = ("amount", ["Amount", "What the owner has paid, without tax."]);
 pub(super) const REFERENCE: Field =
-    ("reference", ["Reference", "Such as the invoice's number. An earlier one corrects that payment."]);
+    ("reference", ["Reference", "Such as the number of the bank transfer. An earlier one corrects that payment."]);
 pub(super) const KIND: Field = ("adjustment-kind", ["Kind", "A credit lowers what the owner owes."]);
 pub(super) const ADJUSTED: Field = ("adjustment-amount", ["Amount", ""]);
 pub(super) const ID: Field = ("adjustment-id", ["Number", "Such as that of a credit note. Each counts once."]);
@@ -150,6 +151,11 @@ fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, 
         button: "Record the payment",
         ..Review::default()
     };
+    let is_alike = |entry: &&JournalEntry| entry.event == "payment" && slug(&entry.id).0 == slug(&reference).0;
+    if let Some(alike) = state.entries().iter().find(is_alike).filter(|_| earlier_micros.is_none()) {
+        let warning = format!("the payment {} has nearly the same reference. Check that this is another one", alike.id);
+        review.warnings.push(Message::new(&warning));
+    }
     if state.journal.is_some() && more_micros < 0 && state.balance_units(amounts) < amounts.units(-more_micros) {
         review.consequences.push("The owner then has paid more than it owes for its closed months.".to_owned());
     }
@@ -275,7 +281,7 @@ fn revocation(state: &State, id: &str) -> Option<(Call, Review)> {
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{JournalEntry, ListJournalResponse};
+    use andante_api::v1::ListJournalResponse;
 
     use super::*;
 
@@ -299,6 +305,11 @@ mod tests {
             Ok(plan) => plan.map_or("nothing", |(_, review)| review.button),
             Err(errors) => errors.entries[0].0,
         };
+        for (reference, warnings) in [("A", 1), ("b", 0)] {
+            let form = Fields::parse(format!("do=payment&reference={reference}&amount=5").as_bytes());
+            let Ok(Some((_, review))) = plan(&state, &form, "EUR") else { panic!("{reference} is a new payment") };
+            assert_eq!(review.warnings.len(), warnings, "{reference}");
+        }
         let note = "do=adjustment&adjustment-amount=1&adjustment-id=n&adjustment-reason=why";
         for (form, expected) in [
             ("do=payment&reference=a&amount=5", "nothing"),

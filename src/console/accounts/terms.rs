@@ -14,14 +14,16 @@ use super::{
     term_inputs::{self, Edited},
 };
 use crate::{
-    campaigns::named_owner,
+    amounts::Amounts,
+    campaigns::{PART_MAX, named_owner},
     editing::{
         campaign_link,
-        control::{Control, Errors},
+        control::{Control, Errors, Message},
         require,
     },
     fields::{Fields, link},
     layout::json,
+    missing::within,
     owner_tabs::OwnerTabs,
     problem::Problem,
     text::count,
@@ -131,7 +133,8 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     if is_done {
         return Ok(done);
     }
-    let dry_run = !is_confirmed(&form, &owner.terms_etag);
+    let version = Box::pin(version(&visit, &owner)).await;
+    let dry_run = !is_confirmed(&form, &version);
     let request = v1::SetTermsRequest {
         owner: owner.name.clone(),
         terms: (!removes).then_some(edited.terms),
@@ -142,8 +145,10 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     match visit.client.set_terms(request).await.map_err(Failure::from) {
         Ok(trial) if dry_run => {
             let hidden = if removes { Fields::default().with("removes", "yes") } else { edited.carried() };
-            let review = review(&owner, trial, removes, &visit.info.currency);
-            Ok(Review { hidden: hidden.with("name", &owner.name), ..review }.show(&visit, &form, &owner.terms_etag))
+            let credit = Box::pin(free_credit(&visit, &owner, trial.owner.as_ref())).await;
+            let mut review = review(&owner, trial, removes, &visit.info.currency);
+            review.changes.extend(credit);
+            Ok(Review { hidden: hidden.with("name", &owner.name), ..review }.show(&visit, &form, &version))
         }
         Ok(_) => Ok(done),
         Err(failure) => {
@@ -151,6 +156,27 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
             Box::pin(page(&visit, &owner, edited)).await
         }
     }
+}
+
+/// The etag depends only on the terms, so it cannot tell that a colleague has taken a change back. The journal can.
+async fn version(visit: &Visit, owner: &Owner) -> String {
+    let journal = within(PART_MAX, terms::journal(&visit.client, &owner.name)).await.unwrap_or_default();
+    let changes =
+        journal.entries.iter().filter(|entry| !entry.changes.is_empty() && !entry.event.starts_with("month_"));
+    format!("{}-{}", owner.terms_etag, changes.count())
+}
+
+/// The owner's free credit before and after a change from one limit to another.
+async fn free_credit(visit: &Visit, before: &Owner, after: Option<&Owner>) -> Option<[String; 3]> {
+    let more_micros = after?.credit_limit_micros?.checked_signed_diff(before.credit_limit_micros?)?;
+    if more_micros == 0 || before.name.is_empty() {
+        return None;
+    }
+    let counted = visit.client.get_owner(v1::GetOwnerRequest { owner: before.name.clone(), with_usage: true });
+    let free_micros = within(PART_MAX, counted).await.ok()?.usage?.free_credit_micros?;
+    let amounts = Amounts::new(&visit.info.currency, [free_micros.unsigned_abs(), more_micros.unsigned_abs()]);
+    let [from, to] = [0, more_micros].map(|more| amounts.show_at_most(free_micros.saturating_add(more)));
+    Some(["Free credit".to_owned(), from, to])
 }
 
 fn review(before: &Owner, trial: v1::SetTermsResponse, removes: bool, currency: &str) -> Review {
@@ -180,6 +206,10 @@ fn review(before: &Owner, trial: v1::SetTermsResponse, removes: bool, currency: 
     Review {
         title: format!("{} {subject}?", if removes { "Remove" } else { "Change" }),
         action: "/terms",
+        warnings: Vec::from_iter(
+            (before.credit_limit_micros.is_some() && after.credit_limit_micros.is_none())
+                .then(|| Message::new("without a credit limit, any budget can be booked")),
+        ),
         consequences: [scope.to_owned()].into_iter().chain(after.terms.map(|_| fit)).collect(),
         changes,
         misfits: trial.misfits.iter().take(MISFITS_SHOWN).map(misfit).collect(),

@@ -1,8 +1,11 @@
 //! The table for a month's close, which has every owner with its amount due, its payments and its free credit.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use andante_api::v1::{GetReportRequest, ListOwnersRequest, ListOwnersResponse, Owner, ReportDimension, Role};
+use andante_api::v1::{
+    GetOwnerRequest, GetReportRequest, ListOwnersRequest, ListOwnersResponse, Owner, ReportDimension, Role,
+};
+use andante_client::CallError;
 use andante_files::value::{clean, fold};
 use andante_frontend::report::{self, Report, due_micros};
 use askama::Template;
@@ -45,6 +48,7 @@ struct Page {
     missing: Vec<String>,
     period: String,
     search: String,
+    is_by_due: bool,
     /// The days in words. It is empty if the report could not be read.
     days: String,
     figures: Vec<Figure>,
@@ -84,6 +88,10 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Box::pin(read_report(&visit, vec![ReportDimension::Owner], request)),
         Box::pin(read_accounts(&visit))
     );
+    let accounts = match &report {
+        Ok(report) if is_by_due(&visit) => Box::pin(read_debtors(&visit, report)).await,
+        _ => accounts,
+    };
     let mut missing = Missing::of(&visit);
     let (report, refusal) = match report {
         Err(problem) if visit.query.wants_json() => return Err(problem),
@@ -102,7 +110,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
 }
 
 async fn read_accounts(visit: &Visit) -> Result<Option<ListOwnersResponse>, Problem> {
-    if !visit.may(Role::Seller) {
+    if !visit.may(Role::Seller) || is_by_due(visit) {
         return Ok(None);
     }
     let request = ListOwnersRequest {
@@ -113,6 +121,38 @@ async fn read_accounts(visit: &Visit) -> Result<Option<ListOwnersResponse>, Prob
         with_usage: true,
     };
     within(PART_MAX, unless_down(visit.client.list_owners(request), shard_outage(visit))).await.map(Some)
+}
+
+/// Whether the table has only the owners with a statement, with the largest amount first.
+fn is_by_due(visit: &Visit) -> bool {
+    visit.query.get("order") == "due"
+}
+
+/// The owners of such a page, and the value of `after` for the next one.
+fn debtors<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>, Option<String>) {
+    let (skipped, search) = (visit.query.get("after").parse().unwrap_or(0), fold(visit.query.get("search")));
+    let mut all: Vec<_> = sums.iter().filter(|(name, sum)| sum.has_money && fold(name).contains(&search)).collect();
+    all.sort_by_key(|(_, sum)| Reverse(sum.due_micros));
+    let names = all.iter().skip(skipped).take(PAGE_OWNERS).map(|(name, _)| name.as_str()).collect();
+    let next = skipped.saturating_add(PAGE_OWNERS);
+    (names, (next < all.len()).then(|| next.to_string()))
+}
+
+async fn read_debtors(visit: &Visit, report: &Report) -> Result<Option<ListOwnersResponse>, Problem> {
+    if !visit.may(Role::Seller) {
+        return Ok(None);
+    }
+    let sums = sums(Some(report));
+    let read = async {
+        let mut accounts = ListOwnersResponse::default();
+        for name in debtors(visit, &sums).0 {
+            let got = visit.client.get_owner(GetOwnerRequest { owner: name.to_owned(), with_usage: true }).await?;
+            accounts.usages.extend(got.usage.map(|usage| (name.to_owned(), usage)));
+            accounts.owners.extend(got.owner);
+        }
+        Ok::<_, CallError>(accounts)
+    };
+    within(PART_MAX, unless_down(read, shard_outage(visit))).await.map(Some)
 }
 
 /// An earlier release may have stored several forms of one name.
@@ -127,12 +167,17 @@ fn sums(report: Option<&Report>) -> BTreeMap<String, Sum> {
     sums
 }
 
-/// The owners of the page by name, and whether more follow. The report also has owners whose campaigns are all gone.
+/// The owners of the page, and the value of `after` for the next one. The report also has owners whose campaigns are all gone.
 fn on_page<'a>(
     visit: &'a Visit,
     data: &'a Data,
     sums: &'a BTreeMap<String, Sum>,
-) -> (BTreeMap<&'a str, Option<&'a Owner>>, bool) {
+) -> (Vec<(&'a str, Option<&'a Owner>)>, Option<String>) {
+    if is_by_due(visit) {
+        let (names, next) = debtors(visit, sums);
+        let account = |name: &str| data.accounts.as_ref()?.owners.iter().find(|owner| owner.name == name);
+        return (names.into_iter().map(|name| (name, account(name))).collect(), next);
+    }
     let (after, search) = (visit.query.get("after"), fold(visit.query.get("search")));
     let until = data.accounts.as_ref().map_or("", |accounts| &accounts.next_page_token);
     let is_asked =
@@ -141,16 +186,18 @@ fn on_page<'a>(
     let mut owners: BTreeMap<&str, Option<&Owner>> = others.map(|name| (&**name, None)).collect();
     owners.extend(data.accounts.iter().flat_map(|accounts| &accounts.owners).map(|owner| (&*owner.name, Some(owner))));
     let has_more = !until.is_empty() || owners.len() > PAGE_OWNERS;
-    (owners.into_iter().take(PAGE_OWNERS).collect(), has_more)
+    let owners: Vec<_> = owners.into_iter().take(PAGE_OWNERS).collect();
+    let next = owners.last().filter(|_| has_more).map(|(name, _)| (*name).to_owned());
+    (owners, next)
 }
 
 fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Problem>) -> Page {
     let (period, is_seller) = (period::chosen(&visit.query), visit.may(Role::Seller));
     let (summary, sums) = (data.report.as_ref().map(|report| &report.summary), sums(data.report.as_ref()));
     let amounts = Amounts::new(&visit.info.currency, sums.values().map(|sum| sum.due_micros.unsigned_abs()));
-    let (owners, has_more) = on_page(visit, data, &sums);
+    let (owners, next) = on_page(visit, data, &sums);
     let unknown = || "–".to_owned();
-    let row = |(&name, &owner): (&&str, &Option<&Owner>)| {
+    let row = |&(name, owner): &(&str, Option<&Owner>)| {
         let sum = summary.map(|_| sums.get(name).copied().unwrap_or_default());
         let usage = data.accounts.as_ref().and_then(|accounts| accounts.usages.get(name));
         let is_closed = |last_day: &str| owner.is_some_and(|owner| *last_day <= *owner.last_closed_day);
@@ -186,7 +233,8 @@ fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Probl
         rows: owners.iter().map(row).collect(),
         files: ["", "semicolon"].map(file),
         first_page: (!visit.query.get("after").is_empty()).then(|| page_after("")),
-        next_page: owners.last_key_value().filter(|_| has_more).map(|(name, _)| page_after(name)),
+        next_page: next.as_deref().map(page_after),
+        is_by_due: is_by_due(visit),
         command: text::command(["report", &period, "--statement", "--time-zone", "UTC", "--format", "csv"]),
         period,
     }
@@ -198,9 +246,10 @@ fn figures(Report { summary, .. }: &Report, sums: &BTreeMap<String, Sum>, amount
     let (state, remark) = match (summary.is_final, summary.may_be_incomplete) {
         (true, false) => ("Final", "the amounts can no longer change".to_owned()),
         (true, true) => ("Final", "some billed plays may be lost or expired".to_owned()),
-        (false, _) => {
-            ("Not final yet", format!("all are final from {} on", dates::start(summary.final_from_ms, "UTC")))
-        }
+        (false, _) => (
+            "Not final yet",
+            format!("all are final on {} at the earliest", dates::start(summary.final_from_ms, "UTC")),
+        ),
     };
     vec![
         ("Amount due", amounts.show_units(total_units), "from all owners".to_owned()),

@@ -75,13 +75,16 @@ impl Summary {
         let (summary, period) = (&statement.summary, exact_period(statement));
         let total = summary.total.unwrap_or_default();
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
-        let changes =
-            format!("The amount can still change. It is final from {} on.", dates::start(summary.final_from_ms, "UTC"));
+        let changes = format!(
+            "The amount can still change. It is final on {} at the earliest.",
+            dates::start(summary.final_from_ms, "UTC")
+        );
         let undated = format!(
             "Campaigns of this period also billed {} before the service began to keep a history. That is not included.",
             money(summary.undated_micros, &summary.currency)
         );
-        let incomplete = "The service may have lost some billings or credits of this period, or no longer keeps them.";
+        let incomplete =
+            "The service may have lost some billed plays or credits of this period, or no longer keeps them.";
         let remarks = [
             (!summary.is_final && summary.final_from_ms > 0, changes),
             (summary.may_be_incomplete, incomplete.to_owned()),

@@ -118,6 +118,10 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             let currency = Currency::try_from(request.currency).map_err(|why| ApiError::invalid("currency", why))?;
             api.require_level(andante_base::feature::OWNER_TERMS, "the recommendations for the set-up")?;
             api.node.catch_up(deadline).await;
+            let code = String::from(currency);
+            if !code.is_empty() && !andante_api::minor_unit::is_known(&code) {
+                return Err(ApiError::invalid("currency", format!("ISO 4217 has no currency {code}. The euro is EUR")));
+            }
             Ok(api.node.setup(currency))
         })
         .await

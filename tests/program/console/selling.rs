@@ -65,6 +65,15 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
     assert_eq!([&terms["min_price_micros"], &terms["max_campaigns"], &terms["max_opt_in_tracks"]], [50_000, 7, 9]);
     assert_eq!(terms["own_tracks_only"], true);
 
+    // A colleague takes a change back, so the terms are again those that its review has shown.
+    let form = hidden(&seller.get("/terms?name=fjord")) + "credit-limit=9000&min-price=0.05&max-campaigns=7&step=save";
+    assert!(seller.post("/terms", &form).body.contains("9,127.34"), "the review shows the free credit");
+    let raise = review(&seller, "/terms", &form);
+    assert_eq!(seller.post("/terms", &raise).status, 303);
+    node.run("owner set-terms fjord --set credit-limit=100 --set max-opt-in-tracks=9 --set own-tracks-only=true");
+    assert!(seller.post("/terms", &raise).body.contains("Nothing was saved"));
+    assert_eq!(owner()["terms"]["credit_limit_micros"], 100_000_000);
+
     let removal = review(&seller, "/terms", "name=&step=remove");
     assert!(!json("owner get other")["owner"]["terms"].is_null());
     assert_eq!(seller.post("/terms", &removal).status, 303);
@@ -114,6 +123,9 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     }
     let found = text(&operator, "/owners?search=SIGN");
     assert!(found.contains("just-signed") && !found.contains("fjord"), "{found}");
+    let by_due = text(&operator, &format!("/owners?order=due&period={weeks}"));
+    let rows = "fjord No terms 5 2.75 EUR Not final yet 0.00 EUR No limit only-adjusted No terms 0 -0.50 EUR";
+    assert!(by_due.contains(rows) && !by_due.contains("just-signed"), "{by_due}");
     let file = operator.get(&format!("/owners/export?period={weeks}")).body;
     assert!(file.lines().count() == 4 && file.contains(",2.75\n") && file.contains(",-0.50\n"), "{file}");
 }
