@@ -44,7 +44,8 @@ impl Row {
         let ((delivered, planned), price) = (progress(campaign), spec.price_micros.max(1));
         let pace = pace(campaign);
         let (state, tone) = match pace {
-            Some(Pace::Behind) => ("Behind plan", "warn"),
+            // A warning always comes with its cause.
+            Some(Pace::Behind) => ("Behind plan", if campaign.attention.is_some() { "warn" } else { "info" }),
             _ if campaign.attention.is_some() => ("Needs attention", "warn"),
             Some(Pace::Ahead) => ("Ahead of plan", "info"),
             Some(Pace::OnPlan) | None => standing(campaign.phase()),
@@ -125,6 +126,7 @@ mod tests {
             };
             let row = Row::new(&campaign, "EUR");
             assert_eq!((row.state, &*row.budget), (expected, "1,000\u{a0}plays"), "{billed} of {planned_plays}");
+            assert_ne!(row.tone, "warn", "only a campaign that needs attention gets a warning");
         }
     }
 
