@@ -140,7 +140,7 @@ fn advance(
             Some(_) => None,
         },
         StepState::Moving if here.settled() && is_led(operation, step, so_far, seen) || mutant!(DoneBeforeVerified) => {
-            Some((StepState::Done, String::new()))
+            Some((StepState::Done, postponed(step, seen).unwrap_or_default()))
         }
         StepState::Moving if lost_node(operation, step, seen).is_some() => lost_node(operation, step, seen)
             .map(|node| (StepState::Failing, format!("node {node} has been unreachable for too long"))),
@@ -162,6 +162,14 @@ fn advance(
         StepState::Failing if here.settled() => Some((StepState::Failed, String::new())),
         _ => None,
     }
+}
+
+/// The note for a step that only hands a leadership over, if its preferred leader cannot take it yet.
+fn postponed(step: &OperationStep, seen: &Observation) -> Option<String> {
+    let preferred = step.to_ids.first().filter(|node| seen.yielding.contains(node))?;
+    let leader = seen.leaders.get(&ShardId(step.shard))?;
+    (same_nodes(&step.from_ids, &step.to_ids) && leader != preferred)
+        .then(|| format!("node {preferred} is unfit or in maintenance, so node {leader} leads until that ends"))
 }
 
 /// The node for which a step of an automatic rebalance no longer waits.
