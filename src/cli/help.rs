@@ -81,7 +81,7 @@ fn grouped(command: Command, groups: &Groups, appendix: &str) -> Command {
     command
         .help_template(format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{usual}{{after-help}}"))
         .after_help(format!("{examples}\n\n{options}"))
-        .after_long_help(format!("{others}\n\n{examples}{appendix}"))
+        .after_long_help(format!("{others}\n\n--version shows the version.\n\n{examples}{appendix}"))
 }
 
 /// Gives `-h` only the usual options of a command and of those below it, each with its first sentence.
@@ -123,6 +123,11 @@ mod tests {
             let [short, long] = ["-h", "--help"].map(|flag| help(&format!("{line} {flag}")));
             let usual: Vec<&str> = groups.iter().flat_map(|(_, names)| names.iter().copied()).collect();
             assert!(usual.iter().all(|name| command.find_subcommand(name).is_some()), "{usual:?}");
+            for help in [&short, &long] {
+                assert!(groups.iter().all(|(heading, _)| help.contains(&format!("\n\n{heading}:\n  "))), "{help}");
+                assert!(help.contains("Usage: ") && help.contains("--version"), "{help}");
+            }
+            assert!(short.contains("--help"), "{short}");
             for name in command.get_subcommands().filter(|below| !below.is_hide_set()).map(Command::get_name) {
                 let count = |help: &str| help.lines().filter(|line| line.starts_with(&format!("  {name} "))).count();
                 assert_eq!([count(&short), count(&long)], [usize::from(usual.contains(&name)), 1], "{name}: {long}");

@@ -23,7 +23,8 @@ impl Setup {
         let response = client.get_setup(v1::GetSetupRequest { currency: currency.trim().to_owned() }).await?;
         let mut misfit_count = 0;
         if let Some(mut trial) = response.terms_change.clone() {
-            // The terms will have the new late window, although it is set among the cluster's settings.
+            // The terms inherit the late window from the cluster's settings. A dry run cannot change those, so it
+            // tries the new window as a term.
             let settings = response.settings_change.as_ref().and_then(|change| change.settings.as_ref());
             let terms = trial.terms.get_or_insert_default();
             if let (None, Some(settings)) = (terms.late_window_ms, settings) {

@@ -67,7 +67,7 @@ impl State {
         self.usage?.free_credit_micros
     }
 
-    /// The amounts of the page. `more` is one that it does not have yet.
+    /// The format for all amounts on the page. It also has to fit `more_micros`, such as a payment under review.
     pub(super) fn amounts<'a>(&self, currency: &'a str, more_micros: u64) -> Amounts<'a> {
         let entries = self.entries().iter().map(|entry| entry.amount_micros.unsigned_abs());
         Amounts::new(currency, entries.chain([more_micros, self.free_credit_micros().unwrap_or(0).unsigned_abs()]))

@@ -28,7 +28,7 @@ use crate::{
     visit::{Answer, Section, Visit},
 };
 
-/// The free credit of each owner is counted in all shards, so a page is short.
+/// A page has few owners, because computing each one's free credit asks every shard.
 const PAGE_OWNERS: usize = 50;
 
 /// The JSON of `andante report`, and the page of `ListOwners` that a seller gets.

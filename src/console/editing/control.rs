@@ -16,7 +16,7 @@ pub(crate) enum Input {
     Time,
     /// The options, each with its value and its title.
     Choice(Vec<(String, String)>),
-    /// The same, for a few options that are all visible at once.
+    /// A choice among a few options, which are shown side by side.
     Switch(Vec<(String, String)>),
     /// A line, and a check box with this title for the value `none`. The box has the input's name with `-none`.
     LineOrNone(&'static str),
