@@ -140,8 +140,8 @@ impl Operations {
                     ));
                 }
                 StepState::Done if moves(step) => self.markers.hit("replica-moved"),
-                // Such a step says that its leadership moves only later.
-                StepState::Done if step.note.contains("is unfit or in maintenance") => {}
+                // A finished step with a note does not claim that the leadership has moved.
+                StepState::Done if !step.note.is_empty() => {}
                 StepState::Done if !self.led.contains(&(id, at)) && !is_led(world, step) => {
                     return Err(format!("operation {id} reports a leadership as transferred, but it is not: {step:?}"));
                 }

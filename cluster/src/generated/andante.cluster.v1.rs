@@ -348,7 +348,7 @@ pub struct OperationStep {
     pub why: ::prost::alloc::string::String,
     #[prost(enumeration = "StepState", tag = "5")]
     pub state: i32,
-    /// Why the step was reverted.
+    /// Why the step was reverted. A finished step has a note only if its preferred leader cannot lead yet.
     #[prost(string, tag = "6")]
     pub note: ::prost::alloc::string::String,
     /// When the step began and ended, in UTC milliseconds. 0 means not yet.

@@ -1483,14 +1483,14 @@ pub struct LiftEstimate {
     /// The upper end of the 95 % interval.
     #[prost(double, tag = "3")]
     pub additional_streams_high: f64,
-    /// The price of one additional stream, in micros. If some campaigns bill money, the free streams of the others do not
-    /// count for it. It is unset unless the streams that count are above 0.
+    /// The price of one additional stream, in micros. The spend is divided by `paid_streams` if that is set, and otherwise
+    /// by `additional_streams`. The price is unset unless that number is above 0.
     #[prost(double, optional, tag = "4")]
     pub price_micros: ::core::option::Option<f64>,
-    /// The lower end of the price's interval. It is unset unless the upper end for the streams that count is above 0.
+    /// The lower end of the price's interval. It is unset if the streams' whole interval is at or below 0.
     #[prost(double, optional, tag = "5")]
     pub price_low_micros: ::core::option::Option<f64>,
-    /// The upper end of the price's interval. It is unset unless the lower end for the streams that count is above 0.
+    /// The upper end of the price's interval. It is unset if there may have been no additional stream at all.
     #[prost(double, optional, tag = "6")]
     pub price_high_micros: ::core::option::Option<f64>,
     /// The part of `additional_streams` that comes from campaigns that bill money. It is set only if the estimate also
@@ -5288,7 +5288,7 @@ pub struct OperationStep {
         )
     )]
     pub state: i32,
-    /// Why the step was rolled back, if it was.
+    /// Why the step was rolled back. A finished step has a note only if its preferred leader cannot lead yet.
     #[prost(string, tag = "6")]
     pub note: ::prost::alloc::string::String,
     /// When the step started, in UTC milliseconds. 0 if it has not started.
