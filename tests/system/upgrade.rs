@@ -5,6 +5,8 @@
 //! `--feature-level 1`. The test of formats opens the data that the released programs left behind.
 #![cfg(target_os = "linux")]
 
+mod label;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},

@@ -1,0 +1,162 @@
+//! A label keeps its credit, its opt-in and its plays while the nodes and `ingest` are upgraded under load.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::Write,
+    path::Path,
+    process::Command,
+};
+
+use andante_api::{json::token_to_text, v1};
+use andante_client::{Client, ScoreRetries};
+use andante_testkit::{
+    cluster::{Cluster, until},
+    inject::signal,
+    skip::or_skip,
+};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use super::{LEVEL_5, REFUSED, assert_equal_replicas, level, new_command, unpack, until_raised};
+use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
+
+const TRACKS: [&str; 2] = ["paid", "opted-in"];
+const PRICE_MICROS: u64 = 100;
+/// The plays of each track at each stage of the upgrade.
+const PLAYS: u64 = 5;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// A label with a campaign and an opt-in, whose plays reach the cluster only through a log.
+struct Label {
+    client: Client,
+    runtime: Runtime,
+    log: File,
+    /// The number of logged plays of each campaign.
+    played: BTreeMap<String, u64>,
+}
+
+impl Label {
+    /// Gives the label a credit of 120.00, and books 90.00 of it.
+    fn new(cluster: &Cluster, mode: &Mode) -> Self {
+        for line in [
+            "cluster settings --set listener_cost_limit=0.5",
+            "owner set-credit north 100.00",
+            "owner pay north 20.00 --reference march",
+            "opt-in set --track opted-in --owner north --yes",
+            "campaign create spring --owner north --track paid --budget 90.00 --price 0.0001 --end +1h",
+        ] {
+            cluster.command(0, &words(line));
+        }
+        let runtime = Runtime::new().expect("a runtime");
+        let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+        fs::create_dir(cluster.dir().join("plays")).expect("creates");
+        let log = File::create(cluster.dir().join("plays/today.jsonl")).expect("creates");
+        Self { client, runtime, log, played: BTreeMap::new() }
+    }
+
+    /// Claims an offer for a track, and returns its campaign and its token.
+    fn place(&self, track: &str) -> Option<(String, Vec<u8>)> {
+        // Any boost lifts the track over its rival.
+        let (track_ids, relevances) = (vec!["rival".to_owned(), track.to_owned()], vec![1.0, 0.9999]);
+        let request =
+            v1::ScoreRequest { offers: true, track_ids, relevances, slate_length: 1, ..workload::request([], 0) };
+        let offer = self.runtime.block_on(self.client.score(request)).expect("scores").offers.pop()?;
+        let request = v1::ClaimRequest { quotes: vec![offer.quote], ..Default::default() };
+        let claimed = self.runtime.block_on(self.client.claim(request)).expect("claims").results.remove(0);
+        Some((offer.campaign, claimed.placement?.token))
+    }
+
+    /// Appends new plays of both tracks to the log.
+    fn play(&mut self) {
+        for track in (0..PLAYS).flat_map(|_| TRACKS) {
+            let (campaign, token) = until("a placement", || self.place(track));
+            let row = json!({"token": token_to_text(&token), "kind": "stream", "stream_ms": 187_000, "last": true});
+            self.log.write_all(format!("{row}\n").as_bytes()).expect("writes");
+            *self.played.entry(campaign).or_default() += 1;
+        }
+    }
+
+    /// Waits until the ledgers have the logged plays, and checks that they have no others.
+    fn until_billed(&self) {
+        assert_eq!(self.played.len(), TRACKS.len(), "each track has stayed in its campaign");
+        for (name, played) in &self.played {
+            let read = || self.runtime.block_on(self.client.get_campaign(name)).expect("reads").ledger;
+            let ledger = until("the plays to be billed", || read().filter(|ledger| ledger.streams >= *played));
+            let price = if name == "spring" { PRICE_MICROS } else { 0 };
+            assert_eq!((ledger.streams, ledger.settled_micros), (*played, played * price), "{name}");
+        }
+    }
+}
+
+/// Starts `ingest` of a program on the label's log.
+fn ingest(program: &Path, cluster: &Cluster) -> Killed {
+    let mut command = Command::new(program);
+    command.args(words("ingest plays --state progress --every 100ms --timeout 60s")).current_dir(cluster.dir());
+    Killed(command.env("ANDANTE_ADDR", cluster.addresses().join(",")).spawn().expect("starts"))
+}
+
+fn stop(mut ingest: Killed) {
+    signal(ingest.0.id(), "TERM");
+    assert!(until("ingest to end", || ingest.0.try_wait().expect("it is our child")).success());
+}
+
+/// Books a new campaign of the label through a node, and returns the exit code.
+fn book(cluster: &Cluster, node: usize, budget: &str) -> Option<i32> {
+    let line = format!("campaign create more --owner north --track more --budget {budget} --price 0.01 --end +1h");
+    cluster.try_command(node, &words(&format!("{line} --timeout 60s"))).status.code()
+}
+
+#[test]
+fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let Some(released) = or_skip("a label's upgrade from level 5", unpack(LEVEL_5.1, dir.path())) else { return };
+    let mode = Mode { program: released.clone(), ..Mode::counted() };
+    let mut cluster = mode.start(3);
+    cluster.until_status("the released level", |status| status.feature_level == LEVEL_5.0);
+    let mut label = Label::new(&cluster, &mode);
+    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let selection =
+        |cluster: &Cluster| cluster.json(0, &words("opt-in show --owner north"))["selection"]["etag"].take();
+    let selected = selection(&cluster);
+
+    let mut reader = ingest(&released, &cluster);
+    for node in 0..3 {
+        assert_eq!(level(&cluster, node), LEVEL_5.0);
+        label.play();
+        assert!(cluster.terminate(node).success());
+        label.play();
+        cluster.members[node].binary = ANDANTE.into();
+        cluster.restart(node);
+        cluster.until_healthy();
+        load.run_one_phase();
+        load.end_period(&format!("while node {node} was upgraded"));
+        label.until_billed();
+        for asked in 0..3 {
+            assert_eq!(book(&cluster, asked, "30.01"), Some(REFUSED), "node {asked} keeps the credit limit");
+        }
+        if node == 1 {
+            // The new program continues the released one's progress, while the cluster still has the old level.
+            stop(reader);
+            label.play();
+            reader = ingest(Path::new(ANDANTE), &cluster);
+        }
+    }
+    until_raised(&cluster);
+    label.play();
+    label.until_billed();
+    stop(reader);
+    assert_eq!(fs::read(cluster.dir().join("progress/rejects.jsonl")).unwrap_or_default(), b"");
+
+    assert!(selected.is_string() && selection(&cluster) == selected);
+    let account = new_command(&cluster, &words("owner get north --json")).stdout;
+    let account: Value = serde_json::from_slice(&account).expect("JSON");
+    assert_eq!(account["owner"]["paid_micros"], 20_000_000, "{account}");
+    assert_eq!(account["usage"]["free_credit_micros"], 30_000_000, "{account}");
+    assert_eq!([book(&cluster, 0, "30.01"), book(&cluster, 0, "30.00")], [Some(REFUSED), Some(0)]);
+    load.finish();
+    assert_equal_replicas(&mut cluster);
+}
