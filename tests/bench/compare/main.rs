@@ -8,7 +8,7 @@
 //! need not be optimised:
 //!
 //! ```sh
-//! cargo test -p andante-bench --bench compare -- --rounds 9 --programs /path/to/released /path/to/new
+//! cargo run -p andante-bench --bin compare -- --rounds 9 --programs /path/to/released /path/to/new
 //! ```
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
@@ -140,9 +140,6 @@ struct Args {
     /// Where.
     #[arg(long, hide = true)]
     addr: Option<SocketAddr>,
-    /// Cargo says this to benchmarks.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 fn program(path: &str) -> Result<PathBuf, String> {

@@ -1,7 +1,6 @@
 //! What campaigns cost a node that has few or very many of them: real nodes, with their clients on the same machine.
 //!
-//! Run it as `cargo bench --profile dist -p andante-bench --bench sizes -- 2000 200000`. The default sizes go up to a
-//! million campaigns, which need 10 GB of memory.
+//! tests/README.md says how to run it. The default sizes go up to a million campaigns, which need 10 GB of memory.
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
 mod archive;
@@ -81,9 +80,6 @@ struct Args {
     /// The days on which each campaign of the parts `archive`, `console` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,
-    /// Cargo says this to benchmarks.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 fn main() -> anyhow::Result<()> {
