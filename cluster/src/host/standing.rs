@@ -14,13 +14,9 @@ use crate::NodeId;
 /// change.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// For how long a node must be back before it serves again, after it was cut off once, twice, and so on.
-const PROBATIONS: [Duration; 5] = [
-    Duration::ZERO,
-    Duration::from_secs(10),
-    Duration::from_secs(30),
-    Duration::from_secs(60),
-    Duration::from_secs(120),
-];
+/// An overloaded link can hold for over 20 seconds between two failures, so a shorter wait would prove nothing.
+const PROBATIONS: [Duration; 4] =
+    [Duration::ZERO, Duration::from_secs(30), Duration::from_secs(60), Duration::from_secs(90)];
 /// After this time with a majority, earlier failures no longer count.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
 
@@ -132,8 +128,9 @@ mod tests {
         assert!(!serves(0, false) && serves(1, true), "the start is no failure");
         let flapping: Vec<bool> = (2..72).map(|second| serves(second, second % 5 < 3)).collect();
         assert_eq!(flapping.windows(2).filter(|pair| pair[0] != pair[1]).count(), 3);
-        assert!(!serves(189, true) && serves(190, true), "the link has been up since second 70");
+        assert!(!serves(159, true) && serves(160, true), "the link has been up since second 70");
         assert!(!serves(700, false) && serves(701, true), "the earlier failures are forgiven");
+        assert!((725..800).all(|second| !serves(second, second % 25 != 0)), "the link fails every 25 seconds");
     }
 
     #[test]
