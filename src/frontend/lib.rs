@@ -9,6 +9,7 @@ pub mod export;
 pub mod failure;
 pub mod forecast;
 pub mod input;
+mod isrcs;
 pub mod json;
 pub mod lift;
 pub mod look;

@@ -16,17 +16,14 @@ use andante_files::{
     table::{self, Row, TITLE_LINES_MAX, Table, column_name},
 };
 
-use crate::campaign::sheet::{TRACK_ID_NAMES, cell};
+use crate::campaign::sheet::{ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES, cell};
 
 /// The fields of a track, each with the names of its column. An earlier name wins if a file has several.
 pub const COLUMNS: [(&str, &str); 7] = [
     ("track_id", TRACK_ID_NAMES),
-    ("title", "title track_title track_name song_title song_name recording_title song name track"),
-    (
-        "artist",
-        "artist artists artist_name artist_names artist_name(s) track_artist primary_artist main_artist performer",
-    ),
-    ("isrc", "isrc isrc_code track_isrc"),
+    ("title", TITLE_NAMES),
+    ("artist", ARTIST_NAMES),
+    ("isrc", ISRC_NAMES),
     ("owner", "owner rights_owner rights_holder record_label label label_name licensor"),
     ("eligible", "eligible is_eligible eligibility eligible?"),
     ("ineligible_reason", "ineligible_reason ineligibility_reason reason why_not"),

@@ -34,6 +34,26 @@ fn until_barred(desk: &Desk, expected: &[&str]) {
 }
 
 #[test]
+fn the_ids_of_a_campaign_sheet_must_fit_their_isrcs() {
+    let desk = Desk::new();
+    says(import(&desk, "track", TRACKS, ""), 8, "4 created");
+    let with = |tracks: &str| {
+        let first = "name,Track ID,ISRC,Title,owner,end,budget,price\nep,nl-01,SE-ABC-27-00001,Sun,north,+9d,5.00,0.02";
+        import(&desk, "campaign", &format!("{first}\nep,{tracks},Other,,,,"), " --update")
+    };
+    says(
+        with("so-01,SEABC2700002"),
+        2,
+        "line 3: in the register, the ISRC SEABC2700002 belongs to the track \"nl-02\"",
+    );
+    says(with("nl-02;so-01,SEABC2700002;SEABC2700009"), 2, "the track \"so-01\" has the ISRC SEABC2700001");
+    says(with(",soon"), 2, "line 3, isrc: \"soon\" is not an ISRC");
+    says(with(",SEABC2700002"), 0, "1 created");
+    assert_eq!(desk.setting("ep", "track_ids"), json!(["nl-01", "nl-02"]));
+    says(with("nl-02,soon"), 0, "the ids were not checked");
+}
+
+#[test]
 fn a_register_names_tracks_restricts_an_owner_and_survives_a_restore() {
     let desk = Desk::new();
     let (code, said) = desk.attempt(&format!("campaign create old --owner east --track anything {BOOKED}"));

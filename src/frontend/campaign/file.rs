@@ -17,6 +17,7 @@ use super::sheet::{self, Findings, Reading};
 use crate::{
     failure::{Failure, NOT_FOUND},
     input::unread,
+    isrcs,
     json::{self, Given},
     output::Output,
     time,
@@ -98,8 +99,12 @@ pub fn tidy(spec: &mut CampaignSpec) -> Result<(), (&'static str, String)> {
     Ok(())
 }
 
-/// Returns what was skipped or interpreted in a file, after checking that its amounts are in the cluster's currency.
+/// Returns what was skipped or interpreted in a file, after checking that its ids fit their ISRCs and that its amounts
+/// are in the cluster's currency.
 pub async fn notes(client: &Client, findings: &Findings) -> anyhow::Result<Vec<String>> {
+    if let Some((line, why)) = isrcs::conflicts(client, &findings.isrcs).await?.first() {
+        return Err(Failure::usage(format!("line {line}: {why}")).into());
+    }
     let mut notes = findings.notes();
     let Some(sign) = &findings.currency else { return Ok(notes) };
     match client.server_info().await?.currency.as_str() {

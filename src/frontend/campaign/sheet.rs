@@ -22,7 +22,7 @@ mod write;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::column::TRACK_ID_NAMES;
+pub(crate) use self::column::{ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES};
 pub use self::{
     amount::may_be_same,
     column::mapping,
@@ -33,7 +33,7 @@ pub(crate) use self::{
     column::TITLES,
     read::{campaigns, is_header_of_names},
 };
-use crate::{typed, wording::FileNames};
+use crate::{isrcs, typed, wording::FileNames};
 
 /// How to read a file of campaigns.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -63,6 +63,8 @@ pub struct Findings {
     pub file_names: FileNames,
     /// The sign or code of the currency that the file names.
     pub currency: Option<String>,
+    /// The ids that have an ISRC beside them, each with its line.
+    pub(crate) isrcs: Vec<isrcs::Pair>,
     /// For each kind of thing that was skipped or interpreted, the first case and the number of further ones.
     notes: BTreeMap<&'static str, (u64, String, u64)>,
 }

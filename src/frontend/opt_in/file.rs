@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use andante_api::v1::{GetTracksRequest, OptInTrack, RefusedTrack, SelectionDifference, Track};
+use andante_api::v1::{OptInTrack, RefusedTrack, SelectionDifference};
 use andante_client::{CallError, Client};
 use andante_files::{
     name::is_same,
@@ -17,6 +17,7 @@ use andante_files::{
 use crate::{
     failure::Failure,
     input::unread,
+    isrcs,
     look::first_of,
     track_list::{self, ARTIST, ID, ISRC, Reading, described, each_row, exact},
 };
@@ -25,8 +26,6 @@ use crate::{
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The most rows, which is what a call can have.
 const ROWS_MAX: usize = 200_000;
-/// The names in one lookup. An ISRC can stand for many tracks.
-const NAMES_AT_ONCE: usize = 1_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
 /// A column with one of these names often has titles, so it counts only if the table has no id and no ISRC.
@@ -43,8 +42,8 @@ pub struct Listed {
     lines: Vec<u64>,
     /// Why a row could not be read, by its position.
     problems: BTreeMap<u64, String>,
-    /// The position and the ISRC of each row that has one beside its id.
-    isrcs: Vec<(usize, String)>,
+    /// The rows that have an ISRC beside their id, each with its position.
+    isrcs: Vec<isrcs::Pair>,
 }
 
 /// The positions of a table's columns.
@@ -97,8 +96,13 @@ impl Listed {
         let mut notes = std::mem::take(&mut listed.notes);
         each_row(table, (&columns.all(), added), &mut notes, |line, row| {
             let isrc = row.as_ref().ok().and_then(|row| columns.isrc_beside_id(row));
-            listed.isrcs.extend(isrc.map(|isrc| (listed.tracks.len(), isrc)));
-            listed.add(line, row.and_then(|row| columns.entry(&row, &traits)))
+            let entry = row.and_then(|row| columns.entry(&row, &traits));
+            if let (Some(isrc), Ok(entry)) = (isrc, &entry)
+                && !entry.track.is_empty()
+            {
+                listed.isrcs.push(isrcs::Pair { row: listed.tracks.len() as u64, id: entry.track.clone(), isrc });
+            }
+            listed.add(line, entry)
         })?;
         listed.notes = notes;
         if listed.tracks.is_empty() { Err("the file has no tracks".to_owned()) } else { Ok(listed) }
@@ -114,32 +118,11 @@ impl Listed {
         Ok(())
     }
 
-    /// Refuses each row whose id and ISRC belong to different tracks in the register. A label's sheet often has its own
-    /// numbers under `ID`.
+    /// Refuses each row whose id and ISRC belong to different tracks in the register.
     pub async fn check_isrcs(&mut self, client: &Client) -> Result<(), CallError> {
-        let look_up =
-            async |names: Vec<String>| Ok::<_, CallError>(client.get_tracks(GetTracksRequest { names }).await?.tracks);
-        for rows in std::mem::take(&mut self.isrcs).chunks(NAMES_AT_ONCE) {
-            let rows: Vec<_> = rows.iter().filter(|(at, _)| !self.tracks[*at].track.is_empty()).collect();
-            let by_id = look_up(rows.iter().map(|(at, _)| self.tracks[*at].track.clone()).collect()).await?;
-            let by_id: BTreeMap<&str, &Track> = by_id.iter().map(|track| (track.track_id.as_str(), track)).collect();
-            let isrc_of = |id: &str| by_id.get(id).map(|track| track.isrc.as_str()).unwrap_or_default();
-            let doubtful: Vec<_> =
-                rows.into_iter().filter(|(at, isrc)| isrc_of(&self.tracks[*at].track) != isrc).collect();
-            let by_isrc = look_up(doubtful.iter().map(|(_, isrc)| isrc.clone()).collect()).await?;
-            let by_isrc: BTreeMap<&str, &str> = by_isrc.iter().map(|track| (&*track.isrc, &*track.track_id)).collect();
-            for (at, isrc) in doubtful {
-                let id = &self.tracks[*at].track;
-                let what = match (by_isrc.get(isrc.as_str()), isrc_of(id)) {
-                    _ if value::isrc(id).as_ref() == Some(isrc) => continue,
-                    (Some(other), _) => format!("the ISRC {isrc} belongs to the track {other:?} and not to {id:?}"),
-                    (None, "") => continue,
-                    (None, other) => format!("the track {id:?} has the ISRC {other} and not {isrc}"),
-                };
-                let why = format!("in the register, {what}. If the ids are your own numbers, delete their column");
-                self.problems.insert(*at as u64, why);
-                self.tracks[*at] = OptInTrack::default();
-            }
+        for (position, why) in isrcs::conflicts(client, &std::mem::take(&mut self.isrcs)).await? {
+            self.problems.insert(position, why);
+            self.tracks[position as usize] = OptInTrack::default();
         }
         Ok(())
     }

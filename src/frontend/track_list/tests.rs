@@ -26,6 +26,11 @@ fn all_three_readers_find_the_same_tracks() {
         format!("name,track_id,artist\n{rows}Subtotal,,\nSumme,,2\nTotal:,,\nGrand total,,2 artists\n"),
         format!("name,track_id,artist\n{rows}\nPrices are without tax.,,\n"),
         format!("name,track_id,artist\n{rows}").replace(',', ";"),
+        format!("name,track_id,Title\n{rows}"),
+        format!("name,track_id,Performer\n{rows}"),
+        format!("name,track_id,ISRC\n{rows}"),
+        "Name,Track ISRC,Track ID\none,SE-ABC-27-00001,t1\ntwo,,t2\n".to_owned(),
+        "Name,Track ID,Artist\none,t1,A\nName,Track ID,Artist\ntwo,t2,B\n".to_owned(),
     ] {
         assert_eq!(readings(&text), [["t1", "t2"]; 3], "{text}");
     }

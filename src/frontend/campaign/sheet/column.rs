@@ -1,7 +1,7 @@
 //! The columns of a table of campaigns, and the names by which people and programs know them.
 
 use andante_api::settings::{Kind, SETTINGS, Setting};
-use andante_files::{sheet::Choice, table::column_name};
+use andante_files::{name::is_same, sheet::Choice, table::column_name};
 
 use super::{Reading, amount};
 
@@ -31,25 +31,20 @@ const NOTE_WORDS: [&str; 14] = [
     "release",
 ];
 /// Further columns of a record company's plan that are not settings.
-const DESCRIPTIVE: [&str; 12] = [
-    "track_title",
-    "track_name",
-    "song",
-    "song_title",
-    "album",
-    "album_title",
-    "upc",
-    "catalogue_number",
-    "catalog_number",
-    "po",
-    "po_number",
-    "purchase_order",
-];
+const DESCRIPTIVE: [&str; 8] =
+    ["album", "album_title", "upc", "catalogue_number", "catalog_number", "po", "po_number", "purchase_order"];
 /// The names of a column with the ids of tracks, in any file. An earlier name wins if a list of tracks has several.
 pub(crate) const TRACK_ID_NAMES: &str = "track_id track_ids id track_uri uri track_identifier song_id recording_id";
+/// The names of a column with ISRCs.
+pub(crate) const ISRC_NAMES: &str = "isrc isrc_code track_isrc isrcs isrc_codes";
+/// The names of a column with titles. In a table of campaigns, `name` and `track` are settings instead.
+pub(crate) const TITLE_NAMES: &str =
+    "title track_title track_name song_title song_name recording_title song name track";
+/// The names of a column with artists.
+pub(crate) const ARTIST_NAMES: &str =
+    "artist artists artist_name artist_names artist_name(s) track_artist primary_artist main_artist performer";
 /// What record companies and the options call the columns of settings.
-const TRADE_NAMES: [(&str, &[&str]); 7] = [
-    ("track_ids", &["isrc", "isrcs", "isrc_code", "isrc_codes"]),
+const TRADE_NAMES: [(&str, &[&str]); 6] = [
     ("markets", &["territory", "territories"]),
     ("price_micros", &["cost_per_stream", "price_per_stream", "cps"]),
     ("owner", &["advertiser", "record_label"]),
@@ -69,6 +64,8 @@ pub(super) enum Column {
     Utc(&'static Setting),
     /// A window, with a number of days in each cell.
     Days(&'static Setting),
+    /// ISRCs in a table that also has a column of ids.
+    Isrcs,
     /// Decides whether an import takes the campaign.
     State,
     /// The money that had been billed at the export, as an amount.
@@ -160,8 +157,14 @@ impl Column {
 fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
     let of_trade = TRADE_NAMES.iter().filter(|(field, _)| *field == setting.field).flat_map(|(_, names)| *names);
     // In a table of campaigns, a bare `id` could be that of the campaign.
-    let of_tracks = TRACK_ID_NAMES.split(' ').filter(|name| setting.field == "track_ids" && name.contains('_'));
+    let of_ids = TRACK_ID_NAMES.split(' ').filter(|name| name.contains('_'));
+    let of_tracks = of_ids.chain(ISRC_NAMES.split(' ')).filter(|_| setting.field == "track_ids");
     setting.columns.iter().chain(of_trade).copied().chain(of_tracks).chain([setting.field])
+}
+
+/// Whether a header is one of these names, which are separated by spaces.
+fn is_among(names: &str, header: &str) -> bool {
+    names.split(' ').any(|name| is_same(name, header.trim_end_matches(['*', ':'])))
 }
 
 /// Reads `HEADER=COLUMN`, which says what a column with an unknown name holds.
@@ -183,8 +186,11 @@ fn known() -> Vec<&'static str> {
 impl Reading {
     /// The column with this header, and the currency that the header names.
     pub(super) fn column(&self, header: &str) -> Option<(Column, Option<String>)> {
-        let mapped = self.mapped.iter().find(|(from, _)| from == header);
-        Column::with_currency(mapped.map_or(header, |(_, to)| to))
+        Column::with_currency(self.mapped_name(header))
+    }
+
+    fn mapped_name<'a>(&'a self, header: &'a str) -> &'a str {
+        self.mapped.iter().find(|(from, _)| from == header).map_or(header, |(_, to)| to)
     }
 
     /// The advice to give a [`mapping`], as the end of a sentence.
@@ -223,6 +229,8 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
         let is_ignored = ignored.contains(name);
         let is_note = || {
             DESCRIPTIVE.contains(&name.as_str())
+                || is_among(TITLE_NAMES, name)
+                || is_among(ARTIST_NAMES, name)
                 || name.split(|c: char| !c.is_alphabetic()).any(|word| NOTE_WORDS.contains(&word))
         };
         let known = reading.column(name).map(|(column, _)| column).filter(|_| !is_ignored);
@@ -245,8 +253,13 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
             known.join(", ")
         ));
     }
+    let find =
+        |names: &str| header.iter().find(|name| !ignored.contains(name) && is_among(names, reading.mapped_name(name)));
+    // A column called `track` often has titles, so it does not count as a column of ids here.
+    let isrcs_beside_ids = find(TRACK_ID_NAMES).and(find(ISRC_NAMES));
     let mut columns: Vec<Column> = Vec::with_capacity(header.len());
     for (name, column) in header.iter().filter_map(|name| Some((name, column(name)?))) {
+        let column = if isrcs_beside_ids == Some(name) { Column::Isrcs } else { column };
         if let Some(first) = column.setting().and_then(|setting| columns.iter().position(|c| c.holds(setting.field))) {
             return Err(format!(
                 "the columns {:?} and {name:?} set the same thing. Remove one of them. {advice}",

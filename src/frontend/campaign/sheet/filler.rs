@@ -2,7 +2,7 @@
 
 use andante_files::{
     sheet::{Trait, Traits},
-    table::{Row, is_total_word},
+    table::{Row, column_name, is_total_word},
 };
 
 use super::column::Column;
@@ -19,6 +19,8 @@ const SENTENCE_WORDS: usize = 5;
 pub(super) enum Filler {
     /// All its cells are merged with those above, as in the second row of a tall header.
     Merged,
+    /// The header comes again, as in two files that were joined.
+    Header,
     Total,
     /// Formulas were filled down below the data.
     Formulas,
@@ -28,7 +30,13 @@ pub(super) enum Filler {
 
 impl Filler {
     /// `is_set_apart` says whether the line above is not a campaign, although an earlier one is.
-    pub(super) fn of(row: &Row, columns: &[Column], traits: &Traits, is_set_apart: bool) -> Option<Self> {
+    pub(super) fn of(
+        row: &Row,
+        columns: &[Column],
+        header: &[String],
+        traits: &Traits,
+        is_set_apart: bool,
+    ) -> Option<Self> {
         let has = |at: usize, wanted: Trait| traits.has(row.line, at, &wanted);
         let own = || (0..columns.len()).filter(|at| !row.fields[*at].is_empty() && !has(*at, Trait::MergedUp));
         let read = || own().filter(|at| columns[*at] != Column::Skipped);
@@ -44,6 +52,7 @@ impl Filler {
         let filled = row.fields.iter().filter(|cell| !cell.is_empty()).count();
         match read().next() {
             _ if own().next().is_none() => Some(Self::Merged),
+            _ if filled > 1 && own().all(|at| column_name(&row.fields[at]) == header[at]) => Some(Self::Header),
             _ if is_total(row, columns) => Some(Self::Total),
             None => Some(Self::Remark),
             Some(_) if read().all(|at| has(at, Trait::Formula)) && is_nameless() => Some(Self::Formulas),
@@ -55,6 +64,7 @@ impl Filler {
     pub(super) fn note(self) -> Option<&'static str> {
         match self {
             Self::Merged => None,
+            Self::Header => Some("the row repeats the header, so it was skipped"),
             Self::Total => Some("the row with totals was skipped"),
             Self::Formulas => Some("the row has only formulas and no name, so it was skipped"),
             Self::Remark => Some("the row has only a remark, so it was skipped"),
@@ -78,7 +88,9 @@ pub(super) fn is_total(row: &Row, columns: &[Column]) -> bool {
     let mut cells =
         row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
     let first = cells.next().map(|(cell, _)| cell.as_str()).unwrap_or_default();
-    let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
+    let is_of_campaign = |column: Column| {
+        column.is_time() || column.holds("track_ids") || matches!(column, Column::Isrcs | Column::Version)
+    };
     let mut words = is_total_word(first);
     words.next() == Some(true)
         && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))

@@ -27,7 +27,7 @@ use super::{
     date,
     filler::{DASHES, Filler, is_total},
     list, shown,
-    tracks::Joiner,
+    tracks::{Joiner, take_isrcs},
 };
 use crate::{json::Given, look::money, time, typed};
 
@@ -204,14 +204,16 @@ impl Reader<'_> {
     fn row(&mut self, row: &Row) -> Result<Option<Given>, String> {
         let (traits, is_set_apart) =
             (Arc::clone(&self.traits), self.previous.as_ref().is_some_and(|(line, _)| line + 1 < row.line));
-        if let Some(filler) = Filler::of(row, &self.columns, &traits, is_set_apart) {
+        if let Some(filler) = Filler::of(row, &self.columns, &self.names, &traits, is_set_apart) {
             filler.note().into_iter().for_each(|note| self.findings.note(note, row.line, || note.into()));
             return Ok(None);
         }
         let mut given = Given { line: row.line, ..Given::default() };
         given.spec.time_zone = self.reading.time_zone.clone().unwrap_or_default();
         // The time zone comes first, because the dates depend on it.
-        let mut order: Vec<usize> = (0..self.columns.len()).filter(|at| self.columns[*at] != Column::Skipped).collect();
+        let mut order: Vec<usize> = (0..self.columns.len())
+            .filter(|at| !matches!(self.columns[*at], Column::Skipped | Column::Isrcs))
+            .collect();
         order.sort_by_key(|at| !self.columns[*at].holds("time_zone"));
         for at in order {
             let placed = |why: String, names: &[String]| format!("line {}, {}: {why}", row.line, names[at]);
@@ -231,6 +233,10 @@ impl Reader<'_> {
             };
             cell.and_then(|cell| self.take(at, &cell, &mut given)).map_err(|why| placed(why, &self.names))?;
             given.fields.extend(self.columns[at].setting().map(|setting| setting.field.to_owned()));
+        }
+        if let Some(at) = self.columns.iter().position(|column| *column == Column::Isrcs) {
+            take_isrcs(&row.fields[at], &mut given, self.findings)
+                .map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
         }
         let title = std::mem::take(&mut given.spec.name);
         match title.len() {
@@ -295,7 +301,7 @@ impl Reader<'_> {
             }
             Column::Version => given.base = Some(version(cell)?),
             Column::Nameless => return Err("this column has no name in the header".to_owned()),
-            Column::Told | Column::Skipped => {}
+            Column::Isrcs | Column::Told | Column::Skipped => {}
         }
         Ok(())
     }

@@ -7,13 +7,35 @@ use std::{
 
 use andante_api::settings;
 use andante_campaign::{limits::TRACKS_MAX, token::campaign_key};
+use andante_files::value;
 
-use super::Findings;
-use crate::json::Given;
+use super::{Findings, filler::DASHES};
+use crate::{isrcs::Pair, json::Given};
 
 /// The most campaigns that wait for further rows. The rows of any others stay apart, and the import refuses those that
 /// repeat a name.
 const WAITING_MAX: usize = 10_000;
+
+/// Reads the ISRCs of a row in a table that also has ids. They name the tracks if the row has no id. Otherwise they are
+/// kept for the check against the register.
+pub(super) fn take_isrcs(cell: &str, row: &mut Given, findings: &mut Findings) -> Result<(), String> {
+    let entries = value::list(cell);
+    if entries.is_empty() || DASHES.contains(&cell.to_lowercase().as_str()) {
+        return Ok(());
+    }
+    let isrcs: Option<Vec<String>> = entries.iter().map(|entry| value::isrc(entry)).collect();
+    let ids = &mut row.spec.track_ids;
+    if ids.is_empty() {
+        *ids = isrcs.ok_or_else(|| format!("{cell:?} is not an ISRC like SE-ABC-27-00001"))?;
+        row.fields.push("track_ids".to_owned());
+    } else if let Some(isrcs) = isrcs.filter(|isrcs| isrcs.len() == ids.len()) {
+        findings.isrcs.extend(ids.iter().cloned().zip(isrcs).map(|(id, isrc)| Pair { row: row.line, id, isrc }));
+    } else {
+        findings
+            .note("isrcs", row.line, || format!("{cell:?} is not one ISRC for each id, so the ids were not checked"));
+    }
+    Ok(())
+}
 
 /// Joins the rows of each campaign.
 #[derive(Default)]
