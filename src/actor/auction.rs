@@ -57,6 +57,8 @@ pub struct Awarded {
     pub contest: Contest,
     /// The protected candidates, each with the place of a campaign that protects it.
     pub protected: Vec<(u32, usize)>,
+    /// The campaigns whose offers were left out, because they would have displaced a track of their own.
+    pub withdrawn: Vec<u64>,
     /// What the opt-ins of this node's cells did, apart from their cost.
     opt_ins: OptInSlate,
     /// If the request is explained, the candidate, the campaign, the decision and the score of each bid that did not win.
@@ -111,7 +113,7 @@ impl Auction {
         offers: &[Offer],
         room: usize,
     ) -> Awarded {
-        let (contest, protected) = self.fair_contest(lot, &cells, offers, room);
+        let (contest, protected, withdrawn) = self.fair_contest(lot, &cells, offers, room);
         if lot.query.intent != Intent::Preview && !lot.is_dry_run {
             self.charge_protection(lot, &cells, &contest, &protected);
             for position in contest.displaced_by_paid() {
@@ -139,7 +141,7 @@ impl Auction {
         }
         // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
         opt_ins.boost_cap = self.opt_in_offers.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
-        Awarded { contest, protected, opt_ins, losers }
+        Awarded { contest, protected, withdrawn, opt_ins, losers }
     }
 
     /// Takes spares from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
@@ -166,13 +168,14 @@ impl Auction {
 
     /// Plays the contest without the offers for which a label would pay although it gains nothing. Those are the offers
     /// for a candidate that its opt-in moves anyway, and all offers of a campaign that would displace a track of its own.
+    /// Returns the contest, the protected candidates and those campaigns.
     fn fair_contest<'c, C: AsRef<Cell> + 'c>(
         &self,
         lot: &Lot<'_>,
         cells: impl Fn(u32) -> &'c [C],
         offers: &[Offer],
         room: usize,
-    ) -> (Contest, Vec<(u32, usize)>) {
+    ) -> (Contest, Vec<(u32, usize)>, Vec<u64>) {
         let cell_of = |offer: &Offer| cells(offer.candidate)[offer.place as usize].as_ref();
         let mut offers = Cow::Borrowed(offers);
         let mut played = None;
@@ -191,15 +194,15 @@ impl Auction {
                 played = (offers.len() == without.len()).then_some(trial);
             }
         }
+        let mut withdrawn = Vec::new();
         // Each round removes a campaign.
         loop {
             let (contest, protected) = played.take().unwrap_or_else(|| self.contest(lot, &cells, &offers, room));
             let is_winner = |key: &u64| contest.paid_winners().iter().any(|winner| winner.campaign == *key);
             let own = contest.displaced_by_paid().flat_map(&cells).map(|holder| holder.as_ref().key).find(is_winner);
-            match own {
-                Some(key) => offers.to_mut().retain(|offer| offer.campaign != key),
-                None => return (contest, protected),
-            }
+            let Some(key) = own else { return (contest, protected, withdrawn) };
+            offers.to_mut().retain(|offer| offer.campaign != key);
+            withdrawn.push(key);
         }
     }
 

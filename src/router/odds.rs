@@ -52,7 +52,8 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
         let probability = || {
             let is_taken =
                 is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
-            if is_taken || !depends_on_chance(reason) {
+            let is_withdrawn = placing.awarded.as_ref().is_some_and(|awarded| awarded.withdrawn.contains(&cell.key));
+            if is_taken || is_withdrawn || !depends_on_chance(reason) {
                 return 0.0;
             }
             let terms = scoring.auction.as_ref().map(|auction| auction.terms);
@@ -70,19 +71,25 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
 
 /// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.
 fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> [Vec<Offer>; 2] {
+    let decided_as = |reason: DecisionReason| -> BTreeSet<(u32, u64)> {
+        decided.iter().filter(|one| one.reason == reason).map(|one| (one.position as u32, one.cell.key)).collect()
+    };
     let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
         // A winner without a token leaves its slot to the next bid.
-        let refused = decided.iter().filter(|one| one.reason == DecisionReason::NoAllowance);
-        let refused: BTreeSet<(u32, u64)> = refused.map(|one| (one.position as u32, one.cell.key)).collect();
+        let refused = decided_as(DecisionReason::NoAllowance);
         let bids = placing.bids.iter().filter(|bid| !refused.contains(&(bid.candidate, bid.campaign)));
         return [bids.copied().collect(), Vec::new()];
+    };
+    let left_to_opt_ins = decided_as(DecisionReason::OwnOptIn);
+    let has_competed = |bid: &Offer| {
+        !awarded.withdrawn.contains(&bid.campaign) && !left_to_opt_ins.contains(&(bid.candidate, bid.campaign))
     };
     let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, place, bid)| {
         let campaign = scoring.entries(candidate as usize)[place as usize].key();
         bid.offer(&scoring.query, auction.terms, (candidate, place), campaign)
     });
     let is_free = |bid: &&Offer| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
-    [paid.collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]
+    [paid.filter(has_competed).collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]
 }
 
 /// Whether other draws could have turned this decision into a promotion, or a promotion into it.

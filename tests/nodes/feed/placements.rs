@@ -245,3 +245,26 @@ async fn the_decision_log_says_what_each_bid_needed_and_how_likely_it_was_to_win
     drop(log);
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bid_that_would_displace_its_own_track_is_no_rival_in_the_decision_log() {
+    let served = Served::start().await;
+    for (name, tracks) in [("a", ["last", "near"]), ("b", ["further", "absent"])] {
+        served.create(v1::CampaignSpec { track_ids: tracks.map(String::from).into(), ..eager(name, 0) }).await;
+    }
+    let mut log =
+        client(served.grpc).watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    log.next().await.expect("starts");
+    let candidates = [("last", 1.0), ("near", 0.9), ("further", 0.7)];
+    let candidates = candidates.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
+    // A skipped track has no protection.
+    let skipped_track_ids = vec!["last".into()];
+    let request =
+        v1::ScoreRequest { offers: true, slate_length: 1, candidates, skipped_track_ids, ..score_request("", 0) };
+    served.node.router().score(&request, Instant::now() + TIMEOUT).await;
+    let bids = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error").decisions.remove(0).bids;
+    let percent = |candidate| Some((bids.iter().find(|bid| bid.candidate == candidate)?.probability? * 100.0).round());
+    assert_eq!([1, 2].map(percent), [Some(0.0), Some(100.0)], "{bids:?}");
+    drop(log);
+    served.stop().await;
+}
