@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use andante_api::v1::{self, ForecastLimit};
 use andante_client::{Client, ClientConfig};
-use andante_server::{access::OPERATOR_TOKEN_FILE, node::Node, settings::Settings};
+use andante_server::{
+    access::OPERATOR_TOKEN_FILE,
+    node::Node,
+    settings::{ClusterSettings, Settings},
+};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, spec},
     trio::{NODES, Trio},
@@ -183,4 +187,27 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     let opt_in = label.forecast_opt_in(v1::PlannedOptIn { all_tracks: true, ..Default::default() }, Arc::from([]));
     let opt_in = opt_in.await.expect("forecasts");
     assert_eq!((opt_in.track_count, opt_in.expected_plays), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_forecast_of_an_opt_in_follows_the_guardrails_in_its_owners_terms() {
+    let served = Served::start().await;
+    let client = client(served.grpc, None);
+    let allow = |settings: &mut ClusterSettings| {
+        settings.listener_cost_limit = 0.5;
+        settings.displaced_share_limit = 1.0;
+    };
+    served.node.change_cluster_settings(allow, None, Instant::now() + TIMEOUT).await.expect("changes");
+    send_traffic(&served.node).await;
+    for (terms, has_plays) in [
+        (v1::OwnerTerms::default(), true),
+        (v1::OwnerTerms { max_boost_cap: Some(0.02), ..Default::default() }, false),
+        (v1::OwnerTerms { min_relevance_floor: Some(5.0), ..Default::default() }, false),
+    ] {
+        let set = v1::SetTermsRequest { owner: "label".into(), terms: Some(terms), ..Default::default() };
+        client.set_terms(set).await.expect("sets");
+        let planned = v1::PlannedOptIn { owner: "label".into(), ..Default::default() };
+        let answer = client.forecast_opt_in(planned, Arc::from(["near".to_owned()])).await.expect("forecasts");
+        assert_eq!(answer.expected_plays > 0, has_plays, "{terms:?}: {answer:?}");
+    }
 }

@@ -12,7 +12,7 @@ use andante_campaign::{
     day::DAY_MS,
     forecast::{Limit, Question},
     limits::{BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FLIGHT_MAX_MS, MARKETS_MAX, MICROS_MAX, SURFACES_MAX},
-    proto::{Caller, OptIn, Spec},
+    proto::{Caller, Spec},
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
@@ -23,7 +23,7 @@ use super::{Asker, TRACKS_MAX, reply};
 use crate::{
     Forecast, Inquiry, ListFilter, ListQuery, Management,
     artists::ArtistSearch,
-    requests::{campaign::check_owner, error::ApiError, owner, validate::Violations},
+    requests::{campaign::check_owner, error::ApiError, opt_in::follow::carrier_terms, owner, validate::Violations},
 };
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;
@@ -52,8 +52,9 @@ pub async fn opt_in(
         asked.ok_or_else(misplaced)?;
     let mut names: Vec<String> = requests.into_iter().flat_map(|request| request.track_ids).collect();
     check_tracks(&names).await?;
+    let is_one_artist = artists.len() == 1 && !all_tracks && names.is_empty();
     let uses_register = all_tracks || !artists.is_empty();
-    let mut spec = settings(asker, "opt_in.", (&owner, uses_register), (markets, surfaces), period_ms)?;
+    let spec = settings(asker, "opt_in.", (&owner, uses_register), (markets, surfaces), period_ms)?;
     if artists.len() > ARTISTS_MAX {
         return Err(ApiError::invalid("opt_in.artists", format!("must have at most {ARTISTS_MAX} entries")));
     }
@@ -68,7 +69,13 @@ pub async fn opt_in(
     if names.is_empty() {
         return Err(ApiError::invalid("track_ids", "must not be empty"));
     }
-    spec.opt_in = Some(OptIn::default());
+    let Spec { owner, markets, surfaces, start_ms, end_ms, .. } = spec;
+    let terms = carrier_terms(management, &owner);
+    let mut spec = Spec { owner, markets, surfaces, start_ms, end_ms, ..terms }.into_opt_in();
+    // Each artist has a frequency cap of its own. One cap for a whole catalogue would leave far too few plays.
+    if !is_one_artist {
+        spec.frequency_cap = 0;
+    }
     let like = ("opt_in.like_track_id", like_track_id.as_str());
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Outlook, &mut spec, &names, like)).await?;
     let (campaign, prediction) = (&forecast.asked[0], &forecast.answer.predictions[0]);

@@ -41,7 +41,7 @@ const AUTHOR: &str = "owner's terms";
 const TRIES: u32 = 3;
 
 /// The settings that an owner's carriers must have.
-pub(super) fn carrier_terms(management: &Management, owner: &str) -> Spec {
+pub(in crate::requests) fn carrier_terms(management: &Management, owner: &str) -> Spec {
     let free = CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() };
     let mut spec = match admission::terms_of(management, &admission::record(management, owner)) {
         Some(terms) => terms::complete(&terms, &free, None),
