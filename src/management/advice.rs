@@ -18,6 +18,9 @@ pub(crate) const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less o
 pub(crate) const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and claim only what it will show.";
 
+/// The advice for a finished campaign whose daily cap has left a part of its budget unspent.
+pub(crate) const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
+
 // An opt-in has no budget, price or guardrails, so it needs other advice.
 pub(crate) const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
 pub(crate) const OPT_IN_NO_LIMIT: &str =

@@ -79,11 +79,7 @@ impl Diagnoses {
                 None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
             }
         } else if stopped_ms >= spec.end_ms {
-            plain(
-                Condition::DailyCap,
-                "Its daily cap allowed no more.",
-                "Choose a higher daily cap or a longer flight.",
-            )
+            plain(Condition::DailyCap, "Its daily cap allowed no more.", crate::advice::CAP_WAS_TOO_LOW)
         } else if campaign.state == State::Ended {
             plain(Condition::Active, "It was ended before its planned end.", "")
         } else {

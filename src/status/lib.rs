@@ -363,7 +363,8 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
         (!ids.is_empty()).then(|| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", ")))
     };
     if let Some(down) = list(&|node| !node.error.is_empty()) {
-        flaws.push(format!("{down} {} not answer", if down.starts_with("nodes") { "do" } else { "does" }));
+        let count = nodes.iter().filter(|node| !node.error.is_empty()).count();
+        flaws.push(format!("{down} {} not answer", if count == 1 { "does" } else { "do" }));
     }
     match network::broken_links(seen.reports, |_| true).len() {
         0 => {}
