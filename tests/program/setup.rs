@@ -5,6 +5,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
 };
 
+use andante_testkit::cluster::until;
 use serde_json::Value;
 
 use crate::common::console::Guarded;
@@ -92,7 +93,9 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     node.run(&format!("track import {}", register.display()));
     let warns =
         |name| node.to_file(&seller, &format!("owner add {name} --dry-run"), "out").1.contains("gives no track");
-    assert_eq!(["Northlight", "northlight"].map(warns), [true, false]);
+    // The node leaves the warning out if the register does not answer in time.
+    until("the warning", || warns("Northlight").then_some(()));
+    assert!(!warns("northlight"));
     let applied = node.json("cluster setup --decline opt-ins,backup,alerts,certificate --yes");
     assert_eq!((&applied["misfit_count"], &applied["applied"]), (&1.into(), &true.into()), "{applied}");
     assert_eq!(node.open_items(), "");
