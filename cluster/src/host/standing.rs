@@ -14,7 +14,7 @@ use crate::NodeId;
 /// change.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// For how long a node must be back before it serves again, after it was cut off once, twice, and so on.
-/// An overloaded link can hold for over 20 seconds between two failures, so a shorter wait would prove nothing.
+/// The shortest wait equals the time in which another break of the link counts as flapping.
 const PROBATIONS: [Duration; 4] =
     [Duration::ZERO, Duration::from_secs(30), Duration::from_secs(60), Duration::from_secs(90)];
 /// After this time with a majority, earlier failures no longer count.

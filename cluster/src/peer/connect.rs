@@ -275,6 +275,9 @@ impl Connector {
                 connected.map_err(|e| io::Error::new(e.kind(), format!("node {node} at {address}: {e}")))?
             }
             Err(_) => {
+                if *reaction == Reaction::Accepted {
+                    *reaction = Reaction::Stalled;
+                }
                 let what = format!("node {node} at {address} did not answer within {} ms", CONNECT_TIMEOUT.as_millis());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what));
             }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::NodeId;
 
-/// A link that breaks twice within this time may be losing its large packets.
+/// A link that breaks within this time of coming back may be losing its large packets.
 const FLAPS_WITHIN: Duration = Duration::from_secs(30);
 /// For this long after that, new connections to the peer use small packets.
 const SMALL_PACKETS_FOR: Duration = Duration::from_secs(600);
@@ -22,6 +22,8 @@ const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reaction {
     Accepted,
+    /// It accepted the connection, but the handshake timed out. That is usual on an overloaded link.
+    Stalled,
     Refused,
     Silent,
 }
@@ -45,7 +47,8 @@ struct Path {
     reaction: Option<Reaction>,
     /// Most nodes lost the peer while this node was still linked to them.
     is_missed_by_most: bool,
-    broke_at: Option<Instant>,
+    /// When the link last broke, or came back after that.
+    disturbed_at: Option<Instant>,
     flapped_at: Option<Instant>,
 }
 
@@ -79,10 +82,12 @@ impl Paths {
     pub(super) fn set_linked(&self, peer: NodeId, is_linked: bool) {
         self.change(peer, |path| {
             (path.is_linked, path.reaction, path.is_missed_by_most) = (is_linked, None, false);
-            if !is_linked {
+            let now = Instant::now();
+            if is_linked {
+                path.disturbed_at = path.disturbed_at.and(Some(now));
+            } else {
                 path.reaches.clear();
-                let now = Instant::now();
-                if path.broke_at.replace(now).is_some_and(|before| now - before < FLAPS_WITHIN) {
+                if path.disturbed_at.replace(now).is_some_and(|before| now - before < FLAPS_WITHIN) {
                     path.flapped_at = Some(now);
                 }
             }
@@ -106,14 +111,20 @@ impl Paths {
 
     /// Records how a peer's machine reacted to a direct attempt.
     pub(super) fn set_reaction(&self, peer: NodeId, reaction: Reaction) {
-        self.change(peer, |path| path.reaction = Some(reaction));
+        self.change(peer, |path| {
+            // A node that was down and does not answer yet is still starting.
+            let is_starting = reaction == Reaction::Stalled && path.reaction == Some(Reaction::Refused);
+            if !is_starting {
+                path.reaction = Some(reaction);
+            }
+        });
     }
 
-    /// The peers that may be running although this node has no link to them. Their machines are silent or their links
+    /// The peers that may be running although this node has no link to them. Connections to them time out or their links
     /// keep breaking, and no other node has confirmed that they are down.
     pub(super) fn out_of_reach(&self) -> BTreeSet<NodeId> {
         let may_run = |path: &Path| match path.reaction {
-            Some(Reaction::Silent) => true,
+            Some(Reaction::Silent | Reaction::Stalled) => true,
             Some(Reaction::Refused) => false,
             Some(Reaction::Accepted) | None => path.flapped_at.is_some_and(|at| at.elapsed() < RECONNECTS_WITHIN),
         };
@@ -238,6 +249,21 @@ mod tests {
         assert_eq!(paths.out_of_reach(), [2].into());
         tokio::time::advance(RECONNECTS_WITHIN).await;
         assert_eq!(paths.out_of_reach(), [].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_behind_an_overloaded_link_is_out_of_reach_but_a_starting_one_is_not() {
+        let paths = linked();
+        paths.set_linked(2, false);
+        lose(&paths, 3, false);
+        for peer in [2, 3] {
+            paths.set_reaction(peer, Reaction::Stalled);
+        }
+        tokio::time::advance(2 * FLAPS_WITHIN).await;
+        assert_eq!(paths.out_of_reach(), [2].into());
+        paths.set_linked(2, true);
+        paths.set_linked(2, false);
+        assert_eq!(paths.out_of_reach(), [2].into(), "the link came back only for a moment");
     }
 
     #[tokio::test(start_paused = true)]
