@@ -231,6 +231,7 @@ impl Recovery {
         let mut books = BTreeMap::new();
         let (has_journal, until_ms) = (feature::level(directory) >= feature::JOURNAL, env.clock.now_ms().max(lost_ms));
         for (shard, summary, machine) in found {
+            let uncommitted_feed_rows = machine.feed_rows_after(summary.committed);
             let (followed_until_ms, StoppedBook { book, .. }) = (machine.latest_ms(), machine);
             let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
             let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
@@ -240,6 +241,7 @@ impl Recovery {
                 overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
                 // The time at which a fork began is not known.
                 lost_ms: has_journal.then_some((if is_forked { 0 } else { followed_until_ms }, until_ms)),
+                uncommitted_feed_rows,
             };
             let RecoveredBook { book, was_behind, held_back } =
                 book.hold_back(loss).map_err(|source| RecoverError::Shard { shard: shard.0, source })?;

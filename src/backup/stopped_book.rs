@@ -15,6 +15,8 @@ pub(crate) struct StoppedBook {
     pub(crate) book: Book,
     /// The latest time that an applied command carried.
     latest_command_ms: u64,
+    /// The log index of each applied command that has added rows to the feed, and the number of those rows.
+    feed_rows: Vec<(u64, u64)>,
 }
 
 impl StoppedBook {
@@ -23,14 +25,23 @@ impl StoppedBook {
         let granted = self.book.campaigns().flat_map(|campaign| campaign.open.values().map(|open| open.granted_ms));
         granted.chain([self.latest_command_ms, self.book.shard_time_ms()]).max().unwrap_or(0)
     }
+
+    /// Returns how many rows the commands after this log index have added to the feed.
+    pub(crate) fn feed_rows_after(&self, index: Option<u64>) -> u64 {
+        self.feed_rows.iter().filter(|(applied, _)| Some(*applied) > index).map(|(_, rows)| rows).sum()
+    }
 }
 
 impl Machine for StoppedBook {
-    fn apply(&mut self, _index: u64, command: &Bytes) -> Bytes {
+    fn apply(&mut self, index: u64, command: &Bytes) -> Bytes {
         // A running node also ignores a command that it cannot decode.
         if let Ok(command) = Command::decode(command.clone()) {
             self.latest_command_ms = self.latest_command_ms.max(time_of(&command));
+            let position = self.book.next_feed_position();
             self.book.apply(&command);
+            if self.book.next_feed_position() > position {
+                self.feed_rows.push((index, self.book.next_feed_position() - position));
+            }
         }
         Bytes::new()
     }

@@ -342,6 +342,7 @@ pub fn hold_back_backups(
         served_longer: true,
         overdue_before_ms: 0,
         lost_ms: is_level_5.then_some((backup_ms, backup_ms)),
+        uncommitted_feed_rows: 0,
     };
     let recovered = book.hold_back(loss).map_err(|error| error.0)?;
     let micros = recovered.held_back.iter().fold(0, |sum: u64, held| sum.saturating_add(held.micros));

@@ -21,7 +21,7 @@ use crate::{
         archive::{Archive, CHECKED, Key},
         limits::{FEED_LIMIT_DEFAULT_BYTES, FEED_READERS_MAX},
     },
-    proto::{FeedChunk, FeedRow, FeedState},
+    proto::{FeedChunk, FeedReader, FeedRow, FeedState},
 };
 
 /// The latest rows move to the archive once they have this size. sled handles values below 4 KiB best.
@@ -125,14 +125,39 @@ impl Feed {
 }
 
 impl Book {
-    /// Leaves a gap in the feed, because lost replicas may have given the next positions to other rows.
-    pub(super) fn skip_feed_positions(&mut self) {
-        if self.feed.has_readers() {
-            self.feed.archive_latest(&mut self.archive);
-            self.feed.state.next_position += SKIPPED_POSITIONS;
-            self.changes.meta = true;
-        }
+    /// The position of the feed's next row.
+    pub fn next_feed_position(&self) -> u64 {
+        self.feed.state.next_position
     }
+
+    /// Leaves a gap in the feed, because lost replicas may have given the next positions to other rows. They may have done
+    /// the same with the positions of the last `uncommitted_rows`, so those rows move behind the gap.
+    pub(super) fn skip_feed_positions(&mut self, uncommitted_rows: u64) {
+        let Some(known_until) = self.feed.state.readers.iter().map(known_until).max() else { return };
+        let gap = self.feed.state.next_position.saturating_sub(uncommitted_rows).max(known_until);
+        self.feed.archive_latest(&mut self.archive);
+        let records: Vec<u64> = chunks(&self.archive, 0).map(|(first, _)| first).collect();
+        for first in records.into_iter().rev() {
+            let rows = self.archive.take(Key::Feed(first)).expect("the record was just listed");
+            let kept = encoded_rows(&rows).take(gap.saturating_sub(first) as usize);
+            let kept_bytes = kept.map(|row| 1 + prost::length_delimiter_len(row.len()) + row.len()).sum();
+            let (kept, moved) = rows.split_at(kept_bytes);
+            if !moved.is_empty() {
+                self.archive.write(Key::Feed(first.max(gap) + SKIPPED_POSITIONS), moved);
+            }
+            if !kept.is_empty() {
+                self.archive.write(Key::Feed(first), kept);
+                break;
+            }
+        }
+        self.feed.state.next_position += SKIPPED_POSITIONS;
+        self.changes.meta = true;
+    }
+}
+
+/// The highest position that a reader's state refers to. The rows before it must keep their positions.
+fn known_until(reader: &FeedReader) -> u64 {
+    reader.position.max(reader.opening_until).max(reader.batch.as_ref().map_or(0, |batch| batch.until))
 }
 
 /// The archive's records of the feed whose first position is at least `from`, each with that position.

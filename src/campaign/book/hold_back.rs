@@ -54,6 +54,8 @@ pub struct Loss {
     pub overdue_before_ms: u64,
     /// The start and the end of the time whose entries may be missing. It must be `None` below feature level 5.
     pub lost_ms: Option<(u64, u64)>,
+    /// How many of the feed's last rows come from entries that are not known to be committed.
+    pub uncommitted_feed_rows: u64,
 }
 
 /// The result of [`Book::hold_back`].
@@ -100,6 +102,9 @@ impl Book {
             None => (self, Vec::new()),
             Some(unseen) => reserve_unseen(&self, unseen, loss.lost_ms.is_some())?,
         };
+        if unseen.is_some() {
+            book.skip_feed_positions(loss.uncommitted_feed_rows);
+        }
         if let Some((from_ms, until_ms)) = loss.lost_ms.filter(|_| unseen.is_some()) {
             let lost = LostTime { from_ms, until_ms, late_window_ms: book.longest_late_window_ms() };
             book.note_lost(&until_ms.to_be_bytes(), lost);
@@ -159,8 +164,7 @@ fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Ve
         };
         records.push(Record { key, value });
     }
-    let mut book = Book::restore(records.into_iter().chain(reserves))?;
-    book.skip_feed_positions();
+    let book = Book::restore(records.into_iter().chain(reserves))?;
     let held_back = book.campaigns().filter(|state| can_deliver(state) && has_budget(state)).filter_map(|state| {
         let until_ms = state.open.values().map(|allowance| allowance.promised_until_ms()).max()?;
         let micros = state.spec.goal().kind().money(state.ledger.open_micros());
@@ -428,7 +432,10 @@ mod tests {
         ] {
             let mut book = created();
             grant(&mut book, 20, 1_000);
-            let (digest, loss) = (book.digest(), Loss { is_complete, served_longer, overdue_before_ms, lost_ms: None });
+            let (digest, loss) = (
+                book.digest(),
+                Loss { is_complete, served_longer, overdue_before_ms, lost_ms: None, uncommitted_feed_rows: 0 },
+            );
             let RecoveredBook { book, was_behind, held_back } = book.hold_back(loss).expect("holds");
             assert_eq!(state(&book).ledger.open_micros(), reserved_micros, "{loss:?}");
             assert_eq!(was_behind, reserved_micros == BUDGET, "{loss:?}");

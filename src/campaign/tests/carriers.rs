@@ -284,8 +284,13 @@ fn setting_shard_time_moves_back_what_a_clock_that_was_ahead_has_logged() {
 fn a_recovery_holds_nothing_back_from_a_carrier_but_skips_its_allowance_numbers() {
     let mut stage = Stage::without_campaign();
     stage.carry("anna", carrier(&["x"], None));
-    let loss =
-        Loss { is_complete: false, served_longer: true, overdue_before_ms: 0, lost_ms: Some((START_MS, START_MS)) };
+    let loss = Loss {
+        is_complete: false,
+        served_longer: true,
+        overdue_before_ms: 0,
+        lost_ms: Some((START_MS, START_MS)),
+        uncommitted_feed_rows: 0,
+    };
     let recovered = stage.book.hold_back(loss).expect("is valid");
     let state = recovered.book.campaign_by_name("a").expect("exists");
     assert_eq!((recovered.held_back.len(), state.ledger.free_micros()), (0, MICROS_MAX));

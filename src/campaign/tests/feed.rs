@@ -208,10 +208,39 @@ fn a_forced_recovery_leaves_a_gap_and_keeps_the_rows_around_it() {
     let mut stage = Stage::new(0);
     stage.feed("r", Action::Create(false));
     stage.bill(2);
-    let loss = Loss { is_complete: false, served_longer: false, overdue_before_ms: 0, lost_ms: None };
+    let loss = Loss {
+        is_complete: false,
+        served_longer: false,
+        overdue_before_ms: 0,
+        lost_ms: None,
+        uncommitted_feed_rows: 0,
+    };
     stage.book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
     stage.wait(HOUR_MS);
     stage.bill(1);
     let (rows, lost, _) = stage.read("r");
     assert_eq!((rows.len(), lost, stage.book.backlog().readers[0].1), (3, 1 << 40, 3));
+}
+
+#[test]
+fn a_forced_recovery_moves_uncommitted_rows_behind_its_gap_unless_they_are_acknowledged() {
+    for (uncommitted_feed_rows, acknowledged, gap) in [(0, 0, 120), (1, 0, 119), (90, 0, 30), (120, 0, 0), (90, 50, 50)]
+    {
+        let mut stage = Stage::new(0);
+        stage.feed("r", Action::Create(false));
+        assert_eq!(stage.bill(120), 120);
+        stage.feed("r", Action::Acknowledge(acknowledged));
+        let (rows, ..) = stage.read("r");
+        let loss = Loss {
+            is_complete: false,
+            served_longer: false,
+            overdue_before_ms: 0,
+            lost_ms: None,
+            uncommitted_feed_rows,
+        };
+        let recovered = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
+        stage.book = Book::restore(recovered.snapshot()).unwrap();
+        assert_eq!(stage.read("r"), (rows, 1 << 40, 120 + (1 << 40)));
+        assert_eq!(stage.book.feed_page("r", gap, 1).unwrap().first, gap + (1 << 40));
+    }
 }

@@ -249,7 +249,13 @@ fn a_recovery_holds_money_back_for_lost_late_billings_until_the_window_ends() {
     stage.update(&[], |spec| spec.end_ms = end_ms);
     let outcomes = stage.grant(15);
     (0..2).for_each(|_| stage.wait(DAY_MS));
-    let loss = Loss { is_complete: false, served_longer: false, overdue_before_ms: 0, lost_ms: None };
+    let loss = Loss {
+        is_complete: false,
+        served_longer: false,
+        overdue_before_ms: 0,
+        lost_ms: None,
+        uncommitted_feed_rows: 0,
+    };
     let recovered = std::mem::take(&mut stage.book).hold_back(loss).unwrap();
     assert_eq!(
         (recovered.held_back[0].micros, recovered.held_back[0].until_ms),

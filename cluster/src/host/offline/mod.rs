@@ -114,6 +114,8 @@ pub struct ReplicaSummary {
     pub best: Option<NodeId>,
     /// The last log index that was applied.
     pub applied: Option<u64>,
+    /// The last log index that is known to be committed. The lost nodes may have committed other entries after it.
+    pub committed: Option<u64>,
     /// The voters of the group, according to the replica that is used.
     pub voters: BTreeSet<NodeId>,
     /// Whether every acknowledged entry had to be accepted by one of the surviving replicas.
@@ -306,9 +308,10 @@ fn restore(
         summary.old_copies.extend(choice.old_copies.get(&node.id()));
     }
     let Some((_, node)) = choice.best(nodes, group)? else { return Ok(summary) };
-    let applied = node.restore(group, machine, limit).map_err(OfflineError::at(node.dir()))?;
+    let (committed, applied) = node.restore(group, machine, limit).map_err(OfflineError::at(node.dir()))?;
     summary.best = Some(node.id());
     summary.applied = applied.last.map(|id| id.index);
+    summary.committed = committed;
     summary.voters = applied.membership.voter_ids().collect();
     summary.is_complete = is_complete(applied.membership.get_joint_config(), &summary);
     Ok(summary)

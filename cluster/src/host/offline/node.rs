@@ -105,11 +105,19 @@ impl StoppedNode {
         Ok(vote.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |id| id.leader_id.term)))
     }
 
-    /// Restores a group's state machine and applies the log to it. Returns the machine's log position.
-    pub(super) fn restore(&self, group: GroupId, machine: &mut dyn Machine, limit: ReplayLimit) -> io::Result<Applied> {
+    /// Restores a group's state machine and applies the log to it. Returns the last index that is known to be
+    /// committed, and the machine's log position.
+    pub(super) fn restore(
+        &self,
+        group: GroupId,
+        machine: &mut dyn Machine,
+        limit: ReplayLimit,
+    ) -> io::Result<(Option<u64>, Applied)> {
         let log = self.copy.group_log(group)?;
         let applied = self.restore_base(&log, machine)?;
-        self.copy.replay(&log, machine, applied, limit)
+        let applied = self.copy.replay(&log, machine, applied, ReplayLimit::Committed)?;
+        let committed = applied.last.map(|id| id.index);
+        Ok((committed, self.copy.replay(&log, machine, applied, limit)?))
     }
 
     /// Restores a state from which the log can be replayed without a gap. It uses the snapshot if possible, and the

@@ -144,7 +144,7 @@ impl Product {
     /// Continues with a replica that has followed the log until `latest_ms`.
     pub(super) fn recover(&mut self, replica: Book, latest_ms: u64, served_longer: bool) {
         let lost_ms = self.is_level_5.then_some((latest_ms, self.now_ms));
-        let loss = Loss { is_complete: false, served_longer, overdue_before_ms: 0, lost_ms };
+        let loss = Loss { is_complete: false, served_longer, overdue_before_ms: 0, lost_ms, uncommitted_feed_rows: 0 };
         self.book = replica.hold_back(loss).expect("the book is sound").book;
     }
 
