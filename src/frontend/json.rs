@@ -53,6 +53,8 @@ pub struct Given {
     pub billed: u64,
     /// Why the campaign must not be sent, although the rest of the file can be.
     pub refusal: Option<String>,
+    /// Whether its row has a title but names no track.
+    pub lacks_track: bool,
 }
 
 impl Given {

@@ -49,6 +49,7 @@ fn the_ids_of_a_campaign_sheet_must_fit_their_isrcs() {
     says(with("nl-02;so-01,SEABC2700002;SEABC2700009"), 2, "the track \"so-01\" has the ISRC SEABC2700001");
     says(with(",soon"), 2, "line 3, isrc: \"soon\" is not an ISRC");
     says(with(",SEABC2700002"), 0, "1 created");
+    says(with(","), 4, "line 3 has a title, but the track is missing");
     assert_eq!(desk.setting("ep", "track_ids"), json!(["nl-01", "nl-02"]));
     says(with("nl-02,soon"), 0, "the ids were not checked");
 }

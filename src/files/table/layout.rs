@@ -10,8 +10,8 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 const TOTAL_WORDS: [&str; 12] =
     ["total", "totals", "subtotal", "grand", "sum", "summa", "summe", "gesamt", "totale", "totaal", "totalt", "合計"];
 
-/// Empties the lines above the header, so that the line numbers stay the same. The header is the first of the lines in which
-/// `known` counts the most columns.
+/// Empties the lines above the header, so that the line numbers stay the same. The header is the line in which `known` counts
+/// the most columns. An earlier line of the same width wins if it has over half as many, because it begins an earlier table.
 ///
 /// The result is `None` if `known` counts none anywhere. Otherwise it has a note for the user if a title was skipped.
 pub fn blank_title(text: &mut String, known: impl Fn(&[String]) -> usize) -> Option<Option<String>> {
@@ -22,11 +22,13 @@ pub fn blank_title(text: &mut String, known: impl Fn(&[String]) -> usize) -> Opt
         // The header goes on in the next lines if a name has a line break.
         let rest = &text[start(at)..];
         let head = rest[..rest.floor_char_boundary(HEADER_BYTES_MAX)].to_owned();
-        let count = known(Table::with_any_names(Box::new(Cursor::new(head))).ok()?.header());
-        (count > 0).then_some((count, at))
+        let table = Table::with_any_names(Box::new(Cursor::new(head))).ok()?;
+        let named = table.header().iter().filter(|name| !name.is_empty()).count();
+        Some((at, known(table.header()), named)).filter(|(_, count, _)| *count > 0)
     };
-    let counts = (0..lines.len()).rev().filter(|at| is_filled(&lines[*at])).filter_map(count);
-    let (_, header) = counts.max_by_key(|(count, _)| *count)?;
+    let counts: Vec<_> = (0..lines.len()).filter(|at| is_filled(&lines[*at])).filter_map(count).collect();
+    let &(_, most, width) = counts.iter().rev().max_by_key(|(_, count, _)| *count)?;
+    let &(header, ..) = counts.iter().find(|(_, count, named)| *named == width && 2 * count > most)?;
     let (has_title, title_bytes) = (lines[..header].iter().any(is_filled), start(header));
     if has_title {
         text.replace_range(..title_bytes, &"\n".repeat(header));

@@ -19,10 +19,13 @@ use crate::{
     input::unread,
     isrcs,
     json::{self, Given},
+    look::first_of,
     output::Output,
     time,
 };
 
+/// The most further lines that an error lists.
+const LINES_NAMED: usize = 20;
 /// Largest file with names: millions of them.
 const NAMES_BYTES_MAX: u64 = 64 << 20;
 /// The most lines of an error. It may quote a cell with any number of line breaks.
@@ -102,8 +105,13 @@ pub fn tidy(spec: &mut CampaignSpec) -> Result<(), (&'static str, String)> {
 /// Returns what was skipped or interpreted in a file, after checking that its ids fit their ISRCs and that its amounts
 /// are in the cluster's currency.
 pub async fn notes(client: &Client, findings: &Findings) -> anyhow::Result<Vec<String>> {
-    if let Some((line, why)) = isrcs::conflicts(client, &findings.isrcs).await?.first() {
-        return Err(Failure::usage(format!("line {line}: {why}")).into());
+    if let Some(((line, why), others)) = isrcs::conflicts(client, &findings.isrcs).await?.split_first() {
+        let mut message = format!("line {line}: {why}");
+        if !others.is_empty() {
+            let lines: Vec<String> = others.iter().map(|(line, _)| line.to_string()).collect();
+            message += &format!(". These lines have the same fault: {}", first_of(&lines, LINES_NAMED));
+        }
+        return Err(Failure::usage(message).into());
     }
     let mut notes = findings.notes();
     let Some(sign) = &findings.currency else { return Ok(notes) };

@@ -28,7 +28,7 @@ fn all_three_readers_find_the_same_tracks() {
         format!("name,track_id,artist\n{rows}").replace(',', ";"),
         format!("name,track_id,Title\n{rows}"),
         format!("name,track_id,Performer\n{rows}"),
-        format!("name,track_id,ISRC\n{rows}"),
+        format!("name,track_id,ISRC\n{rows}Total,,2 tracks\n"),
         "Name,Track ISRC,Track ID\none,SE-ABC-27-00001,t1\ntwo,,t2\n".to_owned(),
         "Name,Track ID,Artist\none,t1,A\nName,Track ID,Artist\ntwo,t2,B\n".to_owned(),
     ] {
@@ -46,4 +46,11 @@ fn a_second_table_with_other_columns_is_refused() {
             "{errors:?}"
         );
     }
+}
+
+#[test]
+fn a_table_is_not_skipped_as_the_title_of_a_later_one_with_more_known_columns() {
+    let text = "track_id,note,artist\nt1,One,A\n\ntrack_id,title,artist\nt2,Two,B\n";
+    let why = Reading::default().each_of(text.to_owned().into(), drop).expect_err("the headers differ");
+    assert!(why.starts_with("line 4 is the header"), "{why}");
 }

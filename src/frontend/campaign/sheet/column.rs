@@ -163,7 +163,7 @@ fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
 }
 
 /// Whether a header is one of these names, which are separated by spaces.
-fn is_among(names: &str, header: &str) -> bool {
+pub(super) fn is_among(names: &str, header: &str) -> bool {
     names.split(' ').any(|name| is_same(name, header.trim_end_matches(['*', ':'])))
 }
 

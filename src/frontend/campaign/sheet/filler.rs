@@ -3,6 +3,7 @@
 use andante_files::{
     sheet::{Trait, Traits},
     table::{Row, column_name, is_total_word},
+    value,
 };
 
 use super::column::Column;
@@ -88,11 +89,10 @@ pub(super) fn is_total(row: &Row, columns: &[Column]) -> bool {
     let mut cells =
         row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
     let first = cells.next().map(|(cell, _)| cell.as_str()).unwrap_or_default();
-    let is_of_campaign = |column: Column| {
-        column.is_time() || column.holds("track_ids") || matches!(column, Column::Isrcs | Column::Version)
-    };
+    let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
+    let has_isrc = |cell: &str| value::list(cell).iter().any(|entry| value::isrc(entry).is_some());
     let mut words = is_total_word(first);
     words.next() == Some(true)
         && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))
-        && !cells.any(|(_, column)| is_of_campaign(*column))
+        && !cells.any(|(cell, column)| is_of_campaign(*column) || *column == Column::Isrcs && has_isrc(cell))
 }

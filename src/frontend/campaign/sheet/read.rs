@@ -23,7 +23,7 @@ use clap::ValueEnum;
 
 use super::{
     Findings, Reading, amount, cell,
-    column::{Column, columns},
+    column::{Column, TITLE_NAMES, columns, is_among},
     date,
     filler::{DASHES, Filler, is_total},
     list, shown,
@@ -238,6 +238,9 @@ impl Reader<'_> {
             take_isrcs(&row.fields[at], &mut given, self.findings)
                 .map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
         }
+        let is_title = |at: usize| self.columns[at] == Column::Skipped && is_among(TITLE_NAMES, &self.names[at]);
+        given.lacks_track = given.spec.track_ids.is_empty()
+            && (0..self.columns.len()).any(|at| is_title(at) && !row.fields[at].is_empty());
         let title = std::mem::take(&mut given.spec.name);
         match title.len() {
             0 => {

@@ -120,6 +120,11 @@ impl Waiting {
     }
 
     fn with(mut self, row: Given) -> Result<Self, String> {
+        let lacking = [&self.campaign, &row].into_iter().find(|row| row.lacks_track).map(|row| row.line);
+        // An update with only the other rows would remove the track that this row means.
+        if let Some(line) = lacking.filter(|_| row.spec.track_ids != self.campaign.spec.track_ids) {
+            self.campaign.refusal.get_or_insert(format!("line {line} has a title, but the track is missing"));
+        }
         let Given { spec, fields, .. } = &mut self.campaign;
         self.rows += 1;
         self.is_joined |= row.spec != *spec;
