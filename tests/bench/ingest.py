@@ -21,7 +21,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -31,6 +31,7 @@ from play_logs import MAPPING, Cluster, Kafka, Log, Processes, kill, row, until
 
 CAMPAIGNS = 400
 RATE_MIN = 0.7
+BASELINE_RATE_MIN = 0.9
 MEMORY_MAX_MB = 200
 # The memory for a file that is ten times as large counts as the same within this many megabytes.
 MEMORY_GROWTH_MAX_MB = 20
@@ -40,6 +41,7 @@ LATENCY_MAX_S = 1.0
 @dataclass
 class Bench:
     program: Path
+    baseline: Path
     scale: float
     first_port: int
     folder: Path
@@ -140,6 +142,43 @@ def rate(bench: Bench) -> bool:
     return cluster.billed() == 10 * count and ingest / client >= RATE_MIN
 
 
+def formats(bench: Bench) -> bool:
+    """Plays a second from JSON lines and from CSV, against the baseline on its own node and on the same node."""
+
+    def csv_row(token: bytes) -> str:
+        return f"u-4821337,t-90210,ended,187.5,{base64.b64encode(token).decode()}"
+
+    count = int(200_000 * bench.scale)
+    rounds = 9
+    old = replace(bench, program=bench.baseline, first_port=0, folder=bench.folder / "baseline")
+    old.folder.mkdir()
+    node = bench.cluster(1)
+    sides = {"program": (bench, node), "its own node": (old, old.cluster(1)), "the same node": (old, node)}
+    names = list(sides)
+    is_met = True
+    for ending, header, write in [("jsonl", "", row), ("csv", "user,track,event,played_s,promo.token\n", csv_row)]:
+        rates: dict[str, list[float]] = {name: [] for name in names}
+        for number in range(rounds):
+            # A node's background work can slow the next run, so the order changes.
+            for name in random.Random(number).sample(names, len(names)):
+                reader, cluster = sides[name]
+                file = bench.folder / f"plays.{ending}"
+                file.write_text(header + "".join(f"{write(token)}\n" for token in cluster.place(count)))
+                os.sync()
+                billed = cluster.billed()
+                began = time.monotonic()
+                assert reader.ingest(cluster, file, "--state", f"{name}-{ending}-{number}").wait() == 0
+                rates[name].append(count / (time.monotonic() - began))
+                assert cluster.billed() == billed + count
+        print(f"{ending}: {statistics.median(rates['program']):.0f} plays a second")
+        for name in names[1:]:
+            ratios = [new / earlier for new, earlier in zip(rates["program"], rates[name], strict=True)]
+            ratio = statistics.median(ratios)
+            print(f"  against the baseline on {name}: {ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f})", flush=True)
+            is_met &= ratio >= BASELINE_RATE_MIN
+    return is_met
+
+
 def memory(bench: Bench) -> bool:
     """The peak memory for 200 MB and for 2 GB, as JSON lines and as Parquet with one row group."""
     import pyarrow as pa
@@ -206,21 +245,25 @@ def latency(bench: Bench) -> bool:
     return max(seconds) <= LATENCY_MAX_S
 
 
-MEASUREMENTS: dict[str, Callable[[Bench], bool]] = {one.__name__: one for one in (kills, kafka, rate, memory, latency)}
+MEASUREMENTS: dict[str, Callable[[Bench], bool]] = {
+    one.__name__: one for one in (kills, kafka, rate, formats, memory, latency)
+}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path)
     parser.add_argument("measurements", nargs="+", choices=MEASUREMENTS)
+    parser.add_argument("--baseline", type=Path, help="An earlier program for `formats`. The default is PROGRAM.")
     parser.add_argument("--scale", type=float, default=1.0, help="A factor for all sizes, such as 0.01.")
     parser.add_argument("--first-port", type=int, default=0, help="The first of the nodes' nine ports.")
     args, missed = parser.parse_args(), []
+    baseline = (args.baseline or args.program).resolve()
     for name in args.measurements:
         print(f"== {name}: {MEASUREMENTS[name].__doc__}", flush=True)
         with TemporaryDirectory() as folder, Processes() as processes:
             if not MEASUREMENTS[name](
-                Bench(args.program.resolve(), args.scale, args.first_port, Path(folder), processes)
+                Bench(args.program.resolve(), baseline, args.scale, args.first_port, Path(folder), processes)
             ):
                 missed.append(name)
     print(f"Missed: {', '.join(missed)}" if missed else "All targets were met.")
