@@ -44,7 +44,11 @@ pub fn is_total_word(cell: &str) -> impl Iterator<Item = bool> {
 /// Whether a row holds sums. `key` is the column that identifies any other row, so a song or an artist may be called Total.
 pub fn is_total(fields: &[String], key: usize) -> bool {
     let Some(first) = fields.iter().position(|field| !field.is_empty()) else { return false };
-    let has_text = || fields[first + 1..].iter().any(|field| field.contains(char::is_alphabetic));
-    is_total_word(&fields[first]).reduce(|all, word| all && word) == Some(true)
-        && (first == key || fields[key].is_empty() || !has_text())
+    let has_text_after = |at: usize| fields[at + 1..].iter().any(|field| field.contains(char::is_alphabetic));
+    let says_total = |at: usize| is_total_word(&fields[at]).reduce(|all, word| all && word) == Some(true);
+    // A subtotal may follow the name of its group.
+    if first < key && !has_text_after(key) && says_total(key) {
+        return true;
+    }
+    says_total(first) && (first == key || fields[key].is_empty() || !has_text_after(first))
 }

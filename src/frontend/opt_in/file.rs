@@ -28,7 +28,8 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 const ROWS_MAX: usize = 200_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
-/// A column with one of these names often has titles, so it counts only if the table has no id and no ISRC.
+/// A column with one of these names often has titles, so it counts only if the table has no id. Beside ISRCs,
+/// [`track_list::tracks_are_ids_beside`] decides.
 const TRACKS: [&str; 2] = ["track", "tracks"];
 
 /// The tracks of a file.
@@ -144,9 +145,13 @@ impl Listed {
 impl Columns {
     fn of(header: &[String]) -> Option<Self> {
         let columns = Reading::default().columns(header);
-        let mut tracks: Vec<usize> = [columns[ID], columns[ISRC]].into_iter().flatten().collect();
+        let mut id = columns[ID];
+        if id.is_none() && columns[ISRC].is_none_or(|at| track_list::tracks_are_ids_beside(&header[at])) {
+            id = header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)));
+        }
+        let tracks: Vec<usize> = [id, columns[ISRC]].into_iter().flatten().collect();
         if tracks.is_empty() {
-            tracks.push(header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)))?);
+            return None;
         }
         Some(Self { tracks, isrc: columns[ISRC], artist: columns[ARTIST] })
     }
@@ -224,6 +229,18 @@ mod tests {
         ];
         for (text, expected) in table {
             assert_eq!(read(text).expect(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_id_is_kept_for_the_check_against_its_isrc() {
+        for header in ["ID,ISRC", "Tracks,ISRCs", "Track,ISRC codes"] {
+            let listed = Listed::of(format!("{header}\nt1,SE-ABC-27-00001\n").into()).expect(header);
+            assert_eq!(
+                listed.isrcs,
+                [isrcs::Pair { row: 0, id: "t1".into(), isrc: "SEABC2700001".into() }],
+                "{header}"
+            );
         }
     }
 

@@ -9,9 +9,37 @@ fn readings(text: &str) -> [Vec<String>; 3] {
     let add = |(_, row): super::register::Read| registered.push(row.expect(text).track_id);
     Reading::default().each_of(text.to_owned().into(), add).expect(text);
     let opted_in = Listed::of(text.to_owned().into()).expect(text).tracks.into_iter().map(|row| row.track).collect();
+    [registered, opted_in, promoted(text).expect(text)]
+}
+
+/// The tracks that an import of campaigns finds.
+fn promoted(text: &str) -> Result<Vec<String>, String> {
     let (reading, mut findings) = (sheet::Reading::default(), sheet::Findings::default());
-    let campaigns = json::all(sheet::campaigns(text.to_owned().into(), &reading, 0, &mut findings).expect(text));
-    [registered, opted_in, campaigns.expect(text).into_iter().flat_map(|given| given.spec.track_ids).collect()]
+    let campaigns = json::all(sheet::campaigns(text.to_owned().into(), &reading, 0, &mut findings)?)?;
+    Ok(campaigns.into_iter().flat_map(|given| given.spec.track_ids).collect())
+}
+
+#[test]
+fn campaigns_and_opt_ins_agree_on_tracks_beside_isrcs() {
+    for (text, track) in [
+        ("Name,Track,ISRC\none,Sun,SEABC2700001\n", "SEABC2700001"),
+        ("Name,Tracks,ISRCs\none,t1,SEABC2700001\n", "t1"),
+    ] {
+        assert_eq!(promoted(text).expect(text), [track]);
+        assert_eq!(Listed::of(text.to_owned().into()).expect(text).tracks[0].track, track);
+    }
+}
+
+#[test]
+fn a_doubtful_column_of_a_campaign_sheet_is_refused_with_the_remedy() {
+    for (text, remedy) in [
+        ("ID,Name,Budget\n1,one,5\n", "--map-column id=track_id"),
+        ("ID,Name,ISRC\n1,one,SEABC2700001;SEABC2700002\n", "--map-column id=track_id"),
+        ("Name,Tracks,ISRC\none,t1,SEABC2700001\n", "--map-column tracks=track_id"),
+    ] {
+        let why = promoted(text).expect_err(text);
+        assert!(why.contains("may hold the ids of tracks or") && why.contains(remedy), "{why}");
+    }
 }
 
 #[test]
@@ -29,6 +57,10 @@ fn all_three_readers_find_the_same_tracks() {
         format!("name,track_id,Title\n{rows}"),
         format!("name,track_id,Performer\n{rows}"),
         format!("name,track_id,ISRC\n{rows}Total,,2 tracks\n"),
+        format!("name,track_id,artist\n{rows}Subtotal,2,\none,Total,\none,Subtotal:,1\n,Total,\n"),
+        format!("name,track_id,ID\n{rows}"),
+        format!("name,track_id,Track\n{rows}"),
+        "Name,ID,Track,ISRC\none,t1,Sun,SEABC2700001\ntwo,t2,Moon,SEABC2700002\n".to_owned(),
         "Name,Track ISRC,Track ID\none,SE-ABC-27-00001,t1\ntwo,,t2\n".to_owned(),
         "Name,Track ID,Artist\none,t1,A\nName,Track ID,Artist\ntwo,t2,B\n".to_owned(),
     ] {

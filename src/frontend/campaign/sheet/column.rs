@@ -4,6 +4,7 @@ use andante_api::settings::{Kind, SETTINGS, Setting};
 use andante_files::{name::is_same, sheet::Choice, table::column_name};
 
 use super::{Reading, amount};
+use crate::track_list::tracks_are_ids_beside;
 
 /// Columns that an import does not take over.
 pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];
@@ -189,7 +190,7 @@ impl Reading {
         Column::with_currency(self.mapped_name(header))
     }
 
-    fn mapped_name<'a>(&'a self, header: &'a str) -> &'a str {
+    pub(super) fn mapped_name<'a>(&'a self, header: &'a str) -> &'a str {
         self.mapped.iter().find(|(from, _)| from == header).map_or(header, |(_, to)| to)
     }
 
@@ -199,6 +200,19 @@ impl Reading {
             true => format!("enter {mapping} under “Columns with other names”"),
             false => format!("import the file with --map-column {mapping}"),
         }
+    }
+
+    /// The message for a column that may hold the ids of tracks or something else.
+    pub(super) fn doubt(&self, header: &str, alternative: &str) -> String {
+        let to_map = self.how_to_map(&format!("{header}=track_id"));
+        let to_ignore = match self.is_form {
+            true => "enter it under “Columns to leave out”",
+            false => "leave it out with --ignore-column",
+        };
+        format!(
+            "the column {header:?} may hold the ids of tracks or {alternative}. If it has the ids of tracks, {to_map}. \
+             Otherwise, {to_ignore}"
+        )
     }
 
     /// The sheet of a workbook that has the campaigns.
@@ -225,7 +239,24 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
     if let Some((from, _)) = reading.mapped.iter().find(|(from, _)| !header.contains(from)) {
         return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
     }
+    let find =
+        |names: &str| header.iter().find(|name| !ignored.contains(name) && is_among(names, reading.mapped_name(name)));
+    let isrcs = find(ISRC_NAMES);
+    let are_tracks_ids = isrcs.is_some_and(|name| tracks_are_ids_beside(reading.mapped_name(name)));
+    let ids = TRACK_ID_NAMES.split(' ').find_map(find).or_else(|| find("track tracks").filter(|_| are_tracks_ids));
+    let bare_id = find("id");
+    if let Some(name) = bare_id.filter(|_| bare_id == ids && isrcs.is_none()) {
+        return Err(reading.doubt(name, "those of campaigns"));
+    }
+    // An export has its ids under `tracks`, but a catalogue has its titles there.
+    if let Some(name) = find("tracks").filter(|_| ids.is_none() && isrcs.is_some()) {
+        return Err(reading.doubt(name, "their titles"));
+    }
+    let titles = find("track").filter(|name| is_among("track", name) && ids.or(isrcs).is_some());
     let column = |name: &String| {
+        if bare_id == Some(name) || titles == Some(name) {
+            return if ids == Some(name) { Column::of("track_id") } else { Some(Column::Skipped) };
+        }
         let is_ignored = ignored.contains(name);
         let is_note = || {
             DESCRIPTIVE.contains(&name.as_str())
@@ -253,10 +284,7 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
             known.join(", ")
         ));
     }
-    let find =
-        |names: &str| header.iter().find(|name| !ignored.contains(name) && is_among(names, reading.mapped_name(name)));
-    // A column called `track` often has titles, so it does not count as a column of ids here.
-    let isrcs_beside_ids = find(TRACK_ID_NAMES).and(find(ISRC_NAMES));
+    let isrcs_beside_ids = ids.and(isrcs);
     let mut columns: Vec<Column> = Vec::with_capacity(header.len());
     for (name, column) in header.iter().filter_map(|name| Some((name, column(name)?))) {
         let column = if isrcs_beside_ids == Some(name) { Column::Isrcs } else { column };

@@ -2,7 +2,7 @@
 
 use andante_files::{
     sheet::{Trait, Traits},
-    table::{Row, column_name, is_total_word},
+    table::{self, Row, column_name, is_total_word},
     value,
 };
 
@@ -91,8 +91,18 @@ pub(super) fn is_total(row: &Row, columns: &[Column]) -> bool {
     let first = cells.next().map(|(cell, _)| cell.as_str()).unwrap_or_default();
     let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
     let has_isrc = |cell: &str| value::list(cell).iter().any(|entry| value::isrc(entry).is_some());
+    let shows_campaign =
+        |cell: &str, column: Column| is_of_campaign(column) || column == Column::Isrcs && has_isrc(cell);
+    let key = columns.iter().position(|column| column.holds("track_ids"));
+    // As in any list of tracks, the column of ids may hold a count or the word itself.
+    if let Some(key) = key.filter(|key| table::is_total(&row.fields, *key)) {
+        let is_filled = |at: usize| !row.fields[at].is_empty() && !DASHES.contains(&row.fields[at].as_str());
+        if !(0..columns.len()).any(|at| at != key && is_filled(at) && shows_campaign(&row.fields[at], columns[at])) {
+            return true;
+        }
+    }
     let mut words = is_total_word(first);
     words.next() == Some(true)
-        && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))
-        && !cells.any(|(cell, column)| is_of_campaign(*column) || *column == Column::Isrcs && has_isrc(cell))
+        && (key.is_some() || words.all(|is_total| is_total))
+        && !cells.any(|(cell, column)| shows_campaign(cell, *column))
 }
