@@ -49,9 +49,9 @@ fn first(mut remarks: impl Iterator<Item = Remark>) -> Option<Remark> {
     })
 }
 
-/// Who did something, for a sentence: without authentication nobody is known.
+/// Who did something, for a sentence. Feature level 2 stored another name for a caller without authentication.
 pub fn by(owner: &str) -> String {
-    owner.strip_prefix("anybody: ").map_or_else(|| owner.to_owned(), |why| format!("somebody ({why})"))
+    if owner == "anybody: authentication is off" { "somebody (authentication is off)" } else { owner }.to_owned()
 }
 
 impl Shown<'_> {

@@ -37,9 +37,10 @@ impl Operation {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
     }
 
-    /// Whether the [balancer](crate::placement::balancer) has begun it. Only its reasons begin with a duration.
+    /// Whether the [balancer](crate::placement::balancer) has begun it. Of the automatic rebalances, only its own begin
+    /// with one move at a time. An operator can change that number later.
     pub fn is_by_balancer(&self) -> bool {
-        self.is_automatic_rebalance() && self.reason.starts_with("for ")
+        self.is_automatic_rebalance() && self.moves_at_once == 1
     }
 
     /// Whether it is not over yet.

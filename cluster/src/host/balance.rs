@@ -15,10 +15,7 @@ use crate::{
     GroupId, NodeId, ShardId,
     directory::{Directory, OperationStep},
     env::crash_point,
-    placement::{
-        fitness::SLOW_SYNC,
-        leaders::{self, Led, Recent, SETTLED_AFTER, SLOW_HAND_OVER},
-    },
+    placement::leaders::{self, Led, Recent, SLOW_HAND_OVER},
 };
 
 /// Polling interval for leaderships that can't be handed over now.
@@ -101,7 +98,7 @@ fn remember(memory: &mut BTreeMap<GroupId, LedGroup>, led: &[(GroupId, u64)]) {
 }
 
 /// The node that should lead a group instead of this one, and whether it should take over without the usual delays.
-fn successor(shared: &Shared, directory: &Directory, group: &Group, led_for: Duration) -> Option<(NodeId, bool)> {
+fn successor(shared: &Shared, directory: &Directory, group: &Group) -> Option<(NodeId, bool)> {
     let shard = group.id().shard();
     let step = directory.operation_on(shard.unwrap_or(ShardId(OperationStep::DIRECTORY))).map(|(_, step)| step);
     let preferred = match shard {
@@ -114,9 +111,7 @@ fn successor(shared: &Shared, directory: &Directory, group: &Group, led_for: Dur
         return preferred.filter(|node| fit.contains(node)).or(fit.first().copied()).map(|node| (node, true));
     }
     let preferred = preferred.filter(|node| *node != shared.node_id && can_lead(node))?;
-    // Another voter can win the election before a slow successor. If each winner handed over at once, none would write.
-    let may_hurry = shared.vitals.sync_time(preferred) < SLOW_SYNC || led_for >= SETTLED_AFTER;
-    Some((preferred, may_hurry && step.is_some_and(OperationStep::is_under_way)))
+    Some((preferred, step.is_some_and(OperationStep::is_under_way)))
 }
 
 /// The groups that another node should lead.
@@ -124,9 +119,7 @@ fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, 
     let mut misplaced = Vec::new();
     for (id, memory) in memory {
         let Some(group) = shared.groups.get(*id) else { continue };
-        let Some((preferred, is_asked)) = successor(shared, directory, &group, memory.since.elapsed()) else {
-            continue;
-        };
+        let Some((preferred, is_asked)) = successor(shared, directory, &group) else { continue };
         let Some(seen) = observe(&group) else { continue };
         misplaced.push(Led {
             group: *id,
