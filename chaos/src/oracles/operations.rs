@@ -29,6 +29,8 @@ pub(super) struct Operations {
     ended: BTreeMap<(u64, usize), StepState>,
     /// Steps that only hand over a leadership, and whose new leader has led since they began.
     led: BTreeSet<(u64, usize)>,
+    /// Such steps whose new leader was unfit or in maintenance at some time.
+    hindered: BTreeSet<(u64, usize)>,
     /// The last observed state of each operation.
     states: BTreeMap<u64, OperationState>,
 }
@@ -57,8 +59,8 @@ fn members_on(nodes: &[NodeId]) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
 
 impl Operations {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
-        let (directories, ended, led, states) = Default::default();
-        Self { markers, directories, ended, led, states }
+        let (directories, ended, led, hindered, states) = Default::default();
+        Self { markers, directories, ended, led, hindered, states }
     }
 
     fn check(&mut self, world: &World, directory: &Directory) -> Found {
@@ -141,7 +143,7 @@ impl Operations {
                 }
                 StepState::Done if moves(step) => self.markers.hit("replica-moved"),
                 // A finished step with a note does not claim that the leadership has moved.
-                StepState::Done if !step.note.is_empty() => {}
+                StepState::Done if !step.note.is_empty() && self.hindered.contains(&(id, at)) => {}
                 StepState::Done if !self.led.contains(&(id, at)) && !is_led(world, step) => {
                     return Err(format!("operation {id} reports a leadership as transferred, but it is not: {step:?}"));
                 }
@@ -170,9 +172,12 @@ impl Oracle for Operations {
             // At every tick: a node may take a leadership over, and crash a moment later.
             for operation in directory.open_operations() {
                 let steps = operation.steps.iter().enumerate();
-                let hand_over = steps.filter(|(_, step)| step.state() == StepState::Moving && !moves(step));
-                let led = hand_over.filter(|(_, step)| is_led(world, step));
-                self.led.extend(led.map(|(at, _)| (operation.operation_id, at)));
+                for (at, step) in steps.filter(|(_, step)| step.state() == StepState::Moving && !moves(step)) {
+                    let key = (operation.operation_id, at);
+                    self.led.extend(is_led(world, step).then_some(key));
+                    let is_hindered = step.to_ids.first().is_some_and(|leader| node.host().should_not_lead(*leader));
+                    self.hindered.extend(is_hindered.then_some(key));
+                }
             }
             let is_new = || self.directories.get(&position).is_none_or(|known| !Arc::ptr_eq(known, &directory));
             if checks && directory.cluster.is_some() && is_new() {
