@@ -74,7 +74,7 @@ pub(super) async fn balance(shared: Arc<Shared>) {
         };
         if let Some(group) = shared.groups.get(id) {
             let begun = Instant::now();
-            let done = pass_on(&group, to).await;
+            let done = pass_on(&shared, &group, to).await;
             if !done && let Some(memory) = memory.get_mut(&id) {
                 memory.failed = Some(Instant::now());
             }
@@ -139,7 +139,7 @@ fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, 
 /// Hands the leadership to a voter, or to another one if that fails: openraft can't abort a transfer, and this leader
 /// neither writes nor sends heartbeats until a successor is elected. If all voters are silent, the first majority that
 /// returns elects one. Returns whether the requested voter took over.
-pub(super) async fn pass_on(group: &Group, to: NodeId) -> bool {
+pub(super) async fn pass_on(shared: &Shared, group: &Group, to: NodeId) -> bool {
     let others: Vec<NodeId> = {
         let metrics = group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -147,7 +147,7 @@ pub(super) async fn pass_on(group: &Group, to: NodeId) -> bool {
     };
     crash_point("before-leader-hands-over");
     for successor in std::iter::once(to).chain(others) {
-        if transfer(group, successor).await {
+        if transfer(shared, group, successor).await {
             crash_point("after-leader-hands-over");
             return successor == to;
         }

@@ -7,7 +7,11 @@ use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::{sleep, timeout};
 
 use super::{group::Group, shared::Shared};
-use crate::{NodeId, placement::leaders::TAKE_OVER_WITHIN, raft::config::LEASE};
+use crate::{
+    NodeId,
+    placement::{fitness::write_allowance, leaders::TAKE_OVER_WITHIN},
+    raft::config::LEASE,
+};
 
 /// Time to transfer all leaderships; groups that are left elect a leader by themselves.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,19 +85,35 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
 
 async fn hand_over_group(shared: &Shared, group: &Group) {
     for successor in successors(shared, group) {
-        if !leads(group) || transfer(group, successor).await {
+        if !leads(group) || transfer(shared, group, successor).await {
             return;
         }
     }
 }
 
 /// Transfers a leadership; returns whether this node has stopped leading.
-pub(super) async fn transfer(group: &Group, successor: NodeId) -> bool {
+pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) -> bool {
+    let mut metrics = group.raft.server_metrics();
+    let (vote, allowance) = (metrics.borrow_watched().vote, write_allowance(shared.vitals.sync_time(successor)));
+    group.log.await_successor(&vote, allowance);
     if group.raft.trigger().transfer_leader(successor).await.is_err() {
         return true;
     }
-    let mut metrics = group.raft.server_metrics();
     let handed_over =
         async { while metrics.borrow_watched().state == ServerState::Leader && metrics.changed().await.is_ok() {} };
-    timeout(TAKE_OVER_WITHIN, handed_over).await.is_ok()
+    let given_up = async {
+        sleep(TAKE_OVER_WITHIN).await;
+        let election = async {
+            while group.log.is_electing() {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        // The successor stores its vote, and then this node does.
+        let _is_late = timeout(2 * allowance, election).await.is_err();
+    };
+    tokio::select! {
+        biased;
+        () = handed_over => true,
+        () = given_up => false,
+    }
 }

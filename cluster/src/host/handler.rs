@@ -61,6 +61,12 @@ impl PeerHandler for Handler {
         self.shared().and_then(|shared| shared.groups.get(group)).is_some_and(|group| group.log.is_electing())
     }
 
+    fn await_successor(&self, group: GroupId, leader: &Vote, time: Duration) {
+        if let Some(group) = self.shared().and_then(|shared| shared.groups.get(group)) {
+            group.log.await_successor(leader, time);
+        }
+    }
+
     fn stands(&self, id: GroupId) -> bool {
         let Some((group, shared)) = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared))) else {
             return false;

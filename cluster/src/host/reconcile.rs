@@ -179,7 +179,10 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
             }
             Step::HandOver(to) => {
                 tracing::info!(%id, to, "transferring the leadership before leaving the group");
-                balance::pass_on(&group, *to).await.then_some(()).ok_or_else(|| format!("{to} did not take over"))
+                balance::pass_on(&shared, &group, *to)
+                    .await
+                    .then_some(())
+                    .ok_or_else(|| format!("{to} did not take over"))
             }
             Step::AddLearners(_) | Step::ChangeVoters(_) if !is_current(&shared, id, &now).await => {
                 // The target has changed, or can't be read.

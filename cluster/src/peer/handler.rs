@@ -37,6 +37,11 @@ pub trait PeerHandler: Send + Sync + 'static {
         false
     }
 
+    /// Holds other elections back for this time, because the leader with this vote has named a successor.
+    fn await_successor(&self, group: GroupId, leader: &Vote, time: Duration) {
+        let _ = (group, leader, time);
+    }
+
     /// Whether the replica here may ask for pre-votes now.
     fn stands(&self, group: GroupId) -> bool {
         let _ = group;

@@ -7,10 +7,12 @@ use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc, time::Durat
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, poll, stream::FuturesUnordered};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+};
 use tokio::{
     task::{consume_budget, unconstrained},
-    time::sleep,
+    time::{Instant, sleep},
 };
 use tonic::Status;
 
@@ -21,6 +23,7 @@ use super::{
 };
 use crate::{
     GroupId,
+    placement::fitness::write_allowance,
     proto::{Frame, frame::Body},
     raft::types::{Raft, TypeConfig},
 };
@@ -211,6 +214,24 @@ async fn append(
     }
 }
 
+/// Takes part in the transfer of a leadership. openraft's successor waits only one election timeout for its log to be
+/// flushed, so one with a slow disk tries again. The other voters wait just as long.
+async fn transfer(
+    raft: &Raft,
+    handler: &dyn PeerHandler,
+    group: GroupId,
+    request: TransferLeaderRequest<TypeConfig>,
+) -> Result<TransferLeaderResponse<TypeConfig>, String> {
+    let (begun, allowance) = (Instant::now(), write_allowance(handler.sync_time(*request.to_node_id())));
+    handler.await_successor(group, request.from_leader(), allowance);
+    loop {
+        let response = raft.handle_transfer_leader(request.clone()).await.map_err(text)?;
+        if !matches!(response, Err(TransferLeaderError::LogNotFlushed { .. })) || begun.elapsed() >= allowance {
+            return Ok(response);
+        }
+    }
+}
+
 /// Executes a call; an error is sent back to the caller.
 async fn execute(raft: &Raft, handler: &dyn PeerHandler, group: GroupId, call: Body) -> Result<Body, String> {
     Ok(match call {
@@ -228,7 +249,7 @@ async fn execute(raft: &Raft, handler: &dyn PeerHandler, group: GroupId, call: B
         }
         Body::TransferLeader(call) => {
             let request = convert::transfer_request(&call).map_err(text)?;
-            let response = raft.handle_transfer_leader(request).await.map_err(text)?;
+            let response = transfer(raft, handler, group, request).await?;
             Body::TransferLeaderAnswer(convert::transfer_answer(&response))
         }
         _ => return Err("not a call".to_owned()),

@@ -5,6 +5,7 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     sync::Arc,
+    time::Duration,
 };
 
 use futures::{Stream, stream};
@@ -101,6 +102,8 @@ struct Ids {
     is_voting: bool,
     /// When the election of the latest vote has had its time.
     elected_by: Option<Instant>,
+    /// When the successor that the leader has named has had its time to ask for votes.
+    successor_due: Option<Instant>,
 }
 
 struct Inner {
@@ -186,7 +189,21 @@ impl GroupLog {
     /// could send anything. The wait therefore begins when the vote is durable, and grows by the time that this took.
     pub(crate) fn is_electing(&self) -> bool {
         let ids = self.0.ids.lock();
-        ids.is_voting || ids.elected_by.is_some_and(|until| Instant::now() < until)
+        ids.is_voting || ids.elected_by.max(ids.successor_due).is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Notes that the leader with this vote hands over. Its successor first has to flush its log and store its vote, and
+    /// another voter would win meanwhile. The election therefore counts as going on for this time, or until the next vote.
+    pub(crate) fn await_successor(&self, leader: &Vote, time: Duration) {
+        let mut ids = self.0.ids.lock();
+        if ids.vote.is_some_and(|own| own.leader_id == leader.leader_id) {
+            ids.successor_due = Some(Instant::now() + time);
+        }
+    }
+
+    /// Ends the wait for a successor.
+    pub(crate) fn give_up_successor(&self) {
+        self.0.ids.lock().successor_due = None;
     }
 
     /// Whether a vote or an entry is waiting for the disk.
@@ -298,7 +315,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
                 ids.vote = Some(*vote);
                 return Ok(());
             }
-            ids.is_voting = true;
+            (ids.is_voting, ids.successor_due) = (true, None);
         }
         let (tx, rx) = oneshot::channel();
         let done = Box::new(move |result| drop(tx.send(result)));
