@@ -131,6 +131,8 @@ impl Auction {
                 cell.conclude_opt_in(lot.query, bid, standing, &mut opt_ins, lot.is_dry_run)
             } else if is_moved_by_opt_in(&contest, cells(*candidate), *candidate, cell) {
                 cell.pass_to_opt_in(lot.query)
+            } else if withdrawn.contains(&cell.key) && bid.can_win(self.terms) {
+                cell.pass_for_own_track(lot.query)
             } else {
                 cell.conclude(lot.query, bid, Standing::of(&contest, *candidate), lot.is_dry_run)
             };
@@ -198,8 +200,7 @@ impl Auction {
         // Each round removes a campaign.
         loop {
             let (contest, protected) = played.take().unwrap_or_else(|| self.contest(lot, &cells, &offers, room));
-            let is_winner = |key: &u64| contest.paid_winners().iter().any(|winner| winner.campaign == *key);
-            let own = contest.displaced_by_paid().flat_map(&cells).map(|holder| holder.as_ref().key).find(is_winner);
+            let own = contest.self_displacer(|position| cells(position).iter().map(|holder| holder.as_ref().key));
             let Some(key) = own else { return (contest, protected, withdrawn) };
             offers.to_mut().retain(|offer| offer.campaign != key);
             withdrawn.push(key);

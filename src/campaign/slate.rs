@@ -318,6 +318,13 @@ impl Contest {
         self.displaceable.iter().take(self.paid).filter_map(|(position, _)| *position)
     }
 
+    /// A paid winner's campaign that also loses a track to the paid winners. `holders` returns the campaigns of the track
+    /// at a position.
+    pub fn self_displacer<H: IntoIterator<Item = u64>>(&self, holders: impl Fn(u32) -> H) -> Option<u64> {
+        let is_winner = |key: &u64| self.paid_winners().iter().any(|winner| winner.campaign == *key);
+        self.displaced_by_paid().flat_map(holders).find(is_winner)
+    }
+
     /// The winners of the first round.
     pub fn paid_winners(&self) -> &[Offer] {
         &self.winners[..self.paid]

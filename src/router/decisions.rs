@@ -148,7 +148,9 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::BudgetReserved => "the remaining budget is reserved for placements that have no outcome yet",
         DecisionReason::NoAllowance => "the campaign is waiting for its next allowance",
         DecisionReason::Outbid => "another campaign got the track",
-        DecisionReason::NoSlot => "candidates with higher scores filled the slots or the promoted share",
+        DecisionReason::NoSlot => {
+            "candidates with higher scores filled the slots or the promoted share, or the campaign would displace its own track"
+        }
         DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
         DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
         DecisionReason::TrackBlocked => "the track is blocked, or the owner is suspended",

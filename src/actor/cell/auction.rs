@@ -229,6 +229,12 @@ impl Cell {
         self.refuse(query, (Some(LostReason::Organic), DecisionReason::OwnOptIn))
     }
 
+    /// Counts a candidate that would only displace a track of the same campaign, which the listener hears anyway. No boost
+    /// changes that, so it is no opportunity.
+    pub fn pass_for_own_track(&self, query: &ScoreQuery) -> DecisionReason {
+        self.refuse(query, (Some(LostReason::Organic), DecisionReason::NoSlot))
+    }
+
     /// Applies the surface's ceiling to a bid of a request that does not say where its slate ends. A caller plays a slot
     /// whatever its score, so a slot is refused unless the ceiling would lift its candidate above the cutoff.
     ///

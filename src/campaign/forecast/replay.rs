@@ -196,6 +196,8 @@ pub(super) struct Played {
     /// The strength and the position of each winning bid.
     pub(super) winners: Vec<(f32, usize)>,
     hurdles: Vec<(f32, bool)>,
+    /// The paid campaigns that stay out, because they would displace a track of their own.
+    withdrawn: Vec<usize>,
 }
 
 impl Slate {
@@ -212,6 +214,27 @@ impl Slate {
     /// Plays the round of the paid campaigns, and with two `rounds` also that of the opt-ins. `protects` returns the first
     /// round in which a bidder's tracks are spared, and `boost` returns a bid's round and its boost.
     pub(super) fn play(
+        &self,
+        rounds: u8,
+        protects: impl Fn(usize) -> u8,
+        boost: impl Fn(&Bid) -> (u8, f32),
+        played: &mut Played,
+    ) {
+        played.withdrawn.clear();
+        // Each turn removes a campaign.
+        loop {
+            self.contest(rounds, &protects, &boost, played);
+            let winners = played.winners.iter().map(|(_, at)| &self.bids[*at]);
+            let paid = winners.take_while(|bid| played.rounds[bid.candidate as usize] == 1);
+            let exposed = self.inside.iter().filter(|(_, holders)| holders.iter().all(|holder| protects(*holder) > 1));
+            let mut losers = exposed.take(paid.clone().count()).flat_map(|(_, holders)| holders);
+            let Some(own) = losers.find(|loser| paid.clone().any(|bid| bid.bidder == **loser)) else { return };
+            played.withdrawn.push(*own);
+        }
+    }
+
+    /// Plays the rounds without the campaigns that have withdrawn.
+    fn contest(
         &self,
         rounds: u8,
         protects: impl Fn(usize) -> u8,
@@ -244,7 +267,7 @@ impl Slate {
             {
                 let (its_round, boost) = boost(bid);
                 let strength = strength(self.has_slate, self.outside[bid.candidate as usize], boost);
-                if its_round != round || boost <= 0.0 || strength <= lowest {
+                if its_round != round || boost <= 0.0 || strength <= lowest || played.withdrawn.contains(&bid.bidder) {
                     continue;
                 }
                 match played.winners[earlier..].last_mut() {
@@ -288,7 +311,7 @@ impl Slate {
 
     /// The boost that a bid needed.
     pub(super) fn needed_by(&self, bid: &Bid, played: &Played) -> f32 {
-        self.needed(bid.candidate, played)
+        if played.withdrawn.contains(&bid.bidder) { f32::INFINITY } else { self.needed(bid.candidate, played) }
     }
 
     /// Counts the boosts that its probes needed.

@@ -17,7 +17,7 @@ const BIDDERS: [(u8, u8); 3] = [(1, 1), (1, 2), (2, 2)];
 #[test]
 fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
     let mut rng = StdRng::seed_from_u64(1);
-    let mut with_both_rounds = 0;
+    let (mut with_both_rounds, mut with_withdrawal) = (0, 0);
     for number in 0..10_000 {
         let length = rng.random_range(1..=10);
         let room = rng.random_range(1..=length);
@@ -39,7 +39,8 @@ fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
         let mut offers = [Vec::new(), Vec::new()];
         for (outside, bidders) in (0..).zip(&holders[length..]) {
             for &bidder in bidders {
-                let boost = rng.random_range(1..64) as f32 / 64.0;
+                // Chance would decide between equal bids for one track, so the two paid campaigns never make any.
+                let boost = (2 * rng.random_range(1..32) + bidder % 2) as f32 / 64.0;
                 slate.bids.push(Bid { candidate: outside, bidder, spread: boost, draw: 0.0, is_assumed: false });
                 // The replay knows no prices, so the campaign with the highest boost must also win a shared track.
                 let offer = Offer {
@@ -55,7 +56,13 @@ fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
         }
 
         let organic = Organic::new(SlateRule { length, ..SlateRule::default() }, &relevances);
-        let mut contest = organic.contest(&relevances, &offers[0], room, |at| holders[at as usize].contains(&0));
+        let is_protected = |at: u32| holders[at as usize].contains(&0);
+        let mut contest = organic.contest(&relevances, &offers[0], room, is_protected);
+        while let Some(own) = contest.self_displacer(|at| holders[at as usize].iter().map(|holder| *holder as u64)) {
+            offers[0].retain(|offer| offer.campaign != own);
+            contest = organic.contest(&relevances, &offers[0], room, is_protected);
+            with_withdrawal += 1;
+        }
         contest.admit_opt_ins(&relevances, &offers[1], room, |at| !holders[at as usize].is_empty());
         let mut played = Played::default();
         slate.play(2, |bidder| BIDDERS[bidder].1, |bid| (BIDDERS[bid.bidder].0, bid.spread), &mut played);
@@ -72,5 +79,6 @@ fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
         assert!((cost - contest.cost(&relevances, &contest.winners)).abs() < 1e-6, "slate {number}");
         with_both_rounds += u32::from(played.costs.iter().all(|cost| *cost > 0.0));
     }
+    assert!(with_withdrawal > 200, "only {with_withdrawal} campaigns would have displaced their own track");
     assert!(with_both_rounds > 200, "only {with_both_rounds} slates have winners in both rounds");
 }
