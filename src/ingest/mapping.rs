@@ -114,7 +114,11 @@ pub(crate) fn below<'a>(path: &'a str, name: &str) -> Option<&'a str> {
     {
         return None;
     }
-    if is_same(path, name) {
+    // A wanted name is usually spelled exactly as in the mapping.
+    if let Some(rest) = path.strip_prefix(name).and_then(|rest| rest.strip_prefix('.')) {
+        return Some(rest);
+    }
+    if path == name || is_same(path, name) {
         return Some("");
     }
     path.match_indices('.').find(|(at, _)| is_same(&path[..*at], name)).map(|(at, _)| &path[at + 1..])

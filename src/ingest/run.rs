@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use andante_api::EVENTS_MAX;
 use andante_client::Client;
 use andante_files::text::Input;
 use andante_store::{StoreError, Target, normalize};
@@ -183,7 +184,8 @@ async fn send_all(
                     let is_small = batch.size() + batch.rejects.len() <= SMALL_BATCH_ROWS;
                     places.push_back(if is_small { 1 } else { SMALL_BATCHES_AT_ONCE / BATCHES_AT_ONCE });
                     let own = hurry.child_token();
-                    if !unsent.is_empty() && !is_small {
+                    // A full batch fills its log entries by itself, and shows that the reader is behind the log.
+                    if batch.size() >= EVENTS_MAX || (!unsent.is_empty() && !is_small) {
                         own.cancel();
                     }
                     sending.push_back(AbortOnDropHandle::new(tokio::spawn(sender.send(batch, &mut order, own))));
