@@ -21,6 +21,11 @@ pub(crate) const NO_IMPRESSIONS: &str =
 /// The advice for a finished campaign whose daily cap has left a part of its budget unspent.
 pub(crate) const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
 
+/// The advice for a daily cap that keeps a campaign from reaching its `limit`, which is its goal or its budget.
+pub(crate) fn of_low_cap(needed: &str, limit: &str) -> String {
+    format!("Raise the daily cap to at least {needed}, extend the flight, or lower the {limit}.")
+}
+
 // An opt-in has no budget, price or guardrails, so it needs other advice.
 pub(crate) const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
 pub(crate) const OPT_IN_NO_LIMIT: &str =

@@ -3,7 +3,7 @@
 use andante_api::v1::{
     AttentionKind, Campaign, CampaignPhase, CampaignSpec, CheckResult, DeliveryCondition, ExplainCampaignResponse,
 };
-use andante_campaign::explain::Pace;
+use andante_campaign::explain::{Pace, attention};
 use andante_frontend::campaign::list::{counts_plays, pace, progress};
 use andante_management::advice::{self, Advice, WIDEN};
 
@@ -11,9 +11,6 @@ use super::{
     dates,
     figures::{share, unbroken},
 };
-
-/// A campaign falls short if even the upper end of its projection is below this share of its budget.
-const SHORT_BELOW: f64 = 0.9;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
@@ -83,8 +80,10 @@ fn of_open(
         return told("warn", "The campaign needs attention.", &format!("{} {remedy}", attention.reason));
     }
     let explained = explained?;
+    let plays = |micros: u64| micros as f64 / if explained.counts_plays { 1.0 } else { spec.price_micros as f64 };
+    // The page warns before a flag is raised, so it uses the limit at which a flag is cleared.
     let is_short = explained.projection.as_ref().is_some_and(|projection| {
-        projection.known && (projection.high_micros as f64) < SHORT_BELOW * explained.budget_micros as f64
+        projection.known && attention::is_short(plays(projection.high_micros), plays(explained.budget_micros), true)
     });
     if is_short {
         let remedy = obstacle.map_or(WIDEN, |advice| advice.remedy);

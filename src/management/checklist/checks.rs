@@ -150,8 +150,7 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
         of_daily_cap(facts).finding,
         counted(left, "play")
     );
-    let advice = format!("Raise the daily cap to at least {cap}, extend the flight, or lower the {limit}.");
-    Some(advised(Condition::DailyCap, true, finding, &advice))
+    Some(advised(Condition::DailyCap, true, finding, &advice::of_low_cap(&cap, limit)))
 }
 
 pub(super) fn of_blocked_tracks(
