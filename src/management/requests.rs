@@ -23,6 +23,7 @@ mod page;
 pub mod report;
 pub mod review;
 pub mod spec;
+pub mod tokens;
 pub mod track;
 pub mod validate;
 mod warnings;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::{
-    access::{Grant, NewToken, Role, Roles, TokenInfo},
+    access::{Grant, Role},
     owners,
     rpc::Method,
 };
 use andante_campaign::proto;
 use andante_cluster::security::ReplacementStep;
-use andante_management::requests::{error::ApiError, owner::token_warnings};
+use andante_management::requests::{error::ApiError, tokens};
 use tonic::{Request, Response, Status};
 
 use super::call::Api;
@@ -27,23 +27,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::CreateToken, &metadata, "", |deadline| async move {
-            let roles = roles(&request.roles)?;
-            if roles.has(Role::Reader) || !request.owners.is_empty() {
-                api.require_level(andante_base::feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
-            }
-            if roles.has(Role::Feed) || roles.has(Role::Reversal) {
-                api.require_level(andante_base::feature::FEED, "the roles feed and reversal")?;
-            }
-            if roles.has(Role::Privacy) {
-                api.require_level(andante_base::feature::PRIVACY, "tokens with the role privacy")?;
-            }
-            if roles.has(Role::Seller) {
-                api.require_level(andante_base::feature::ACCOUNTS, "tokens with the role seller")?;
-            }
-            let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
-            let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
-            new.check()?;
-            let warnings = token_warnings(api.management(), roles, &new.owners, deadline).await;
+            let (new, warnings) = tokens::prepare(api.management(), request, deadline).await?;
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
             let (id, name) = (id(info.id), &info.name);
             tracing::info!(%id, %name, roles = ?info.roles, owners = ?info.owners, by = caller(&extensions), "access token created");
@@ -59,9 +43,9 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let api = &*self.0;
         let extensions = request.extensions();
         api.answer(Method::ListTokens, request.metadata(), "", |_| async move {
-            let mut tokens = api.node.access().list();
-            tokens.retain(|token| manages(extensions, token));
-            let access_tokens = tokens.iter().map(|token| (&**token).into()).collect();
+            let mut listed = api.node.access().list();
+            listed.retain(|token| tokens::may_manage(is_operator(extensions), token));
+            let access_tokens = listed.iter().map(|token| (&**token).into()).collect();
             Ok(v1::ListTokensResponse { access_tokens })
         })
         .await
@@ -77,7 +61,7 @@ impl v1::access_service_server::AccessService for AccessHandler {
             let id = andante_base::access::parse_id(&request.id).ok_or_else(|| {
                 ApiError::invalid("id", "must be 16 hexadecimal digits, as shown in the list of tokens")
             })?;
-            if !api.node.access().find(id).is_some_and(|token| manages(&extensions, &token)) {
+            if !api.node.access().find(id).is_some_and(|token| tokens::may_manage(is_operator(&extensions), &token)) {
                 return Err(ApiError::NoSuchToken);
             }
             let info = api.node.access().revoke(id, api.node.agreed_ms(), deadline).await?;
@@ -170,18 +154,6 @@ impl v1::access_service_server::AccessService for AccessHandler {
 /// Whether the caller may do everything. Without authentication, every caller may.
 pub(super) fn is_operator(extensions: &tonic::Extensions) -> bool {
     extensions.get::<Grant>().is_none_or(|grant| grant.0.roles.allow(Role::Operator))
-}
-
-/// Whether the caller may list and revoke a token. A seller manages only those of labels.
-fn manages(extensions: &tonic::Extensions, token: &TokenInfo) -> bool {
-    is_operator(extensions) || !token.owners.is_empty()
-}
-
-fn roles(numbers: &[i32]) -> Result<Roles, ApiError> {
-    let role = |(i, number): (usize, &i32)| {
-        Role::from_number(*number).ok_or_else(|| ApiError::invalid(format!("roles[{i}]"), "must be a known role"))
-    };
-    numbers.iter().enumerate().map(role).collect()
 }
 
 fn id(id: u64) -> String {

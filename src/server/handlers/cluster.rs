@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use andante_api::v1;
 use andante_base::{
     rpc::Method,
-    settings::{ClusterSetting, ClusterSettings, Currency, Value, VersionedSettings},
+    settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
 use andante_management::requests::{
+    accounts,
     error::ApiError,
     mask,
     validate::{self, Violations},
@@ -96,13 +97,8 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             };
             let mut wanted = api.node.cluster_settings();
             change(&mut wanted);
-            Box::pin(andante_management::requests::accounts::check_currency(
-                api.management(),
-                wanted.currency,
-                request.corrects_currency,
-                deadline,
-            ))
-            .await?;
+            Box::pin(accounts::check_currency(api.management(), wanted.currency, request.corrects_currency, deadline))
+                .await?;
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);
@@ -115,13 +111,9 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();
         api.answer(Method::GetSetup, &metadata, "", |deadline| async move {
-            let currency = Currency::try_from(request.currency).map_err(|why| ApiError::invalid("currency", why))?;
+            let currency = accounts::known_currency(request.currency)?;
             api.require_level(andante_base::feature::OWNER_TERMS, "the recommendations for the set-up")?;
             api.node.catch_up(deadline).await;
-            let code = String::from(currency);
-            if !code.is_empty() && !andante_api::minor_unit::is_known(&code) {
-                return Err(ApiError::invalid("currency", format!("ISO 4217 has no currency {code}. The euro is EUR")));
-            }
             Ok(api.node.setup(currency))
         })
         .await

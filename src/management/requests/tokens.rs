@@ -1,0 +1,49 @@
+//! Which access tokens can be created, and who manages them.
+
+use andante_api::v1;
+use andante_base::{
+    access::{NewToken, Role, Roles, TokenInfo},
+    feature, owners,
+};
+use tokio::time::Instant;
+
+use super::{error::ApiError, owner::token_warnings};
+use crate::Management;
+
+/// Checks the request for a token. Returns the token to create, and the warnings for its creator.
+pub async fn prepare(
+    management: &Management,
+    request: v1::CreateTokenRequest,
+    deadline: Instant,
+) -> Result<(NewToken, Vec<String>), ApiError> {
+    let roles = roles(&request.roles)?;
+    if roles.has(Role::Reader) || !request.owners.is_empty() {
+        management.require_level(feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
+    }
+    if roles.has(Role::Feed) || roles.has(Role::Reversal) {
+        management.require_level(feature::FEED, "the roles feed and reversal")?;
+    }
+    if roles.has(Role::Privacy) {
+        management.require_level(feature::PRIVACY, "tokens with the role privacy")?;
+    }
+    if roles.has(Role::Seller) {
+        management.require_level(feature::ACCOUNTS, "tokens with the role seller")?;
+    }
+    let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
+    let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
+    new.check()?;
+    let warnings = token_warnings(management, roles, &new.owners, deadline).await;
+    Ok((new, warnings))
+}
+
+/// Whether a caller may list and revoke a token. A seller manages only those of labels.
+pub fn may_manage(is_operator: bool, token: &TokenInfo) -> bool {
+    is_operator || !token.owners.is_empty()
+}
+
+fn roles(numbers: &[i32]) -> Result<Roles, ApiError> {
+    let role = |(i, number): (usize, &i32)| {
+        Role::from_number(*number).ok_or_else(|| ApiError::invalid(format!("roles[{i}]"), "must be a known role"))
+    };
+    numbers.iter().enumerate().map(role).collect()
+}
