@@ -22,8 +22,8 @@ const DAY_MS: u64 = 86_400_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Bytes of a campaign at rest, and of one that delivers. The stores of this test are in memory, and count, too.
-const AT_REST_MAX: usize = 3_200;
-const LIVE_MAX: usize = 9_500;
+const AT_REST_MAX: usize = 2_900;
+const LIVE_MAX: usize = 9_100;
 
 /// Allocations for a request with twenty candidates of campaigns that deliver, and for all that follows from it. Making the
 /// request takes a hundred of them.
@@ -45,6 +45,12 @@ async fn until(what: &str, is_true: impl Fn() -> bool) {
     timeout(PATIENCE, becomes_true).await.unwrap_or_else(|_| panic!("{what}"));
 }
 
+/// A flush or a scan in the background takes more memory for a moment, which the campaigns do not keep.
+async fn each_keeps_at_most(bytes: usize, when: &str) {
+    let each = || HeapStats::get().curr_bytes / CAMPAIGNS;
+    until(&format!("a campaign keeps {} bytes {when}, but the limit is {bytes}", each()), || each() <= bytes).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let env = Env {
@@ -59,17 +65,18 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let mut config = NodeConfig::new(dir.path());
     // The counts for forecasts grow with the candidates up to their own limit, whether or not there are campaigns.
     config.settings.forecast_rows = 0;
+    // The queues of each shard grow in blocks of 14 KB, depending on the timing of its messages.
+    config.shards = Some(1);
     let node = Node::start(env, config).await.expect("starts");
     let mix = Mix { campaigns: CAMPAIGNS, ..Mix::standard("size", Flow::Slots) };
     let _counting = dhat::Profiler::builder().testing().build();
-    let each = || HeapStats::get().curr_bytes / CAMPAIGNS;
 
     for CampaignSpec { name, track_ids, budget_micros, .. } in mix.specs(end_ms) {
         let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, hold_ms: 300_000, ..campaign::spec(&name) };
         node.campaigns().create(&name, spec, Instant::now() + PATIENCE).await.expect("creates");
     }
     until("all campaigns are counted", || metric(&node, "andante_published_cells") == CAMPAIGNS as u64).await;
-    assert!(each() <= AT_REST_MAX, "{} bytes at rest", each());
+    each_keeps_at_most(AT_REST_MAX, "at rest").await;
 
     // Each of them is a candidate some twenty times.
     for number in 0..CAMPAIGNS as u64 {
@@ -79,7 +86,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let granted = "andante_allowance_grants_total{status=\"granted\"}";
     until("every actor has an allowance", || metric(&node, granted) >= CAMPAIGNS as u64).await;
     until("actors without traffic are parked", || metric(&node, "andante_busy_actors") == 0).await;
-    assert!(each() <= LIVE_MAX, "{} bytes each while they deliver", each());
+    each_keeps_at_most(LIVE_MAX, "while it delivers").await;
 
     let before = HeapStats::get().total_blocks;
     let requests = 2 * CAMPAIGNS as u64;
