@@ -27,13 +27,13 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_files::value::percent;
+use andante_reports::explanation::why_blocked;
 use parking_lot::RwLock;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{
     Campaigns, Diagnoses, ListFilter,
     cause::{describe, main_hindrance, whole},
-    explanation::why_blocked,
     projection::{Progress, most_plays, plays},
     scan::{Scan, phase},
 };

@@ -10,8 +10,9 @@ use andante_campaign::{
     proto::State,
 };
 use andante_files::value::percent;
+use andante_reports::{advice, explanation::why_blocked};
 
-use super::{Diagnoses, explanation::why_blocked, scan::phase};
+use super::{Diagnoses, scan::phase};
 
 /// The condition that a reason belongs to, and the reason as a noun phrase.
 pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
@@ -74,12 +75,12 @@ impl Diagnoses {
                 }
                 Some(reason) => {
                     let (condition, cause) = describe(reason);
-                    (condition, format!("The main cause was {cause}."), crate::advice::of(condition).remedy)
+                    (condition, format!("The main cause was {cause}."), advice::of(condition).remedy)
                 }
                 None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
             }
         } else if stopped_ms >= spec.end_ms {
-            plain(Condition::DailyCap, "Its daily cap allowed no more.", crate::advice::CAP_WAS_TOO_LOW)
+            plain(Condition::DailyCap, "Its daily cap allowed no more.", advice::CAP_WAS_TOO_LOW)
         } else if campaign.state == State::Ended {
             plain(Condition::Active, "It was ended before its planned end.", "")
         } else {

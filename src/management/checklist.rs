@@ -1,8 +1,5 @@
 //! Answers `ExplainCampaign`. This file collects the facts on the campaign's leader, and [`checks`] words them.
 
-mod checks;
-mod opt_in;
-
 use std::sync::Arc;
 
 use andante_actor::{
@@ -19,15 +16,16 @@ use andante_campaign::{
     quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
+use andante_reports::{
+    checks::{self, Facts, opt_in},
+    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
+};
 use andante_router::{peer, topology::Topology};
-use checks::Facts;
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::{
-    Campaigns, Forecasts, Read, ReadError, Register,
-    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
-    projection,
+    Campaigns, Forecasts, Read, ReadError, Register, projection,
     shard_client::{ShardClient, part_of},
 };
 

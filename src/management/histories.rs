@@ -9,6 +9,7 @@ use andante_api::v1::{GetReportResponse, ReportDimension};
 use andante_base::{register::Lookup, work::checkpoint};
 use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
+use andante_reports::report::Report;
 use andante_router::{
     peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
     topology::Topology,
@@ -21,7 +22,6 @@ use tokio::{
 
 use super::{
     Read, ReadError, Register, SCANS_AT_ONCE,
-    report::Report,
     shard_client::{ShardClient, unavailable},
 };
 
@@ -207,7 +207,8 @@ impl Reports {
             let week = shard.week(history.campaign.spec.as_ref().map_or(&[], |spec| &spec.markets));
             report.add(query, &history, &week);
             state.inspect(|state| report.add_unsettled(query, state, &history, first_window_end_ms));
-            if report.len() >= PART_ROWS && histories.get(position + 1).is_some_and(|next| next.name != stored.name) {
+            if report.weight() >= PART_ROWS && histories.get(position + 1).is_some_and(|next| next.name != stored.name)
+            {
                 until = Some(stored.name.to_string());
                 break;
             }

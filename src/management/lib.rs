@@ -4,12 +4,12 @@
 //! reach the shards through the `shard_client`, and `for_peers` answers on the other side.
 //!
 //! - `writes` creates and changes campaigns through the log.
-//! - `reads` answers linearizable reads. It adds an `explanation` to each campaign.
+//! - `reads` answers linearizable reads. It adds an explanation to each campaign.
 //! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
-//! - `checklist` checks every condition for one campaign's delivery.
+//! - `checklist` collects the facts about one campaign's delivery.
 //! - `projection` says where a delivery will end, `attention` flags campaigns, and `cause` words why they lag.
 //! - `forecast` collects the counts of all nodes and the competing campaigns for the model.
-//! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
+//! - `histories` reads change logs and reports.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
 //! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
@@ -17,7 +17,6 @@
 //! - `backup` reads and restores whole shards.
 
 mod accounts;
-pub mod advice;
 mod artists;
 mod attention;
 mod backup;
@@ -26,8 +25,6 @@ mod carriers;
 mod cause;
 mod checklist;
 mod counts;
-mod daily_cap;
-mod explanation;
 mod feed;
 mod for_peers;
 mod forecast;
@@ -37,7 +34,6 @@ mod management;
 mod projection;
 mod reads;
 mod register;
-mod report;
 pub mod requests;
 mod scan;
 pub mod selection;
@@ -47,12 +43,13 @@ mod writes;
 
 use std::sync::Arc;
 
-use andante_api::v1::{Attention, CampaignPhase};
+use andante_api::v1::CampaignPhase;
 use andante_base::{
     blocked::Blocked,
     settings::{Settings, SettingsInForce},
 };
 use andante_campaign::proto;
+pub use andante_reports::{CampaignView, PacingView};
 use andante_router::topology::Topology;
 
 use self::shard_client::ShardClient;
@@ -78,47 +75,6 @@ pub struct Campaigns {
     cluster_settings: SettingsInForce,
     blocked: Arc<Blocked>,
     flags: attention::Flags,
-}
-
-/// A campaign, as of one consistent read.
-#[derive(Debug, Clone)]
-pub struct CampaignView {
-    /// Settings, state, ledger.
-    pub campaign: Arc<proto::Campaign>,
-    /// Open allowances.
-    pub open_allowances: u32,
-    /// Why it does not deliver as planned; empty if it does.
-    pub explanation: String,
-    /// What should have been billed by now. Nodes before feature level 4 do not send it.
-    pub planned_micros: Option<u64>,
-    /// Why somebody should look at it.
-    pub attention: Option<Attention>,
-}
-
-impl CampaignView {
-    /// Whether the caller may see this campaign.
-    pub fn is_visible_to(&self, caller: &proto::Caller) -> bool {
-        self.campaign.spec.as_ref().is_some_and(|spec| caller.covers(&spec.owner))
-    }
-}
-
-/// Pacing of a campaign, now.
-#[derive(Debug, Clone)]
-pub struct PacingView {
-    /// The campaign.
-    pub view: CampaignView,
-    /// UTC milliseconds.
-    pub now_ms: u64,
-    /// What should be billed by now, micros.
-    pub planned_micros: u64,
-    /// The multiplier.
-    pub mu: f64,
-    /// Learned probability that a placement becomes billable.
-    pub billable_share: f64,
-    /// Learned probability that an offer is claimed.
-    pub claimed_share: f64,
-    /// Money in open allowances that is not expected to be billed, micros.
-    pub stranded_micros: u64,
 }
 
 /// Which campaigns to list.

@@ -16,10 +16,11 @@ use andante_campaign::{
     pacing::Settings,
     proto::{self, Change, FieldChange},
 };
+use andante_reports::{daily_cap::LowCap, explanation::why_blocked};
 use andante_router::peer::v1::RecentDelivery;
 use tokio::time::Instant;
 
-use super::{Campaigns, Diagnoses, daily_cap::LowCap, explanation::why_blocked, shard_client::part_of};
+use super::{Campaigns, Diagnoses, shard_client::part_of};
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];

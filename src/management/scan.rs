@@ -16,8 +16,9 @@ use andante_campaign::{
     pacing::Settings,
 };
 use andante_files::value::fold;
+use andante_reports::explanation::phase_of;
 
-use super::{ListFilter, explanation::phase_of};
+use super::ListFilter;
 
 /// Campaigns read from a book at once.
 const READ_AT_ONCE: usize = 32;

@@ -5,7 +5,7 @@ use andante_api::v1::{
 };
 use andante_campaign::explain::{Pace, attention};
 use andante_frontend::campaign::list::{counts_plays, pace, progress};
-use andante_management::advice::{self, Advice, WIDEN};
+use andante_reports::advice::{self, Advice, WIDEN};
 
 use super::{
     dates,

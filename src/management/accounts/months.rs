@@ -17,6 +17,7 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ShardId;
+use andante_reports::report::Report;
 use andante_router::peer::v1::{Days, ReadReport, ReadStatements, read_accounts::Query};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -25,7 +26,6 @@ use super::Target;
 use crate::{
     Management, ReportError,
     counts::{FIRST_DAY, names_of, owed_micros},
-    report::Report,
     requests::error::ApiError,
     shard_client::part_of,
 };

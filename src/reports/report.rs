@@ -42,7 +42,7 @@ type Group = (String, String, ReportRowKind, String);
 
 /// The rows of a report so far.
 #[derive(Default)]
-pub(super) struct Report {
+pub struct Report {
     rows: BTreeMap<Group, Sum>,
     /// The rows by owner and day, which many campaigns share. They get their keys as text only at the end.
     days: BTreeMap<String, BTreeMap<u32, ReportFigures>>,
@@ -55,7 +55,7 @@ pub(super) struct Report {
     open_until_ms: u64,
     may_be_incomplete: bool,
     /// What the query's owners may still be billed in campaigns that now belong to others.
-    pub(super) former_open_micros: u64,
+    pub former_open_micros: u64,
 }
 
 /// A `GetReportResponse` whose rows stay encoded, so that they can be decoded one by one.
@@ -99,13 +99,13 @@ struct Rows<'a> {
 
 impl Report {
     /// The number of rows. Listeners count as the rows that take as much memory.
-    pub(super) fn len(&self) -> usize {
+    pub fn weight(&self) -> usize {
         let waiting: usize = self.tracks.iter().map(Tracks::weight).sum();
         self.rows.len() + self.days.values().map(BTreeMap::len).sum::<usize>() + waiting + self.audiences.weight()
     }
 
     /// Adds a campaign. `week` is the expected shape of its traffic.
-    pub(super) fn add(&mut self, query: &ReadReport, history: &History, week: &Shape) {
+    pub fn add(&mut self, query: &ReadReport, history: &History, week: &Shape) {
         let Some(spec) = &history.campaign.spec else { return };
         let mut rows = Rows { report: self, query, history, spec, week };
         let has_tracks = matches!(detail(query), ReportDimension::Track | ReportDimension::Artist);
@@ -127,7 +127,7 @@ impl Report {
 
     /// Notes until when a campaign's money of the period can change. `first_window_end_ms` is the end of the oldest
     /// late window that its shard still has open.
-    pub(super) fn add_unsettled(
+    pub fn add_unsettled(
         &mut self,
         query: &ReadReport,
         state: &CampaignState,
@@ -142,7 +142,7 @@ impl Report {
 
     /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, label, hour or surface.
     /// A period by track or by artist has one row for them, so that it adds up to its statement.
-    pub(super) fn add_journal(&mut self, query: &ReadReport, journal: Journal) {
+    pub fn add_journal(&mut self, query: &ReadReport, journal: Journal) {
         let days = days(query);
         self.may_be_incomplete |= journal.lost.iter().any(|lost| statement::concerns(lost, &days));
         let has_tracks =
@@ -167,7 +167,7 @@ impl Report {
     }
 
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
-    pub(super) async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
+    pub async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
         self.former_open_micros = self.former_open_micros.saturating_add(part.former_open_micros);
         self.audiences.merge(part.audience, part.audiences).await?;
         let part = EncodedPart::decode(Bytes::from(part.report)).map_err(|error| error.to_string())?;
@@ -186,11 +186,11 @@ impl Report {
                 Sum { display_name, deleted, figures: figures.unwrap_or_default(), title, artist, audience },
             );
         }
-        Ok(self.len())
+        Ok(self.weight())
     }
 
     /// Turns a statement by owner and campaign into one with the groups of this query.
-    pub(super) async fn regrouped(statement: GetReportResponse, query: &ReadReport) -> GetReportResponse {
+    pub async fn regrouped(statement: GetReportResponse, query: &ReadReport) -> GetReportResponse {
         let ReportSummary { undated_micros, final_from_ms, may_be_incomplete, .. } =
             statement.summary.unwrap_or_default();
         let mut report = Self { undated_micros, open_until_ms: final_from_ms, may_be_incomplete, ..Self::default() };
@@ -257,7 +257,7 @@ impl Report {
     }
 
     /// The encoded rows with their listeners.
-    pub(super) async fn into_part(mut self, query: &ReadReport) -> ReportPart {
+    pub async fn into_part(mut self, query: &ReadReport) -> ReportPart {
         let mut audiences = std::mem::take(&mut self.audiences);
         let former_open_micros = self.former_open_micros;
         let (summary, rows) = self.into_rows().await;
@@ -282,7 +282,7 @@ impl Report {
     }
 
     /// The rows in their final order, with their total.
-    pub(super) async fn finish(mut self, query: &ReadReport) -> GetReportResponse {
+    pub async fn finish(mut self, query: &ReadReport) -> GetReportResponse {
         let is_ranked =
             !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour);
         let mut audiences = std::mem::take(&mut self.audiences);

@@ -19,7 +19,7 @@ pub(crate) const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and claim only what it will show.";
 
 /// The advice for a finished campaign whose daily cap has left a part of its budget unspent.
-pub(crate) const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
+pub const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
 
 /// The advice for a daily cap that keeps a campaign from reaching its `limit`, which is its goal or its budget.
 pub(crate) fn of_low_cap(needed: &str, limit: &str) -> String {

@@ -20,11 +20,11 @@ use andante_campaign::{
 use super::{CampaignView, daily_cap::LowCap};
 
 /// Why no campaign gets allowances from a node without space.
-pub(super) const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
-
-pub(super) const QUARANTINED: &str =
-    "quarantined: its actor failed too often; pause and resume the campaign to restart it";
-pub(super) const FAILED: &str = "its actor failed and is being restarted";
+pub const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
+/// Why a campaign has no actor, and will get none.
+pub const QUARANTINED: &str = "quarantined: its actor failed too often; pause and resume the campaign to restart it";
+/// Why a campaign has no actor for a moment.
+pub const FAILED: &str = "its actor failed and is being restarted";
 const KEPT_BY_CUT: &str = "its remaining money is kept for late plays from before a cut";
 const LOW_CAP: &str = "its daily cap is too low to spend the budget by the end of the flight";
 
@@ -53,13 +53,8 @@ fn phase(campaign: &proto::Campaign, now_ms: u64) -> CampaignPhase {
     phase_of(spec, campaign.state(), campaign.settled_micros, campaign.open_micros, now_ms)
 }
 
-pub(super) fn phase_of(
-    spec: &proto::Spec,
-    state: State,
-    settled_micros: u64,
-    open_micros: u64,
-    now_ms: u64,
-) -> CampaignPhase {
+/// Where a campaign with these settings and amounts stands at a moment.
+pub fn phase_of(spec: &proto::Spec, state: State, settled_micros: u64, open_micros: u64, now_ms: u64) -> CampaignPhase {
     let unbilled_micros = spec.budget_micros.saturating_sub(settled_micros);
     match state {
         State::Unspecified => CampaignPhase::Unspecified,
@@ -77,7 +72,7 @@ pub(super) fn phase_of(
 
 /// Why a campaign does not deliver as planned; empty if it does. `shard` is the campaign's on this node, whose disk may
 /// be full. `blocked` is the result of [`why_blocked`].
-pub(super) fn explain(
+pub fn explain(
     campaign: &proto::Campaign,
     shard: Option<&Shard>,
     blocked: Option<&'static str>,
@@ -113,7 +108,7 @@ fn explain_phase(phase: CampaignPhase) -> &'static str {
 }
 
 /// Says so if blocks, bars or a suspension stop the whole campaign.
-pub(super) fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -> Option<&'static str> {
+pub fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -> Option<&'static str> {
     if blocked.is_suspended(&spec.owner) {
         return Some("its owner is suspended");
     }
@@ -127,7 +122,7 @@ pub(super) fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blo
 }
 
 /// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.
-pub(super) fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
+pub fn why_unlimited(spec: &proto::Spec, settings: &ClusterSettings) -> Option<&'static str> {
     let is_targeted = |surface: &String| spec.surfaces.is_empty() || spec.surfaces.contains(surface);
     let has_limit = || settings.listener_cost_limit > 0.0 || settings.surface_cost_limits.keys().any(is_targeted);
     (spec.goal() == Goal::OptIn && !has_limit()).then_some("no limit on listener cost is set, which opt-ins need")
@@ -189,7 +184,7 @@ fn explain_running(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Co
 
 /// The time up to which a cell has had no traffic since its latest status. An actor publishes a status only while it has
 /// candidates, but a cell with few of them steps seldom.
-pub(super) fn silent_until(cell: &Cell, now_ms: u64) -> u64 {
+pub fn silent_until(cell: &Cell, now_ms: u64) -> u64 {
     if cell.schedule().has_new_traffic() { 0 } else { now_ms }
 }
 

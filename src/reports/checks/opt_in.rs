@@ -5,12 +5,12 @@ use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition
 use andante_campaign::explain::LostReason;
 use andante_files::value::percent;
 
-use super::checks::{Facts, advised};
+use super::{Facts, advised};
 use crate::advice;
 
 /// Turns the checks of an ordinary campaign into those of an opt-in. `has_limit` says whether any of its surfaces has a
 /// limit on listener cost.
-pub(super) fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool) -> Vec<DeliveryCheck> {
+pub fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool) -> Vec<DeliveryCheck> {
     let is_on_target = facts.diagnosis.is_some_and(|diagnosis| !diagnosis.blocks(LostReason::NoTraffic));
     let adapt = |ordinary: DeliveryCheck| {
         let (condition, result) = (ordinary.condition(), ordinary.result());

@@ -76,13 +76,13 @@ impl Rows<'_> {
 
 impl Report {
     /// The tracks that [`Report::add_tracks`] needs from the register.
-    pub(crate) fn track_ids(&self) -> Vec<&str> {
+    pub fn track_ids(&self) -> Vec<&str> {
         let keys = self.tracks.iter().flat_map(|tracks| &tracks.rows).map(|(key, _)| key);
         keys.filter(|(kind, _)| *kind == ReportRowKind::Named).map(|(_, id)| id.as_str()).collect()
     }
 
     /// Turns the collected tracks into rows. `register` is `None` if it did not answer.
-    pub(crate) async fn add_tracks(&mut self, query: &ReadReport, register: Option<&Lookup>) {
+    pub async fn add_tracks(&mut self, query: &ReadReport, register: Option<&Lookup>) {
         self.lacks_titles = register.is_none();
         for Tracks { heading, artist: opted_in, rows, listeners } in std::mem::take(&mut self.tracks) {
             // The rows by artist to which the campaign's counted listeners may belong.

@@ -5,18 +5,18 @@ use andante_campaign::{day::Today, proto::Spec};
 
 /// A daily cap that is too low for the rest of the budget. All amounts are in plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LowCap {
+pub struct LowCap {
     /// What the rest of the budget pays for.
-    pub(super) left: u64,
+    pub left: u64,
     /// What the caps of today and of all later days of the flight allow.
-    pub(super) allowed: u64,
+    pub allowed: u64,
     /// The lowest cap that would allow all that is left.
-    pub(super) needed: u64,
+    pub needed: u64,
 }
 
 impl LowCap {
     /// Returns `None` if the campaign has no cap, if its cap is high enough, or if its flight is over.
-    pub(super) fn of(spec: &Spec, settled_micros: u64, today: Today, now_ms: u64) -> Option<Self> {
+    pub fn of(spec: &Spec, settled_micros: u64, today: Today, now_ms: u64) -> Option<Self> {
         if spec.daily_cap_micros == 0 || now_ms >= spec.end_ms {
             return None;
         }

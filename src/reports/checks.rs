@@ -1,5 +1,7 @@
 //! The conditions for a campaign's delivery, each with its finding and its advice. Nothing here reads a node's state.
 
+pub mod opt_in;
+
 use andante_actor::cell::OffTarget;
 use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
 use andante_base::words::{self, counted};
@@ -17,25 +19,31 @@ use crate::{PacingView, advice, daily_cap::LowCap};
 const BARS_NAMED: usize = 3;
 
 /// What a node knows about a campaign.
-pub(super) struct Facts<'a> {
-    pub(super) campaign: &'a CampaignState,
-    pub(super) pacing: &'a PacingView,
-    pub(super) is_leader: bool,
+pub struct Facts<'a> {
+    /// Its settings and its ledger.
+    pub campaign: &'a CampaignState,
+    /// Its plan, and what its pacing has learned.
+    pub pacing: &'a PacingView,
+    /// Whether the node leads its shard.
+    pub is_leader: bool,
     /// The current day, if the campaign has a daily cap or a time zone.
-    pub(super) today: Option<Today>,
+    pub today: Option<Today>,
     /// Whether blocks or a suspension stop the campaign.
-    pub(super) tracks_allowed: DeliveryCheck,
+    pub tracks_allowed: DeliveryCheck,
     /// Why the cluster cannot run the campaign.
-    pub(super) trouble: Option<&'static str>,
+    pub trouble: Option<&'static str>,
     /// The actor's diagnosis, if the campaign is running and has had traffic lately.
-    pub(super) diagnosis: Option<Diagnosis>,
-    pub(super) off_target: Option<OffTarget>,
-    pub(super) promoted_share: f64,
-    pub(super) tracks_held_back: usize,
+    pub diagnosis: Option<Diagnosis>,
+    /// Why its latest candidates missed its targeting.
+    pub off_target: Option<OffTarget>,
+    /// The cluster's limit on the share of promoted tracks.
+    pub promoted_share: f64,
+    /// The number of its tracks that listeners skip too often.
+    pub tracks_held_back: usize,
 }
 
 /// One check for each condition, in their order.
-pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
+pub fn all(facts: &Facts) -> Vec<DeliveryCheck> {
     let mut checks = of_settings(facts);
     if facts.is_leader && checks.iter().all(|check| check.result() == CheckResult::Passes) {
         checks.extend(of_requests(facts));
@@ -66,7 +74,7 @@ fn check(condition: Condition, blocks: bool, finding: impl Into<String>) -> Deli
 }
 
 /// A check with the advice for a special case of its condition.
-pub(super) fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
+fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
     DeliveryCheck {
         condition: condition.into(),
@@ -153,7 +161,8 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
     Some(advised(Condition::DailyCap, true, finding, &advice::of_low_cap(&cap, limit)))
 }
 
-pub(super) fn of_blocked_tracks(
+/// Checks whether blocks, bars or a suspension stop a campaign with this number of tracks.
+pub fn of_blocked_tracks(
     blocks: &[andante_api::v1::BlockedTrack],
     bars: &[Bar],
     tracks: usize,
