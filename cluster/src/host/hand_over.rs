@@ -10,7 +10,7 @@ use super::{group::Group, shared::Shared};
 use crate::{
     NodeId,
     placement::{fitness::write_allowance, leaders::TAKE_OVER_WITHIN},
-    raft::config::LEASE,
+    raft::{config::LEASE, types::Vote},
 };
 
 /// Time to transfer all leaderships; groups that are left elect a leader by themselves.
@@ -91,11 +91,20 @@ async fn hand_over_group(shared: &Shared, group: &Group) {
     }
 }
 
+/// Holds other elections back for as long as the successor's disk may need, and returns that time. A node that has just
+/// started has not measured its disk yet, which then counts as the slowest one.
+pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, successor: NodeId) -> Duration {
+    let sync = shared.vitals.sync_time(successor);
+    let allowance = if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) };
+    group.log.await_successor(leader, allowance);
+    allowance
+}
+
 /// Transfers a leadership; returns whether this node has stopped leading.
 pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) -> bool {
     let mut metrics = group.raft.server_metrics();
-    let (vote, allowance) = (metrics.borrow_watched().vote, write_allowance(shared.vitals.sync_time(successor)));
-    group.log.await_successor(&vote, allowance);
+    let vote = metrics.borrow_watched().vote;
+    let allowance = await_successor(shared, group, &vote, successor);
     if group.raft.trigger().transfer_leader(successor).await.is_err() {
         return true;
     }

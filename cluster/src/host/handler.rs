@@ -14,7 +14,9 @@ use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::{call::read_index_here, error::ProposeError, failover, group::Leadership, removal, report, shared::Shared};
+use super::{
+    call::read_index_here, error::ProposeError, failover, group::Leadership, hand_over, removal, report, shared::Shared,
+};
 use crate::{
     GroupId, NodeId,
     directory::{Directory, NEEDS_LEVEL},
@@ -61,10 +63,9 @@ impl PeerHandler for Handler {
         self.shared().and_then(|shared| shared.groups.get(group)).is_some_and(|group| group.log.is_electing())
     }
 
-    fn await_successor(&self, group: GroupId, leader: &Vote, time: Duration) {
-        if let Some(group) = self.shared().and_then(|shared| shared.groups.get(group)) {
-            group.log.await_successor(leader, time);
-        }
+    fn await_successor(&self, id: GroupId, leader: &Vote, successor: NodeId) -> Duration {
+        let here = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared)));
+        here.map_or(Duration::ZERO, |(group, shared)| hand_over::await_successor(&shared, &group, leader, successor))
     }
 
     fn stands(&self, id: GroupId) -> bool {

@@ -37,9 +37,10 @@ pub trait PeerHandler: Send + Sync + 'static {
         false
     }
 
-    /// Holds other elections back for this time, because the leader with this vote has named a successor.
-    fn await_successor(&self, group: GroupId, leader: &Vote, time: Duration) {
-        let _ = (group, leader, time);
+    /// Holds other elections back, because the leader with this vote has named a successor. Returns for how long.
+    fn await_successor(&self, group: GroupId, leader: &Vote, successor: NodeId) -> Duration {
+        let _ = (group, leader, successor);
+        Duration::ZERO
     }
 
     /// Whether the replica here may ask for pre-votes now.

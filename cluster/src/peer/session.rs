@@ -23,7 +23,6 @@ use super::{
 };
 use crate::{
     GroupId,
-    placement::fitness::write_allowance,
     proto::{Frame, frame::Body},
     raft::types::{Raft, TypeConfig},
 };
@@ -222,11 +221,10 @@ async fn transfer(
     group: GroupId,
     request: TransferLeaderRequest<TypeConfig>,
 ) -> Result<TransferLeaderResponse<TypeConfig>, String> {
-    let (begun, allowance) = (Instant::now(), write_allowance(handler.sync_time(*request.to_node_id())));
-    handler.await_successor(group, request.from_leader(), allowance);
+    let until = Instant::now() + handler.await_successor(group, request.from_leader(), *request.to_node_id());
     loop {
         let response = raft.handle_transfer_leader(request.clone()).await.map_err(text)?;
-        if !matches!(response, Err(TransferLeaderError::LogNotFlushed { .. })) || begun.elapsed() >= allowance {
+        if !matches!(response, Err(TransferLeaderError::LogNotFlushed { .. })) || Instant::now() >= until {
             return Ok(response);
         }
     }
