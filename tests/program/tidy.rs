@@ -304,7 +304,16 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
 #[test]
 fn a_node_starts_its_tasks_through_the_supervisor() {
     let mut files = Vec::new();
-    for folder in ["cluster/src", "src/actor", "src/base", "src/management", "src/router", "src/server", "src/status"] {
+    for folder in [
+        "cluster/src",
+        "src/actor",
+        "src/base",
+        "src/management",
+        "src/reports",
+        "src/router",
+        "src/server",
+        "src/status",
+    ] {
         sources(&root().join(folder), &mut files);
     }
     let mut found = BTreeMap::new();
