@@ -5,10 +5,16 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{GetTracksRequest, Track};
 use andante_client::{CallError, Client};
-use andante_files::value;
+use andante_files::{name::is_same, value};
 
 /// The names in one lookup. An ISRC can stand for many tracks.
 const NAMES_AT_ONCE: usize = 1_000;
+
+/// Whether a column `track` or `tracks` holds ids beside the column of ISRCs with this name. Released programs read
+/// opt-ins that way beside `isrcs`. Beside `isrc`, they take the column for titles.
+pub(crate) fn tracks_are_ids_beside(isrc_name: &str) -> bool {
+    ["isrcs", "isrc_codes"].iter().any(|plural| is_same(plural, isrc_name.trim_end_matches(['*', ':'])))
+}
 
 /// An id and an ISRC that a file gives for the same track.
 #[derive(Debug, Clone, PartialEq, Eq)]

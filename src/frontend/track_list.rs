@@ -62,12 +62,6 @@ fn rank(field: usize, name: &str) -> Option<usize> {
     COLUMNS[field].1.split(' ').position(|known| is_same(known, name.trim_end_matches(['*', ':'])))
 }
 
-/// Whether a column `track` or `tracks` holds ids beside the column of ISRCs with this name. Released programs read
-/// opt-ins that way beside `isrcs`. Beside `isrc`, they take the column for titles.
-pub(crate) fn tracks_are_ids_beside(isrc_name: &str) -> bool {
-    ["isrcs", "isrc_codes"].iter().any(|plural| is_same(plural, isrc_name.trim_end_matches(['*', ':'])))
-}
-
 /// All names of these fields' columns.
 pub(crate) fn names(fields: impl IntoIterator<Item = usize>) -> Vec<String> {
     fields.into_iter().flat_map(|field| COLUMNS[field].1.split(' ')).map(str::to_owned).collect()

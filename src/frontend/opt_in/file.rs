@@ -29,7 +29,7 @@ const ROWS_MAX: usize = 200_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
 /// A column with one of these names often has titles, so it counts only if the table has no id. Beside ISRCs,
-/// [`track_list::tracks_are_ids_beside`] decides.
+/// [`isrcs::tracks_are_ids_beside`] decides.
 const TRACKS: [&str; 2] = ["track", "tracks"];
 
 /// The tracks of a file.
@@ -146,7 +146,7 @@ impl Columns {
     fn of(header: &[String]) -> Option<Self> {
         let columns = Reading::default().columns(header);
         let mut id = columns[ID];
-        if id.is_none() && columns[ISRC].is_none_or(|at| track_list::tracks_are_ids_beside(&header[at])) {
+        if id.is_none() && columns[ISRC].is_none_or(|at| isrcs::tracks_are_ids_beside(&header[at])) {
             id = header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)));
         }
         let tracks: Vec<usize> = [id, columns[ISRC]].into_iter().flatten().collect();

@@ -4,7 +4,7 @@ use andante_api::settings::{Kind, SETTINGS, Setting};
 use andante_files::{name::is_same, sheet::Choice, table::column_name};
 
 use super::{Reading, amount};
-use crate::track_list::tracks_are_ids_beside;
+use crate::isrcs::tracks_are_ids_beside;
 
 /// Columns that an import does not take over.
 pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];

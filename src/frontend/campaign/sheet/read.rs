@@ -94,7 +94,10 @@ pub(crate) fn campaigns<'a>(
     }
     let mut joiner = match columns.iter().any(|column| column.holds("track_ids")) {
         true => Joiner::new(
-            text.table()?.flatten().filter_map(|row| Some((name(&row, &columns, &traits).ok()??, row.line))),
+            text.table()?
+                .flatten()
+                .filter(|row| !is_total(row, &columns))
+                .filter_map(|row| Some((name(&row, &columns, &traits).ok()??, row.line))),
         ),
         false => Joiner::default(),
     };
