@@ -202,7 +202,9 @@ fn parse_as(command: clap::Command, args: impl IntoIterator<Item = OsString>) ->
 }
 
 fn run(args: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
-    let (cli, wording) = match parse_as(command(commit), args) {
+    let args = Vec::from_iter(args);
+    // Arranging the help takes longer than most commands, so it is done only if clap has something to print.
+    let (cli, wording) = match parse(args.clone()).or_else(|_| parse_as(command(commit), args)) {
         Ok(parsed) => parsed,
         Err(error) => {
             // Help and version go to standard output, errors to standard error.
