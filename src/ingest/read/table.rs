@@ -107,8 +107,10 @@ impl<'a> Rows<'a> {
     fn line(&mut self, piece: &Piece<'_>, sink: &mut dyn Sink) {
         let (text, separator, width) = (piece.text(), self.header.separator, self.header.names.len());
         if self.open.is_empty() {
-            if !text.contains('"') {
-                return self.row(piece.line, piece.end, &text.split(separator).collect::<Vec<_>>(), &text, sink);
+            if memchr::memchr(b'"', &piece.bytes).is_none() {
+                let mut fields = Vec::with_capacity(width);
+                fields.extend(text.split(separator));
+                return self.row(piece.line, piece.end, &fields, &text, sink);
             }
             (self.cells, self.open_bytes) = (table::Cells::new(separator, Quoting::Standard), 0);
         }
