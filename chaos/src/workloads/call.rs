@@ -15,7 +15,10 @@ use super::campaigns;
 use crate::{
     linearizability::{Action, Attempts, Observation, Operation, Outcome, Refusal, State, Version},
     oracles::ClientEvent,
-    world::client::{Client, Stage},
+    world::{
+        TICK,
+        client::{Client, Stage},
+    },
 };
 
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -78,7 +81,8 @@ pub(super) async fn execute(client: &Client, edit: &Edit, retries: Retries) -> (
     // Of a deleted campaign the cluster remembers for so long what it has done. A later repetition would do it again.
     let remembered_ms = client.true_ms() + client.plan.settings.retry_window_ms;
     for tries in 1_u32.. {
-        let called = client.true_ms();
+        // The hosts play a tick one after the other, so their times within it say nothing about the order of events.
+        let called = client.true_ms() - client.true_ms() % TICK.as_millis() as u64;
         attempts.called(called);
         let mut answers = if repeats && client.dice.chance(client.plan.load.duplicated) {
             let (one, two) = tokio::join!(attempt(client, edit), attempt(client, edit));
