@@ -229,6 +229,18 @@ fn old_copies_with_writes_of_their_own_are_used_only_on_request() {
     cluster.until_status("every replica to have it", |status| {
         status.shards[0].replicas.iter().all(|r| r.lag_entries == 0)
     });
+    // A node stores what it has learned of the others' starts only once a second.
+    until("the survivor's disk to show that both copies are old", || {
+        let image = cluster.dir().join("image");
+        cluster.members[SURVIVOR].signal("STOP");
+        copy_dir(&dir(&cluster, SURVIVOR), &image);
+        cluster.members[SURVIVOR].signal("CONT");
+        let [image, first, second] = [&image, &old[0], &old[1]].map(|dir| dir.display().to_string());
+        let args =
+            ["cluster", "recover", "--json", "--lost-at", "latest", "--data-dir", &image, "--other", &first, &second];
+        let summary: Value = serde_json::from_slice(&cluster.try_command(SURVIVOR, &args).stdout).ok()?;
+        (summary["shards"][0]["old_copies"].as_array()?.len() == 2).then_some(())
+    });
     assert!(cluster.terminate(SURVIVOR).success());
 
     // The two copies start without the survivor, elect a leader and accept a write.
