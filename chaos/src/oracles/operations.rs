@@ -9,8 +9,8 @@ use std::{
 use andante_cluster::{
     BUCKETS, NodeId, ShardId,
     directory::{Directory, Operation, OperationKind, OperationState, OperationStep, Replicas, StepState},
-    host::Leadership,
-    placement::REPLICATION,
+    host::{Leadership, Standing},
+    placement::{REPLICATION, fitness::SLOW_SYNC},
 };
 use andante_server::node::Node;
 
@@ -29,8 +29,8 @@ pub(super) struct Operations {
     ended: BTreeMap<(u64, usize), StepState>,
     /// Steps that only hand over a leadership, and whose new leader has led since they began.
     led: BTreeSet<(u64, usize)>,
-    /// Such steps whose new leader was unfit or in maintenance at some time.
-    hindered: BTreeSet<(u64, usize)>,
+    /// The nodes that have had a reason not to lead at some time.
+    hindered: BTreeSet<NodeId>,
     /// The last observed state of each operation.
     states: BTreeMap<u64, OperationState>,
 }
@@ -47,6 +47,15 @@ fn is_led(world: &World, step: &OperationStep) -> bool {
         Leadership::Follower { leader } => leader,
     };
     world.running().any(|(_, node)| leader(&node).is_some_and(|leader| step.to_ids.first() == Some(&leader)))
+}
+
+/// The nodes that may be unfit or in maintenance, according to what this node has measured or stored.
+fn hindered(node: &Node, directory: &Directory) -> impl Iterator<Item = NodeId> {
+    let host = node.host();
+    let is_ailing = host.sync_time() >= SLOW_SYNC || host.disk_full() || host.standing() == Standing::CutOff;
+    let maintained = directory.nodes.iter().filter(|(_, info)| info.is_in_maintenance()).map(|(id, _)| *id);
+    let damaged = host.differing().into_iter().map(|(id, _)| id);
+    maintained.chain(damaged).chain(is_ailing.then(|| host.identity().node_id))
 }
 
 /// The voters and learners of a shard that is on these nodes. Of two the older one votes, so that the shard goes on
@@ -143,7 +152,7 @@ impl Operations {
                 }
                 StepState::Done if moves(step) => self.markers.hit("replica-moved"),
                 // A finished step with a note does not claim that the leadership has moved.
-                StepState::Done if !step.note.is_empty() && self.hindered.contains(&(id, at)) => {}
+                StepState::Done if !step.note.is_empty() && self.hindered.contains(&step.to_ids[0]) => {}
                 StepState::Done if !self.led.contains(&(id, at)) && !is_led(world, step) => {
                     return Err(format!("operation {id} reports a leadership as transferred, but it is not: {step:?}"));
                 }
@@ -172,12 +181,12 @@ impl Oracle for Operations {
             // At every tick: a node may take a leadership over, and crash a moment later.
             for operation in directory.open_operations() {
                 let steps = operation.steps.iter().enumerate();
-                for (at, step) in steps.filter(|(_, step)| step.state() == StepState::Moving && !moves(step)) {
-                    let key = (operation.operation_id, at);
-                    self.led.extend(is_led(world, step).then_some(key));
-                    let is_hindered = step.to_ids.first().is_some_and(|leader| node.host().should_not_lead(*leader));
-                    self.hindered.extend(is_hindered.then_some(key));
-                }
+                let hand_over = steps.filter(|(_, step)| step.state() == StepState::Moving && !moves(step));
+                let led = hand_over.filter(|(_, step)| is_led(world, step));
+                self.led.extend(led.map(|(at, _)| (operation.operation_id, at)));
+            }
+            if checks {
+                self.hindered.extend(hindered(&node, &directory));
             }
             let is_new = || self.directories.get(&position).is_none_or(|known| !Arc::ptr_eq(known, &directory));
             if checks && directory.cluster.is_some() && is_new() {
