@@ -151,12 +151,6 @@ impl Host {
         self.shared.unfit(self.shared.node_id)
     }
 
-    /// Whether a node is unfit or in maintenance, as far as this node knows.
-    pub fn should_not_lead(&self, node: NodeId) -> bool {
-        let directory = self.shared.directory.borrow().clone();
-        self.shared.yields(&directory, node)
-    }
-
     /// Whether clients should use other nodes, because this one is cut off or its link keeps failing.
     pub fn is_out_of_service(&self) -> bool {
         let Shared { node_id, standing, .. } = &**self.shared;
