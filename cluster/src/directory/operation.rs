@@ -37,10 +37,9 @@ impl Operation {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
     }
 
-    /// Whether the [balancer](crate::placement::balancer) has begun it. Of the automatic rebalances, only its own begin
-    /// with one move at a time. An operator can change that number later.
+    /// Whether the [balancer](crate::placement::balancer) has begun it. Only its reasons begin with a duration.
     pub fn is_by_balancer(&self) -> bool {
-        self.is_automatic_rebalance() && self.moves_at_once == 1
+        self.is_automatic_rebalance() && self.reason.starts_with("for ")
     }
 
     /// Whether it is not over yet.
