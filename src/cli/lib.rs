@@ -203,7 +203,7 @@ fn parse_as(command: clap::Command, args: impl IntoIterator<Item = OsString>) ->
 
 fn run(args: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
     let args = Vec::from_iter(args);
-    // Arranging the help takes longer than most commands, so it is done only if clap has something to print.
+    // Building the grouped help takes about 40 ms, so it is built only to print help, the version or an error.
     let (cli, wording) = match parse(args.clone()).or_else(|_| parse_as(command(commit), args)) {
         Ok(parsed) => parsed,
         Err(error) => {

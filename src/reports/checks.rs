@@ -34,7 +34,7 @@ pub struct Facts<'a> {
     pub trouble: Option<&'static str>,
     /// The actor's diagnosis, if the campaign is running and has had traffic lately.
     pub diagnosis: Option<Diagnosis>,
-    /// Why its latest candidates missed its targeting.
+    /// Set if recent requests for the campaign's tracks did not match its targeting, such as its markets.
     pub off_target: Option<OffTarget>,
     /// The cluster's limit on the share of promoted tracks.
     pub promoted_share: f64,

@@ -21,9 +21,9 @@ use super::{CampaignView, daily_cap::LowCap};
 
 /// Why no campaign gets allowances from a node without space.
 pub const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
-/// Why a campaign has no actor, and will get none.
+/// The explanation for a campaign whose actor is no longer restarted.
 pub const QUARANTINED: &str = "quarantined: its actor failed too often; pause and resume the campaign to restart it";
-/// Why a campaign has no actor for a moment.
+/// The explanation for a campaign whose actor is being restarted.
 pub const FAILED: &str = "its actor failed and is being restarted";
 const KEPT_BY_CUT: &str = "its remaining money is kept for late plays from before a cut";
 const LOW_CAP: &str = "its daily cap is too low to spend the budget by the end of the flight";

@@ -17,7 +17,7 @@ pub(crate) struct Guarded {
 impl Guarded {
     /// The node first starts without TLS, so that its certificate authority can be read.
     pub(crate) fn start() -> Self {
-        // With the usual deadline, a node on a busy machine refuses pages for a second after a score.
+        // A node refuses console pages while scores are slow for their deadline. A long one prevents that on a busy machine.
         let patient = ["--set", "settings.score_deadline_ms=60000"];
         let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 2).with_args(&patient));
         let authority_pem = String::from_utf8(cluster.command(0, &["access", "ca"]).stdout).expect("text");

@@ -29,7 +29,7 @@ pub(super) struct Operations {
     ended: BTreeMap<(u64, usize), StepState>,
     /// Steps that only hand over a leadership, and whose new leader has led since they began.
     led: BTreeSet<(u64, usize)>,
-    /// The nodes that have had a reason not to lead at some time.
+    /// The nodes that may have been unfit or in maintenance at some time in this run.
     hindered: BTreeSet<NodeId>,
     /// The last observed state of each operation.
     states: BTreeMap<u64, OperationState>,

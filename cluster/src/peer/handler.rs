@@ -37,7 +37,7 @@ pub trait PeerHandler: Send + Sync + 'static {
         false
     }
 
-    /// Holds other elections back, because the leader with this vote has named a successor. Returns for how long.
+    /// Delays other elections while `leader` transfers the group to `successor`. Returns the length of the delay.
     fn await_successor(&self, group: GroupId, leader: &Vote, successor: NodeId) -> Duration {
         let _ = (group, leader, successor);
         Duration::ZERO

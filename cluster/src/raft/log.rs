@@ -102,7 +102,7 @@ struct Ids {
     is_voting: bool,
     /// When the election of the latest vote has had its time.
     elected_by: Option<Instant>,
-    /// When the successor that the leader has named has had its time to ask for votes.
+    /// Until when other elections wait for the successor in a transfer of the leadership.
     successor_due: Option<Instant>,
 }
 
@@ -192,8 +192,8 @@ impl GroupLog {
         ids.is_voting || ids.elected_by.max(ids.successor_due).is_some_and(|until| Instant::now() < until)
     }
 
-    /// Notes that the leader with this vote hands over. Its successor first has to flush its log and store its vote, and
-    /// another voter would win meanwhile. The election therefore counts as going on for this time, or until the next vote.
+    /// Delays other elections during a transfer of the leadership, for `time` or until this replica's next vote. Without
+    /// the delay, another voter could win while the successor still writes its log and its vote to disk.
     pub(crate) fn await_successor(&self, leader: &Vote, time: Duration) {
         let mut ids = self.0.ids.lock();
         if ids.vote.is_some_and(|own| own.leader_id == leader.leader_id) {

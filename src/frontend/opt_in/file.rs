@@ -28,8 +28,8 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 const ROWS_MAX: usize = 200_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
-/// A column with one of these names often has titles, so it counts only if the table has no id. Beside ISRCs,
-/// [`isrcs::tracks_are_ids_beside`] decides.
+/// A column with one of these names often holds titles. It is read as track ids only if the table has no other id column.
+/// If the table has ISRCs, [`isrcs::tracks_are_ids_beside`] must agree too.
 const TRACKS: [&str; 2] = ["track", "tracks"];
 
 /// The tracks of a file.

@@ -248,7 +248,7 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
     if let Some(name) = bare_id.filter(|_| bare_id == ids && isrcs.is_none()) {
         return Err(reading.doubt(name, "those of campaigns"));
     }
-    // An export has its ids under `tracks`, but a catalogue has its titles there.
+    // The column `tracks` holds ids in a file from `campaign export`, but often titles in a label's own sheet.
     if let Some(name) = find("tracks").filter(|_| ids.is_none() && isrcs.is_some()) {
         return Err(reading.doubt(name, "their titles"));
     }
