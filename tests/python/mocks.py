@@ -6,6 +6,7 @@ import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
+from unittest import mock
 
 import grpc
 
@@ -20,6 +21,7 @@ from andante.v1 import (
     score_pb2_grpc,
     track_pb2_grpc,
 )
+from andante.waiting import finish
 
 # Only a bug takes longer.
 DEADLINE_S = 30
@@ -120,6 +122,11 @@ def results(*names):
     return outcome_pb2.ReportResponse(results=[outcome_pb2.OutcomeResult(status=status) for status in statuses])
 
 
+async def all_ready(nodes):
+    with nodes._monitor.lock:
+        return await nodes._monitor.wait_for(lambda: nodes._ready.issuperset(nodes.channels), DEADLINE_S)
+
+
 class Blocking(unittest.TestCase):
     """Runs tests with the blocking client."""
 
@@ -132,6 +139,16 @@ class Blocking(unittest.TestCase):
         batcher = OutcomeBatcher(client, config)
         self.addCleanup(batcher.close)
         return batcher
+
+    def until_connected(self, client):
+        """Waits until all channels of a client are ready. Only then does it use its nodes strictly in turn."""
+        self.assertTrue(finish(all_ready(client._nodes)), "a channel is not ready")
+
+    def set_constant(self, name, value):
+        """Replaces a constant of the client until the test is over."""
+        patch = mock.patch(name, value)
+        patch.start()
+        self.addCleanup(patch.stop)
 
     def serve(self, *answers):
         """Returns a client of one mock node, and the list in which that node collects its requests."""
@@ -167,6 +184,9 @@ class Asyncio(Blocking):
         batcher = InLoop.run(lambda: AsyncOutcomeBatcher(client.inner, config))
         self.addCleanup(batcher.close)
         return batcher
+
+    def until_connected(self, client):
+        self.assertTrue(InLoop.run(lambda: all_ready(client._nodes)), "a channel is not ready")
 
 
 class InLoop:

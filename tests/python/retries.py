@@ -162,6 +162,7 @@ class Retries(Blocking):
         # In turns: the wrong node is met first, as by a client that was started after it had lost its volume.
         nodes = [self.node(Prepared([score_pb2.ScoreResponse()], cluster)) for cluster in (other, ours, ours)]
         client = self.client([address for address, _ in nodes])
+        self.until_connected(client)
         for _ in range(12):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
         done = [[request.slots for request in prepared.requests] for _, prepared in nodes]
@@ -177,6 +178,8 @@ class Retries(Blocking):
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
 
     def test_a_new_client_writes_only_to_the_cluster_of_most_addresses(self):
+        # A node that answers later than this has no say in the choice.
+        self.set_constant("andante.nodes.CHOOSE_WITHIN_S", DEADLINE_S)
         nodes = [self.node(Prepared([results("BILLED")], cluster * 32)) for cluster in "baa"]
         addresses, event = [address for address, _ in nodes], outcome_pb2.OutcomeEvent(token=b"token")
         for _ in range(3):
