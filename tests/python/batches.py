@@ -126,6 +126,10 @@ class Batches(Blocking):
 
 
 class Patience(Blocking):
+    def setUp(self):
+        # A flush is sent only once, and the mock holds its report until that flush arrives.
+        self.set_constant("andante.itemized.FLUSH_TIMEOUT_S", DEADLINE_S)
+
     def holding(self, **limits):
         """Returns a node that holds one patient report, and the batcher that has sent it."""
         address, node = self.node(Holding())

@@ -213,8 +213,11 @@ class Retries(Blocking):
             client.close()
 
     def test_without_a_node_the_error_says_why_and_that_nothing_was_done(self):
+        # The client waits for a node until the last share of the deadline. Its one attempt must not time out then.
+        for module in ("nodes", "retry"):
+            self.set_constant(f"andante.{module}.LAST_SHARE", 0.99)
         with self.assertRaisesRegex(andante.UnavailableError, "refused"):
-            self.client([self.closed_port()]).claim([b"quote"], deadline_s=2)
+            self.client([self.closed_port()]).claim([b"quote"], deadline_s=DEADLINE_S)
 
     def test_without_a_node_the_slate_has_no_promotion(self):
         slate = self.client([self.closed_port()]).promote({"a": 1, "b": 2}, 1, score_deadline_s=0.05, **WHO)
