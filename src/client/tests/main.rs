@@ -220,8 +220,14 @@ async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     node.ignore_scores();
     let deadlines = Deadlines { score: Duration::from_millis(80), ..Deadlines::default() };
     let client = Client::production(ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
+    // The deadline must not pass before the call has reached the node.
+    tokio::time::pause();
     let begun = Instant::now();
-    let error = client.score(request(1)).await.unwrap_err();
+    let (answer, ()) = tokio::join!(client.score(request(1)), async {
+        node.until(|seen| seen.scores > 0).await;
+        tokio::time::resume();
+    });
+    let error = answer.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(80) && begun.elapsed() < AMPLE);
     assert!(matches!(error, CallError::Unknown { .. }), "{error}");
     assert!(error.to_string().contains("80ms"), "{error}");
@@ -452,8 +458,11 @@ async fn a_flush_ends_the_wait_of_a_patient_batch_and_survives_an_older_node() {
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { max_age: Duration::ZERO, ..batches(3) });
     let receipt = batcher.send(event(1)).await.unwrap();
     node.until(|seen| seen.patience == [true]).await;
+    // The flush is sent only once, and must not time out on its way.
+    tokio::time::pause();
     tokio::join!(batcher.flush(), async {
         node.until(|seen| seen.flushes == 1).await;
+        tokio::time::resume();
         node.hold_reports(false);
     });
     let reported = receipt.await.unwrap();

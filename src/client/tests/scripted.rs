@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use andante_api::v1::{
@@ -138,14 +138,14 @@ impl Scripted {
         (&mut self.serving).await.unwrap();
     }
 
-    /// Waits until the calls that the node received satisfy `what`.
+    /// Waits until the calls that the node received satisfy `what`. The runtime is never idle meanwhile, so a paused
+    /// clock does not advance.
     pub(crate) async fn until(&self, what: impl Fn(&Seen) -> bool) {
-        let looking = async {
-            while !self.seen(&what) {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), looking).await.expect("the node sees it");
+        let begun = Instant::now();
+        while !self.seen(&what) {
+            assert!(begun.elapsed() < Duration::from_secs(60), "the node has not received the expected calls");
+            tokio::task::yield_now().await;
+        }
     }
 }
 
