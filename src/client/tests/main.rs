@@ -44,9 +44,11 @@ fn client(nodes: &[&Scripted]) -> Client {
     Client::production(config(nodes)).unwrap()
 }
 
-/// An address that refuses connections.
-async fn closed_address() -> String {
-    tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
+/// An address that refuses connections. Its port stays bound, so that the node of another test cannot get it.
+fn closed_address() -> String {
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().to_string()
 }
 
 fn request(slots: u32) -> ScoreRequest {
@@ -98,7 +100,7 @@ fn reply(mark: u8, placements: u8, missing: Option<MissingReason>) -> ScoreRespo
 #[tokio::test]
 async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     let node = Scripted::start().await;
-    let addresses = [closed_address().await, closed_address().await, node.addr.to_string()];
+    let addresses = [closed_address(), closed_address(), node.addr.to_string()];
     let client = Client::production(ClientConfig { deadlines: Deadlines::each(AMPLE), ..ClientConfig::new(addresses) });
     let client = client.unwrap();
     for _ in 0..20 {
@@ -238,7 +240,7 @@ async fn the_deadline_is_sent_and_kept_by_this_side_too() {
 
 #[tokio::test]
 async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
-    let address = closed_address().await;
+    let address = closed_address();
     let deadlines = Deadlines::each(Duration::from_millis(100));
     let client = Client::production(ClientConfig { deadlines, ..ClientConfig::new([address.clone()]) }).unwrap();
     let begun = Instant::now();
@@ -246,7 +248,7 @@ async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
     assert!(begun.elapsed() >= Duration::from_millis(20), "several tries were made");
     assert!(error.to_string().contains(&format!("http://{address}")), "{error}");
     let deadlines = Deadlines::each(AMPLE);
-    let config = ClientConfig { deadlines, fail_fast: true, ..ClientConfig::new([address, closed_address().await]) };
+    let config = ClientConfig { deadlines, fail_fast: true, ..ClientConfig::new([address, closed_address()]) };
     let begun = Instant::now();
     let error = Client::production(config).unwrap().server_info().await.unwrap_err();
     assert!(matches!(error, CallError::Unreachable(_)) && begun.elapsed() < AMPLE / 2, "{error}");
