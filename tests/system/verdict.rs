@@ -180,7 +180,8 @@ fn a_node_beyond_loopback_forms_a_cluster_only_if_it_is_asked_to() {
 fn a_client_does_not_change_sides() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let deadlines = Deadlines::each(Duration::from_secs(2));
+    // A creation that timed out may have been applied, and each later one would then be refused.
+    let deadlines = Deadlines::each(Duration::from_secs(20));
     let config = ClientConfig { deadlines, ..ClientConfig::new(cluster.addresses()) };
     let client = {
         let _inside = runtime.enter();
