@@ -685,7 +685,8 @@ async fn a_new_node_joins_over_tls_by_its_token_and_may_do_nothing_else() {
     assert_eq!(joined.node_id, 9);
 
     let wrong = JoinToken { authority_fingerprint: [0; 32], secret: [1; 32] };
-    let soon = || Instant::now() + Duration::from_millis(300);
+    // The error is that of the last attempt. It begins after pauses of 1.5 s in all, and needs time for its handshake.
+    let soon = || Instant::now() + Duration::from_secs(3);
     let refused = join(&env, &asked, Some(&wrong), join_request("n9:1"), soon()).await.expect_err("another authority");
     assert!(refused.to_string().contains("another cluster"), "{refused}");
     let refused = join(&env, &asked, None, join_request("n9:1"), soon()).await.expect_err("no TLS");
