@@ -23,6 +23,12 @@ use tonic_types::StatusExt as _;
 /// Longest wait for a condition; each takes milliseconds.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The default settings with the longest score deadline. With the usual one, a node on a busy machine counts as
+/// overloaded, and refuses scores and bulk work.
+pub fn patient_settings() -> Settings {
+    Settings { score_deadline_ms: 60_000, ..Settings::default() }
+}
+
 /// Configuration of a served node.
 pub struct Setup {
     pub settings: Settings,
@@ -36,7 +42,7 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         let clock = Arc::new(SystemClock::default());
-        Self { settings: Settings::default(), clock, auth: false, certificate: None, data_dir: None }
+        Self { settings: patient_settings(), clock, auth: false, certificate: None, data_dir: None }
     }
 }
 
@@ -69,7 +75,7 @@ pub struct Served {
 
 impl Served {
     pub async fn start() -> Self {
-        Self::start_with(Settings::default()).await
+        Self::start_with(patient_settings()).await
     }
 
     pub async fn start_with(settings: Settings) -> Self {

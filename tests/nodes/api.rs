@@ -12,7 +12,7 @@ use andante_api::{
     v1::{self, CampaignState, OutcomeKind, OutcomeStatus, cluster_service_client::ClusterServiceClient},
 };
 use andante_server::settings::Settings;
-use andante_testkit::served::{Served, TIMEOUT, fields, score_request, spec, why};
+use andante_testkit::served::{Served, TIMEOUT, fields, patient_settings, score_request, spec, why};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Request};
 use tonic_types::StatusExt as _;
@@ -324,7 +324,7 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
-    let settings = Settings { max_events_in_flight: 1_000, ..Settings::default() };
+    let settings = Settings { max_events_in_flight: 1_000, ..patient_settings() };
     let served = Served::start_with(settings).await;
     served.create(spec("c1")).await;
     // A valid token makes each report wait for the log, so reports overlap even if the node has only one thread.

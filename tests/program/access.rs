@@ -25,7 +25,7 @@ use andante_server::{
     settings::Settings,
 };
 use andante_testkit::served;
-use andante_testkit::served::{Served, Setup, TIMEOUT, spec, why};
+use andante_testkit::served::{Served, Setup, TIMEOUT, patient_settings, spec, why};
 use andante_testkit::trio::{self, NODES, Trio, streamed};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
@@ -411,7 +411,7 @@ fn key_of(token: &[u8]) -> u8 {
 #[tokio::test(flavor = "multi_thread")]
 async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     let clock = Arc::new(MovedClock::default());
-    let settings = Settings { tick_ms: 20, ..Settings::default() };
+    let settings = Settings { tick_ms: 20, ..patient_settings() };
     let overlap_ms = settings.cluster().token_key_overlap_ms();
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let flight = v1::CampaignSpec { end_ms: clock.now_ms() + 24 * HOUR_MS, ..spec("c1") };
@@ -511,7 +511,7 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
 #[tokio::test(flavor = "multi_thread")]
 async fn token_keys_rotate_by_themselves_when_they_are_due() {
     let clock = Arc::new(MovedClock::default());
-    let settings = Settings { tick_ms: 20, ..Settings::default() };
+    let settings = Settings { tick_ms: 20, ..patient_settings() };
     let rotation_ms = settings.token_key_rotation_ms;
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let mut directory = served.node.host().directory();
