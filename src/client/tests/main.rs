@@ -26,6 +26,7 @@ use andante_client::{
     BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread,
     ScoreRetries, TrySendError,
 };
+use andante_env::{CallerEnv, Clock};
 use scripted::{Scripted, result};
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -160,10 +161,25 @@ async fn an_answer_that_is_lost_is_unknown_for_a_score_that_places_unless_the_ca
     client.score(request(1)).await.unwrap();
 }
 
+/// With this clock, a client measures the same latency for all nodes.
+struct StoppedClock;
+
+impl Clock for StoppedClock {
+    fn now_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        0
+    }
+}
+
 #[tokio::test]
 async fn a_node_that_says_it_stops_gets_no_new_calls() {
     let (staying, leaving) = (Scripted::start().await, Scripted::start().await);
-    let client = client(&[&staying, &leaving]);
+    // With a real clock, one slow answer could keep the calls away from its node for longer than the test waits.
+    let env = CallerEnv { clock: Arc::new(StoppedClock), ..CallerEnv::production() };
+    let client = Client::connect(env, config(&[&staying, &leaving])).unwrap();
     let both = async {
         while staying.seen(|seen| seen.infos) == 0 || leaving.seen(|seen| seen.infos) == 0 {
             client.server_info().await.unwrap();
