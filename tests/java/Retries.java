@@ -90,14 +90,23 @@ final class Retries {
                 check(e.getMessage().contains("token"), token.contains(" "));
             }
         }
-        // Without a node the error says why.
+        // Without a node, the error says why as soon as the first connection has failed.
         try (Client client = Client.connectPlain(List.of("127.0.0.1:1"))) {
+            long end = System.nanoTime() + DEADLINE.toNanos();
+            while (!errorOfAScore(client).contains("refused")) {
+                check(System.nanoTime() - end < 0, true);
+            }
+        }
+        System.out.println("passed");
+    }
+
+    private static String errorOfAScore(Client client) {
+        try {
             client.score(ScoreRequest.getDefaultInstance());
             throw new AssertionError("nobody answers");
         } catch (StatusRuntimeException e) {
-            check(e.getMessage().contains("refused"), true);
+            return e.getMessage();
         }
-        System.out.println("passed");
     }
 
     private static void report(List<Object> answers, String... expected) throws Exception {
