@@ -173,9 +173,10 @@ impl Exchange {
 
     /// Tells a shard's cells how far this node has followed the log, through its replica or through its catalog.
     fn follow_log(&self, shard: ShardId) {
-        let position = self.topology.position(shard);
-        let applied_index = position.map_or_else(|| self.topology.catalog.index(shard), |(applied, _)| applied);
-        self.topology.local(shard).follow_log(applied_index);
+        let applied_index = self.topology.position(shard).map(|(applied, _)| applied);
+        if let Some(index) = applied_index.or_else(|| self.topology.catalog.followed_index(shard)) {
+            self.topology.local(shard).follow_log(index);
+        }
     }
 
     fn any(&self, shards: &[ShardId], test: impl Fn(&LocalShard) -> bool) -> bool {

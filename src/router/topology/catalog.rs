@@ -106,8 +106,9 @@ struct PerShard {
     last_index: AtomicU64,
     /// Notified when the local replica can't be followed any more.
     gone: Notify,
-    /// Notified when a local replica is removed that was never in sync.
-    emptied: Notify,
+    /// A local replica has listed campaigns, and no snapshot has replaced all of them since. They take precedence, so
+    /// the list may lack changes that a remote replica has sent.
+    has_local_versions: AtomicBool,
     /// The local replica is in sync: others may follow it.
     local_in_sync: AtomicBool,
 }
@@ -117,6 +118,12 @@ struct List {
     campaigns: HashMap<u64, Listed, KeyState>,
     watchers: Vec<mpsc::Sender<WatchCatalogResponse>>,
     change: WatchCatalogResponse,
+}
+
+impl List {
+    fn has_local(&self) -> bool {
+        self.campaigns.values().any(|listed| listed.is_local)
+    }
 }
 
 #[derive(Clone)]
@@ -217,14 +224,12 @@ impl Catalog {
 
     /// Whether a local replica lists campaigns of a shard.
     pub(crate) fn lists_local(&self, shard: ShardId) -> bool {
-        let list = self.shards[shard.0 as usize].list.lock();
-        list.campaigns.values().any(|listed| listed.is_local)
+        self.shards[shard.0 as usize].list.lock().has_local()
     }
 
-    /// Resolves when a local replica that was not in sync is removed, or was removed since the last call. The campaigns
-    /// that it listed had precedence over those of a remote replica.
-    pub(crate) async fn emptied(&self, shard: ShardId) {
-        self.shards[shard.0 as usize].emptied.notified().await;
+    /// Whether a local replica has left campaigns behind that only a new snapshot can bring up to date.
+    pub(crate) fn needs_snapshot(&self, shard: ShardId) -> bool {
+        self.followed_index(shard).is_none() && !self.lists_local(shard)
     }
 
     /// Resolves when the local replica can't be followed any more.
@@ -269,6 +274,7 @@ impl Catalog {
 
     /// Replaces a shard's campaigns by the snapshot of a remote replica. Those listed by a local replica stay.
     pub(crate) async fn replace_remote(&self, local: &Arc<LocalShard>, snapshot: Vec<ListedCampaign>) {
+        let replaces_all = !self.lists_local(local.id);
         let keys: HashMap<u64, (), KeyState> = snapshot.iter().map(|campaign| (campaign.key, ())).collect();
         for campaign in snapshot {
             self.put_remote(&mut self.shards[local.id.0 as usize].list.lock(), local, campaign);
@@ -276,6 +282,11 @@ impl Catalog {
             tokio::task::coop::consume_budget().await;
         }
         self.remove_remote(local.id, |key| keys.contains_key(&key));
+        let per_shard = &self.shards[local.id.0 as usize];
+        let list = per_shard.list.lock();
+        if replaces_all && !list.has_local() {
+            per_shard.has_local_versions.store(false, Ordering::Release);
+        }
     }
 
     /// Applies a change from a remote replica.
@@ -304,6 +315,12 @@ impl Catalog {
     /// Its position in the log of a shard that it follows on another node.
     pub(crate) fn index(&self, shard: ShardId) -> u64 {
         self.shards[shard.0 as usize].index.load(Ordering::Acquire)
+    }
+
+    /// The same position, if all cells reflect it. The cells of a stopped local replica do not.
+    pub(crate) fn followed_index(&self, shard: ShardId) -> Option<u64> {
+        let has_local_versions = self.shards[shard.0 as usize].has_local_versions.load(Ordering::Acquire);
+        (!has_local_versions).then(|| self.index(shard))
     }
 
     fn put_remote(&self, list: &mut List, local: &Arc<LocalShard>, campaign: ListedCampaign) {
@@ -420,6 +437,7 @@ impl CellObserver for Catalog {
         {
             before.tokens().hand_over_to(cell);
         }
+        per_shard.has_local_versions.store(true, Ordering::Release);
         self.put(&mut list, Entry { cell: cell.clone() }, true);
         if !list.watchers.is_empty() {
             let listed = listing::listed(cell, &cell.view().settings);
@@ -459,9 +477,6 @@ impl CellObserver for Catalog {
     fn leaving(&self, shard: ShardId) {
         let per_shard = &self.shards[shard.0 as usize];
         per_shard.list.lock().campaigns.values_mut().for_each(|listed| listed.is_local = false);
-        if !per_shard.local_in_sync.load(Ordering::Acquire) {
-            per_shard.emptied.notify_one();
-        }
         self.set_gone(shard);
     }
 
@@ -477,7 +492,6 @@ impl CellObserver for Catalog {
 #[cfg(test)]
 mod tests {
     use andante_cluster::Machine as _;
-    use futures::FutureExt as _;
     use prost::Message as _;
 
     use super::*;
@@ -542,9 +556,8 @@ mod tests {
         assert_eq!(catalog.lag_entries(SHARD), Some(4));
     }
 
-    #[test]
-    fn campaigns_of_a_removed_replica_stay_listed() {
-        let catalog = Arc::new(Catalog::default());
+    /// Returns a local replica's machine with the campaign "c", which promotes "track".
+    fn replica(catalog: &Arc<Catalog>) -> BookMachine {
         let shard = Shard::new(SHARD, 100, catalog.clone());
         let mut machine = BookMachine::new(shard, None);
         let spec = proto::Spec {
@@ -563,22 +576,39 @@ mod tests {
         };
         let create = proto::Create { request_id: "create".into(), spec: Some(spec), now_ms: 0 };
         let command = proto::Command { kind: Some(Command::Create(create)) };
-        let is_listed = || names(&catalog, track_key("track")) == ["c"];
         machine.apply(1, &command.encode_to_vec().into());
+        machine
+    }
+
+    #[test]
+    fn campaigns_of_a_removed_replica_stay_listed() {
+        let catalog = Arc::new(Catalog::default());
+        let mut machine = replica(&catalog);
+        let is_listed = || names(&catalog, track_key("track")) == ["c"];
         catalog.set_local_in_sync(SHARD);
         assert!(is_listed() && catalog.is_local_in_sync(SHARD));
 
         machine.restore(&mut std::iter::empty()).expect("nothing can be wrong with nothing");
         assert!(is_listed() && catalog.is_in_sync(SHARD) && !catalog.is_local_in_sync(SHARD));
         assert!(!catalog.lists_local(SHARD));
+    }
 
-        assert!(catalog.emptied(SHARD).now_or_never().is_none());
+    #[tokio::test]
+    async fn the_cells_of_a_stopped_replica_do_not_count_as_current_until_a_snapshot_replaces_them() {
+        let catalog = Arc::new(Catalog::default());
+        let mut machine = replica(&catalog);
+        let key = catalog.pin().entries(track_key("track")).expect("the track is listed").as_ref()[0].key();
+        let state = || (names(&catalog, 10).len(), catalog.followed_index(SHARD), catalog.needs_snapshot(SHARD));
 
-        // A replica that never was in sync listed old campaigns: a new snapshot is needed.
-        machine.apply(1, &command.encode_to_vec().into());
-        assert!(catalog.lists_local(SHARD));
+        catalog.replace_remote(&local(SHARD), vec![listed(key, &[10])]).await;
+        catalog.set_index(SHARD, 9, 9);
+        assert_eq!(state(), (0, None, false), "the replica's version hides the edit");
+
         machine.restore(&mut std::iter::empty()).expect("nothing can be wrong with nothing");
-        assert!(is_listed() && !catalog.lists_local(SHARD));
-        assert!(catalog.emptied(SHARD).now_or_never().is_some());
+        catalog.set_index(SHARD, 10, 10);
+        assert_eq!(state(), (0, None, true), "its version is still listed after the removal");
+
+        catalog.replace_remote(&local(SHARD), vec![listed(key, &[10])]).await;
+        assert_eq!(state(), (1, Some(10), false));
     }
 }

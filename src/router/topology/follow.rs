@@ -184,14 +184,7 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
     let catalog = &topology.catalog;
     let mut in_sync = false;
     const { assert!(SILENCE_MAX.as_millis() > 2 * WATCH_HEARTBEAT.as_millis()) };
-    loop {
-        let message = tokio::select! {
-            biased;
-            // The removed local replica had precedence over this one's campaigns: a new snapshot is needed.
-            () = catalog.emptied(shard) => break,
-            message = timeout(SILENCE_MAX, stream.message()) => message,
-        };
-        let Ok(Ok(Some(message))) = message else { break };
+    while let Ok(Ok(Some(message))) = timeout(SILENCE_MAX, stream.message()).await {
         let (index, last_index) = (message.index, message.last_index);
         match follower.receive(message) {
             Received::Part => continue,
@@ -206,6 +199,9 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
             Received::Gap | Received::Outdated => break,
         }
         catalog.set_index(shard, index, last_index);
+        if catalog.needs_snapshot(shard) {
+            break;
+        }
     }
     in_sync
 }
