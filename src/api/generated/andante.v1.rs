@@ -10270,7 +10270,7 @@ pub enum DecisionReason {
     NoAllowance = 12,
     /// Another campaign got the track.
     Outbid = 13,
-    /// Candidates with higher scores filled the slots or the promoted share of the response.
+    /// Candidates with higher scores filled the slots or the promoted share, or the campaign would displace its own track.
     NoSlot = 14,
     /// The answering node has lost contact with the leader of the campaign's shard, so it does not know the decision.
     Unknown = 15,
