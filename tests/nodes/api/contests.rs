@@ -6,27 +6,32 @@ use andante_api::v1;
 
 use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
 
-/// Placements of each campaign for one track, after all of them had their first one. They get that for a track of
-/// their own, because a campaign may never win the shared one.
-async fn shares(served: &Served, campaigns: &[&str], placements: u32) -> BTreeMap<String, u32> {
-    let mut client = served.score();
-    let mut place = async |track: &str| {
-        let placed = async {
-            loop {
-                let mut answer = client.score(score_request(track, 1)).await.expect("scores").into_inner();
-                if let Some(placement) = answer.placements.pop() {
-                    return placement.campaign;
-                }
+/// Asks for a track until it is placed and the decisions of all its campaigns pass the test. Returns the winner.
+async fn place(served: &Served, track: &str, counts: impl Fn(&v1::CampaignDecision) -> bool) -> String {
+    let placed = async {
+        loop {
+            let request = v1::ScoreRequest { explain: true, ..score_request(track, 1) };
+            let mut answer = served.score().score(request).await.expect("scores").into_inner();
+            if let Some(placement) = answer.placements.pop().filter(|_| answer.decisions.iter().all(&counts)) {
+                return placement.campaign;
             }
-        };
-        tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
+        }
     };
+    tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
+}
+
+/// The placements of each campaign for the track that they share.
+async fn shares(served: &Served, campaigns: &[&str], placements: u32) -> BTreeMap<String, u32> {
     let mut seen = BTreeMap::new();
+    // Pacing needs a few steps to raise its scores. Each campaign takes them on a track of its own, because it may never
+    // win the shared one.
     for campaign in campaigns {
-        seen.insert(place(campaign).await, 0);
+        seen.insert(place(served, campaign, |decision| decision.score > 0.9).await, 0);
     }
+    // How long a campaign waits for its next allowance depends on the disk.
+    let has_tokens = |decision: &v1::CampaignDecision| decision.reason() != v1::DecisionReason::NoAllowance;
     for _ in 0..placements {
-        *seen.entry(place("shared").await).or_default() += 1;
+        *seen.entry(place(served, "shared", has_tokens).await).or_default() += 1;
     }
     seen
 }
