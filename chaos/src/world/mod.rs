@@ -125,6 +125,8 @@ impl World {
             .rng_seed(plan.seed)
             .simulation_duration(SIMULATED_MAX)
             .tick_duration(TICK)
+            // Turmoil never frees the port of a refused connection, and a node keeps calling a peer that is gone.
+            .ephemeral_ports(8_000..=u16::MAX)
             .min_message_latency(Duration::from_millis(latency_min))
             .max_message_latency(Duration::from_millis(latency_max))
             .tcp_capacity(TCP_CAPACITY)
