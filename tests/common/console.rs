@@ -17,7 +17,7 @@ pub(crate) struct Guarded {
 impl Guarded {
     /// The node first starts without TLS, so that its certificate authority can be read.
     pub(crate) fn start() -> Self {
-        // A node refuses console pages while scores are slow for their deadline. A long one prevents that on a busy machine.
+        // An overloaded node refuses console pages. With a long score deadline, a busy machine is not taken for overload.
         let patient = ["--set", "settings.score_deadline_ms=60000"];
         let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 2).with_args(&patient));
         let authority_pem = String::from_utf8(cluster.command(0, &["access", "ca"]).stdout).expect("text");

@@ -37,7 +37,8 @@ impl Operation {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
     }
 
-    /// Whether the [balancer](crate::placement::balancer) has begun it. Only its reasons begin with a duration.
+    /// Whether the [balancer](crate::placement::balancer) began this operation. Only the balancer gives reasons that
+    /// start with "for" and a duration.
     pub fn is_by_balancer(&self) -> bool {
         self.is_automatic_rebalance() && self.reason.starts_with("for ")
     }

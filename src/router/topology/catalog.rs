@@ -317,7 +317,8 @@ impl Catalog {
         self.shards[shard.0 as usize].index.load(Ordering::Acquire)
     }
 
-    /// The same position, if all cells reflect it. The cells of a stopped local replica do not.
+    /// The log index up to which a remote replica has updated all cells of a shard. It is `None` while some cells may
+    /// still have the settings that a local replica gave them.
     pub(crate) fn followed_index(&self, shard: ShardId) -> Option<u64> {
         let has_local_versions = self.shards[shard.0 as usize].has_local_versions.load(Ordering::Acquire);
         (!has_local_versions).then(|| self.index(shard))
