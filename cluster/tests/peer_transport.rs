@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeMap,
     io,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,7 +16,7 @@ use std::{
 use crate::peers;
 use andante_cluster::{
     GroupId, NodeId, Record,
-    env::TcpNetwork,
+    env::{Incoming, Io, Network, TcpNetwork},
     host::Join,
     peer::{AskError, DEFAULT_SNAPSHOT_STALL, JoinError, JoinRequest, LedGroup, PeerServiceClient, join},
     raft::{
@@ -27,6 +28,7 @@ use andante_cluster::{
     security::{JoinToken, PeerSecurity},
     storage::{SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore, memory::MemoryStores},
 };
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream::FuturesOrdered};
 use openraft::{
@@ -672,6 +674,33 @@ async fn a_new_node_joins_in_plaintext_through_any_address_that_answers() {
     let soon = Instant::now() + Duration::from_millis(50);
     let late = join(&env, &alone, None, join_request("n9:1"), soon).await.expect_err("no node there");
     assert!(late.to_string().contains(&unused), "{late}");
+}
+
+/// A network that takes 30 ms to refuse a connection.
+struct Refusing;
+
+#[async_trait]
+impl Network for Refusing {
+    async fn connect(&self, _: &str) -> io::Result<Box<dyn Io>> {
+        // The test's clock is paused, so this takes no real time.
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    async fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Incoming>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_join_keeps_its_reason_wherever_the_deadline_falls() {
+    let env = env(Arc::new(Refusing));
+    let asked = Join { addresses: vec!["n1:1".to_owned()], token: String::new() };
+    for limit_ms in (40..500).step_by(5) {
+        let deadline = Instant::now() + Duration::from_millis(limit_ms);
+        let failed = join(&env, &asked, None, join_request("n9:1"), deadline).await.expect_err("no node there");
+        assert!(failed.to_string().ends_with("n1:1: connection refused"), "{limit_ms} ms: {failed}");
+    }
 }
 
 #[tokio::test]

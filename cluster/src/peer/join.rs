@@ -58,19 +58,21 @@ pub async fn join(
     deadline: Instant,
 ) -> Result<JoinResponse, JoinError> {
     let mut backoff = RETRY;
+    let mut errors = vec![String::new(); join.addresses.len()];
     loop {
-        let mut errors = Vec::new();
-        for address in &join.addresses {
+        for (address, error) in join.addresses.iter().zip(&mut errors) {
             let left = deadline.saturating_duration_since(Instant::now()).min(ANSWER_TIMEOUT);
             let asked = timeout(left, ask(env, address, token, request.clone(), left)).await;
             let why = match asked {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) if is_final(&status) => return Err(JoinError::Refused(status)),
+                // An attempt that the deadline has cut short says less than the one before it.
+                _ if Instant::now() >= deadline && !error.is_empty() => continue,
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(_) => "no answer".to_owned(),
             };
             tracing::info!(address, why, "not joined yet");
-            errors.push(format!("{address}: {why}"));
+            *error = format!("{address}: {why}");
         }
         if !backoff.ends_before(deadline) {
             return Err(JoinError::Unavailable(errors.join("; ")));
