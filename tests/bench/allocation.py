@@ -36,6 +36,8 @@ from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report, not_us
 from andante.v1.score_pb2 import ScoreRequest
 
 LIMIT = 0.01
+# The default limit on the displaced share, which applies together with that on listener cost.
+DISPLACED_LIMIT = 0.25
 TRACKS_PER_ARTIST = 5
 IN_FLIGHT = 6
 PATIENCE_S = 120
@@ -214,8 +216,11 @@ async def alone(service: Service, recommender: Recommender, args: argparse.Names
         part = floor(requests, artists, slates, held_back)
         floors[:, : part.shape[1]] += part
         show(f"{name}: tracks held back", f"{len(held_back)} of {opted_in.sum()}")
-    settled = costs[3 * args.requests :].mean()
-    show(f"cost against the limit, {args.requests} requests per node later", f"{settled:.3f}", abs(settled - 1) <= 0.1)
+    last = slice(3 * args.requests, None)
+    unprotected = (artists[last, :SLATE_LENGTH] == 0).sum()
+    cost, share = costs[last].mean(), sum(len(one.displaced) for one in slates[last]) / unprotected / DISPLACED_LIMIT
+    figure = f"{cost:.3f} and {share:.3f}"
+    show("final cost and displaced share against their limits", figure, abs(max(cost, share) - 1) <= 0.1)
     for least in (100, 30):
         due, placed = floors[:, floors[0] >= least]
         below = (placed < 0.9 * due).sum()

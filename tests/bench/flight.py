@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import subprocess
 import sys
 import time
 from contextlib import AsyncExitStack
@@ -42,6 +43,8 @@ PARTS = {"head": 150, "middle": 500, "tail": None}
 CAMPAIGNS_IN_PART = 80
 BUDGETS = (10, 30, 100, 300)
 LEAD_S = 8
+# The highest daily frequency cap that the recommended terms allow.
+FREQUENCY_CAP = 3
 # The lengths of a radio's visits follow a log-logistic distribution, with this median and shape. Half of the visits
 # have up to 15 tracks, and a fifth reach the limit of 50.
 VISIT_MEDIAN, VISIT_SHAPE, VISIT_MAX = 14.5, 1.1, 50
@@ -90,6 +93,7 @@ async def fly(
             "owner": campaign.part,
             "track_ids": [f"t{track}" for track in campaign.tracks],
             "budget": campaign.plays * PRICE,
+            "frequency_cap": FREQUENCY_CAP if args.set_up else 0,
         }
         for number, campaign in enumerate(campaigns)
     }
@@ -128,6 +132,9 @@ async def measure(args: argparse.Namespace) -> None:
     campaigns = draw_campaigns(visits, recommender.item_count, chance)
     async with AsyncExitStack() as stack:
         addresses = stack.enter_context(cluster(args.program, args.port))
+        if args.set_up:
+            setup = ["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes", f"--addr={addresses[0]}"]
+            subprocess.run([args.program, *setup], stdout=subprocess.DEVNULL, check=True)
         if args.limit:
             set_limit(args.program, addresses[0], args.limit)
         clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
@@ -160,6 +167,7 @@ async def measure(args: argparse.Namespace) -> None:
 
 def main() -> int:
     parser = flight_parser(__doc__)
+    parser.add_argument("--set-up", action="store_true", help="use the values that `andante cluster setup` recommends")
     parser.add_argument("--limit", type=float, help="a limit on listener cost, such as 0.01 (default: none)")
     parser.add_argument("--radio", action="store_true", help="let a visit have any length instead of one slate")
     parser.add_argument("--organic-depth", type=int, default=0, help="what the ranker sends (default: none)")
