@@ -50,6 +50,31 @@ const RARE_SETTINGS: (&str, &[&str]) = (
 
 /// The options of any command that are for special cases, or for an older way to do a job.
 const RARE_OPTIONS: [&str; 5] = ["token", "timeout", "request-id", "slate-size", "measures-lift"];
+/// Commands, each with further options that are rare in it.
+const RARE_BY_COMMAND: [(&str, &[&str]); 2] = [
+    ("score", &["dry-run", "arm", "slots", "cutoff", "hold"]),
+    (
+        "simulate",
+        &[
+            "speed",
+            "known-week",
+            "rescale",
+            "slots",
+            "reports",
+            "disliked",
+            "edits",
+            "odd-input",
+            "withhold-length",
+            "unprotected",
+            "situation",
+            "listener-scale",
+            "time-zone",
+            "ignore-column",
+            "map-column",
+            "sheet",
+        ],
+    ),
+];
 
 /// Arranges the help of all commands. The program's own text after its help is the table of exit codes.
 pub(crate) fn apply(program: Command) -> Command {
@@ -87,10 +112,11 @@ fn grouped(command: Command, groups: &Groups, appendix: &str) -> Command {
 /// Gives `-h` only the usual options of a command and of those below it, each with its first sentence.
 fn with_short_options(command: Command) -> Command {
     let has_settings = command.get_arguments().any(|option| option.get_long() == Some("expected-billable-share"));
+    let rare_here = RARE_BY_COMMAND.into_iter().find(|(name, _)| *name == command.get_name()).unwrap_or_default().1;
     let arranged = |option: Arg| {
         let name = option.get_long().unwrap_or_default().to_owned();
         let is_in = |(_, names): &&(&str, &[&str])| has_settings && names.contains(&&*name);
-        let is_rare = RARE_OPTIONS.contains(&&*name) || is_in(&&RARE_SETTINGS);
+        let is_rare = RARE_OPTIONS.contains(&&*name) || rare_here.contains(&&*name) || is_in(&&RARE_SETTINGS);
         let option = match SETTINGS.iter().chain([&RARE_SETTINGS]).find(is_in) {
             Some((heading, _)) => option.help_heading(*heading),
             None => option,
@@ -131,6 +157,17 @@ mod tests {
             for name in command.get_subcommands().filter(|below| !below.is_hide_set()).map(Command::get_name) {
                 let count = |help: &str| help.lines().filter(|line| line.starts_with(&format!("  {name} "))).count();
                 assert_eq!([count(&short), count(&long)], [usize::from(usual.contains(&name)), 1], "{name}: {long}");
+            }
+        }
+    }
+
+    #[test]
+    fn neither_the_options_nor_the_examples_of_a_short_help_show_a_rare_option() {
+        for (command, options) in RARE_BY_COMMAND {
+            let [short, long] = ["-h", "--help"].map(|flag| help(&format!("andante {command} {flag}")));
+            for option in options.iter().map(|name| format!("--{name}")) {
+                let has = |help: &str| help.split_whitespace().any(|word| word == option);
+                assert!(has(&long) && !has(&short), "{option}: {short}");
             }
         }
     }

@@ -32,13 +32,10 @@ const SHEET_BYTES_MAX: u64 = 256 << 20;
 /// Options of `andante simulate`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante simulate
-  andante simulate --slots
-  andante simulate --days 7 --nodes 5 --requests 300000
-  andante simulate --flight 2h --plays 10-100 --reports complete
   andante simulate --slate-length 10 --cost-limit 1%
+  andante simulate --slate-length 10 --days 7 --nodes 5 --requests 300000
   andante simulate --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
-  andante simulate --live --flight 10m --campaigns 50 --requests 6000 --disliked 0.2")]
+  andante simulate --live --flight 10m --campaigns 50 --requests 6000")]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]

@@ -25,7 +25,6 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[command(after_help = "Examples:
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
   andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
-  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slots 1
   andante score --file request.json --json")]
 pub(crate) struct Args {
     /// A stable, pseudonymous id of the listener. Required unless --file is given.

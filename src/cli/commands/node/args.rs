@@ -13,7 +13,7 @@ use andante_server::{
 #[command(after_help = "Examples:
   andante node
   andante node --config /etc/andante/andante.toml --check
-  andante node --data-dir n2 --grpc 127.0.0.1:7410 --http 127.0.0.1:7411 --peer 127.0.0.1:7412
+  andante node --data-dir trial --grpc 127.0.0.1:7410 --http 127.0.0.1:7411 --peer 127.0.0.1:7412
   andante node --config node-2.toml --join node-1.example:7402 --join-token-file join-token")]
 pub(crate) struct Args {
     /// Read the configuration from this TOML file. By default no file is read.
