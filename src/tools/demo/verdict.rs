@@ -176,7 +176,7 @@ impl Verdict {
             (
                 "No outcome counts twice",
                 double_billed == 0,
-                format!("{double_billed} counted twice, after {repeated} billings were reported again"),
+                format!("{double_billed} counted twice, after {repeated} repeated reports"),
             ),
             ("Every answer follows the API contract", wrong_answers == 0, format!("{wrong_answers} wrong answers")),
             ("Every request that is sent gets a reply", errors == 0, format!("{errors} of the {requests} sent failed")),
@@ -208,6 +208,9 @@ impl Verdict {
         let mut budgets = format!("The campaigns spent {delivered} of {} ({share}).", money(self.planned_micros));
         if self.stranded_micros > 0 {
             budgets += &format!(" Another {} is still reserved for unused tokens.", money(self.stranded_micros));
+            if self.nodes > 1 {
+                budgets += " Those of the crashed node expire only after this short day.";
+            }
         }
         let [lowest, middle] = [self.delivered_share_min, self.delivered_share_p50].map(percent::<1>);
         let node = match self.nodes {
@@ -278,7 +281,7 @@ impl Verdict {
             format!("Of {offers} offers, {protections} only protected a track, and the ranker claimed {claimed}.");
         match refused {
             0 => format!("{all} None was refused."),
-            _ => format!("{all} {refused} were refused ({}).", causes(&self.claims_refused_by_status)),
+            _ => format!("{all} Andante refused {refused} ({}).", causes(&self.claims_refused_by_status)),
         }
     }
 
