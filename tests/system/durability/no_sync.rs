@@ -43,7 +43,8 @@ fn build_without_syncs() -> PathBuf {
     cargo.args(["--config", "profile.dev.package.andante-storage.codegen-units=8"]);
     // Cargo sets these variables for a test, and some build scripts run again when they change.
     for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
             cargo.env_remove(name);
         }
     }
