@@ -42,7 +42,7 @@ pub(crate) fn ms(micros: u64) -> String {
     format!("{:.1} ms", micros as f64 / 1e3)
 }
 
-/// Gives the campaigns the frequency cap that a label's would have. Terms do not bind the operator who has created them.
+/// Sets the recommended frequency cap. The benchmark creates its campaigns as the operator, so they get none by default.
 async fn cap_frequency(options: &Options) -> anyhow::Result<()> {
     let request = |spec: CampaignSpec| {
         let spec = Some(CampaignSpec { frequency_cap: FREQUENCY_CAP, ..spec });
