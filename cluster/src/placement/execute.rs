@@ -145,22 +145,27 @@ fn advance(
         StepState::Moving if lost_node(operation, step, seen).is_some() => lost_node(operation, step, seen)
             .map(|node| (StepState::Failing, format!("node {node} has been unreachable for too long"))),
         StepState::Moving if so_far.taken >= timeout => {
-            let silent = step.to_ids.iter().find(|node| seen.away.contains_key(node));
-            let why = match silent {
-                Some(node) => format!("node {node} does not answer"),
-                None if operation.bytes_per_second != 0 => {
-                    format!(
-                        "the shard was not copied to its new node at {} bytes per second",
-                        operation.bytes_per_second
-                    )
-                }
-                None => "the shard was not copied to its new node".to_owned(),
-            };
+            let why = why_late(operation, step, seen);
             Some((StepState::Failing, format!("{why} within {} s", operation.step_timeout_ms / 1_000)))
         }
         StepState::Cancelling if here.settled() => Some((StepState::Cancelled, String::new())),
         StepState::Failing if here.settled() => Some((StepState::Failed, String::new())),
         _ => None,
+    }
+}
+
+/// What a step was still waiting for when its time ran out.
+fn why_late(operation: &Operation, step: &OperationStep, seen: &Observation) -> String {
+    let is_away = |node: &&NodeId| seen.away.contains_key(node);
+    let successor = step.to_ids.first().filter(|_| same_nodes(&step.from_ids, &step.to_ids));
+    if let Some(node) = successor.filter(|node| !is_away(node)) {
+        format!("node {node} did not take over the leadership")
+    } else if let Some(node) = step.to_ids.iter().find(is_away) {
+        format!("node {node} does not answer")
+    } else if operation.bytes_per_second != 0 {
+        format!("the shard was not copied to its new node at {} bytes per second", operation.bytes_per_second)
+    } else {
+        "the shard was not copied to its new node".to_owned()
     }
 }
 

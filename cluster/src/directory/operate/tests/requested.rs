@@ -240,6 +240,20 @@ fn a_target_that_dies_is_given_up_in_time_and_another_one_is_found() {
 }
 
 #[test]
+fn a_transfer_that_runs_out_of_time_names_its_successor() {
+    let not_taken = "node 2 did not take over the leadership within 60 s";
+    for (away, note) in [(None, not_taken), (Some(3), not_taken), (Some(2), "node 2 does not answer within 60 s")] {
+        let mut world = World::new(1, 3);
+        let id = world.begin(OperationKind::Transfer, 0, Goal::Lead { shard: ShardId(0), node: 2 }).expect("begins");
+        world.tell_step(id, StepState::Moving);
+        world.away.extend(away);
+        let seen = Observation { leaders: [(ShardId(0), 1)].into(), ..world.seen(Duration::from_millis(TIMEOUT_MS)) };
+        world.done(execute::next(&world.now(), &seen).expect("the time is over"));
+        assert_eq!(world.operation(id).steps[0].note, note, "away: {away:?}");
+    }
+}
+
+#[test]
 fn a_step_whose_shard_never_gets_where_it_was_going_is_given_up_in_time() {
     let mut world = World::new(1, 5);
     let (targets, placement_generation) = (vec![Target { shard: 0, node_ids: vec![1, 2, 5] }], world.generation());
