@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use andante_cluster::{
     GroupId, Host, HostConfig, NodeId,
     directory::Directory,
+    env::SystemRng,
     host::{Join, Leadership, StartError},
     storage::memory::MemoryStores,
 };
@@ -36,6 +37,8 @@ pub(crate) struct Nodes {
     shards: u32,
     /// Applies to the nodes that start from now on.
     pub(crate) configure: Configure,
+    /// The time of a sync on the nodes that are added from now on.
+    pub(crate) sync_time: Duration,
 }
 
 impl Nodes {
@@ -44,7 +47,7 @@ impl Nodes {
     }
 
     pub(crate) async fn start_with(shards: u32, count: usize, configure: Configure) -> Self {
-        let mut nodes = Self { members: Vec::new(), shards, configure };
+        let mut nodes = Self { members: Vec::new(), shards, configure, sync_time: Duration::ZERO };
         for _ in 0..count {
             nodes.add().await;
         }
@@ -57,7 +60,9 @@ impl Nodes {
 
     pub(crate) async fn try_add(&mut self) -> Result<(), StartError> {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        self.members.push(Member { dir, stores: MemoryStores::default(), host: None });
+        let stores = MemoryStores::default();
+        stores.set_sync_time(self.sync_time, self.sync_time, Arc::new(SystemRng));
+        self.members.push(Member { dir, stores, host: None });
         self.try_run(self.members.len() - 1).await
     }
 

@@ -248,3 +248,30 @@ async fn the_cluster_relieves_a_busy_node_by_itself_without_a_failed_write() {
     assert!(writer.await.expect("no write failed") > 0);
     nodes.shut_down().await;
 }
+
+/// The test checks only that the transfers are not early, so a slow machine cannot fail it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_slow_disks_a_transfer_keeps_its_distance_from_a_stop_and_from_the_previous_transfer() {
+    let mut nodes = Nodes::start(1, 0).await;
+    nodes.sync_time = Duration::from_millis(90);
+    for _ in 0..3 {
+        nodes.add().await;
+    }
+    nodes.spread(3).await;
+    while nodes.hosts().any(|host| host.sync_time().is_zero()) {
+        assert!(nodes.add_ones().await[0] < 1_000, "the nodes never measure their disks");
+    }
+    nodes.led_as_preferred().await;
+    let shard = ShardId(0);
+    let target = nodes.directory().replicas[&shard].target.clone();
+
+    let stopped = Instant::now();
+    nodes.stop(target[2] as usize - 1).await;
+    let host = nodes.hosts().next().expect("two run").clone();
+    for (node, syncs) in [(target[1], 24), (target[0], 48)] {
+        let done = run(&host, operation(OperationKind::Transfer, 0), Goal::Lead { shard, node }).await;
+        assert_eq!(done.state(), OperationState::Done, "{done:?}");
+        assert!(stopped.elapsed() >= syncs * nodes.sync_time, "node {node} leads after {:?}", stopped.elapsed());
+    }
+    nodes.shut_down().await;
+}

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     group::Group,
-    hand_over::{successors, transfer},
+    hand_over::{is_too_soon, successors, transfer},
     observe::observe,
     shared::Shared,
 };
@@ -105,7 +105,9 @@ fn successor(shared: &Shared, directory: &Directory, group: &Group) -> Option<(N
         Some(shard) => directory.replicas.get(&shard)?.target.first().copied(),
         None => step.and_then(OperationStep::new_directory_leader),
     };
-    let can_lead = |node: &NodeId| !shared.leaders.is_leaving(*node) && !shared.yields(directory, *node);
+    let can_lead = |node: &NodeId| {
+        shared.away(*node).is_none() && !shared.leaders.is_leaving(*node) && !shared.yields(directory, *node)
+    };
     if shared.yields(directory, shared.node_id) {
         let fit: Vec<NodeId> = successors(shared, group).into_iter().filter(can_lead).collect();
         return preferred.filter(|node| fit.contains(node)).or(fit.first().copied()).map(|node| (node, true));
@@ -120,6 +122,9 @@ fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, 
     for (id, memory) in memory {
         let Some(group) = shared.groups.get(*id) else { continue };
         let Some((preferred, is_asked)) = successor(shared, directory, &group) else { continue };
+        if is_too_soon(shared, directory, preferred, Some(memory.since.elapsed())) {
+            continue;
+        }
         let Some(seen) = observe(&group) else { continue };
         misplaced.push(Led {
             group: *id,
@@ -146,7 +151,8 @@ pub(super) async fn pass_on(shared: &Shared, group: &Group, to: NodeId) -> bool 
         metrics.membership_config.voter_ids().filter(|node| *node != to && *node != metrics.id).collect()
     };
     crash_point("before-leader-hands-over");
-    for successor in std::iter::once(to).chain(others) {
+    // A transfer to a node that is away would only hold the election back.
+    for successor in std::iter::once(to).chain(others.into_iter().filter(|node| shared.away(*node).is_none())) {
         if transfer(shared, group, successor).await {
             crash_point("after-leader-hands-over");
             return successor == to;

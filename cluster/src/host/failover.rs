@@ -23,8 +23,7 @@ const TRIES: u32 = 3;
 /// makes sure that the other voters lost it, too; if the election fails, the usual timeout follows.
 pub(super) fn leader_lost(shared: &Arc<Shared>, node: NodeId) {
     for group in shared.groups.all() {
-        // The node may be the successor, or the leader whose last entries the successor needs.
-        group.log.give_up_successor();
+        group.log.give_up_successor(node);
         if let Some(rank) = rank(&group, shared.node_id, node) {
             tokio::spawn(stand_for_election(Arc::downgrade(&group), node, LEASE + AFTER_LEASE + STAGGER * rank));
         }

@@ -1,4 +1,4 @@
-//! Transfers leaderships before a node stops.
+//! Transfers one leadership, or all of them before a node stops.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::{group::Group, shared::Shared};
 use crate::{
     NodeId,
+    directory::Directory,
     placement::{fitness::write_allowance, leaders::TAKE_OVER_WITHIN},
     raft::{config::LEASE, types::Vote},
 };
@@ -19,6 +20,8 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// A successor that is further behind would block writes until it has caught up.
 const MAX_LAG: u64 = 1_000;
+/// A failover waits for three writes in turn: the candidate's vote, the votes of the others, and the first entry.
+const WRITES_OF_A_FAILOVER: u32 = 3;
 
 /// Transfers every leadership of this node to another voter, and announces to the peers that this node is leaving.
 /// Returns how many groups with other voters it still leads.
@@ -68,7 +71,7 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let voters = metrics.committed_membership_config.voter_ids();
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
     let mut fit: Vec<NodeId> = voters
-        .filter(|voter| !shared.vitals.differs(*voter, group.id()))
+        .filter(|voter| shared.away(*voter).is_none() && !shared.vitals.differs(*voter, group.id()))
         .filter(|voter| matches!(heard.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
         .filter(|voter| {
             let matched = matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
@@ -91,12 +94,31 @@ async fn hand_over_group(shared: &Shared, group: &Group) {
     }
 }
 
-/// Holds other elections back for as long as the successor's disk may need, and returns that time. A node that has just
-/// started has not measured its disk yet, which then counts as the slowest one.
+/// How much longer than usual a write may take on a node. A node that has just started has not measured its disk yet,
+/// which then counts as the slowest one.
+fn allowance_of(shared: &Shared, node: NodeId) -> Duration {
+    let sync = shared.vitals.sync_time(node);
+    if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) }
+}
+
+/// Whether a transfer must wait, even if an operation asks for it. On slow disks, a transfer pauses writes for as long as
+/// a failover does. So that the pauses do not join up, it waits that long after a node has left or returned, and after this
+/// node has begun to lead the group. An unfit leader never waits.
+pub(super) fn is_too_soon(
+    shared: &Shared,
+    directory: &Directory,
+    successor: NodeId,
+    led_for: Option<Duration>,
+) -> bool {
+    let failover = WRITES_OF_A_FAILOVER * allowance_of(shared, successor);
+    let link_changes = directory.nodes.keys().filter_map(|node| Some(shared.leaders.reachable(*node)?.1));
+    link_changes.chain(led_for).any(|ago| ago < failover) && shared.unfit(shared.node_id).is_none()
+}
+
+/// Holds other elections back for as long as the successor's disk may need, and returns that time.
 pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, successor: NodeId) -> Duration {
-    let sync = shared.vitals.sync_time(successor);
-    let allowance = if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) };
-    group.log.await_successor(leader, allowance);
+    let allowance = allowance_of(shared, successor);
+    group.log.await_successor(leader, successor, allowance);
     allowance
 }
 

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     balance,
     group::Group,
+    hand_over::is_too_soon,
     observe::{GroupObservation, leads, observe},
     shared::Shared,
 };
@@ -175,6 +176,10 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
                     () = sleep(POLL_EVERY) => {}
                 }
                 sleep(LOOK_PAUSE).await;
+                continue;
+            }
+            Step::HandOver(to) if is_too_soon(&shared, &now, *to, None) => {
+                sleep(POLL_EVERY).await;
                 continue;
             }
             Step::HandOver(to) => {

@@ -26,7 +26,7 @@ use super::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 use crate::{
-    GroupId,
+    GroupId, NodeId,
     fatal::Fatal,
     mutant,
     storage::{LogEntry, LogStore, RecoveredGroup},
@@ -102,8 +102,8 @@ struct Ids {
     is_voting: bool,
     /// When the election of the latest vote has had its time.
     elected_by: Option<Instant>,
-    /// Until when other elections wait for the successor in a transfer of the leadership.
-    successor_due: Option<Instant>,
+    /// The successor in a transfer of the leadership, and until when other elections wait for it.
+    successor_due: Option<(NodeId, Instant)>,
 }
 
 struct Inner {
@@ -189,21 +189,24 @@ impl GroupLog {
     /// could send anything. The wait therefore begins when the vote is durable, and grows by the time that this took.
     pub(crate) fn is_electing(&self) -> bool {
         let ids = self.0.ids.lock();
-        ids.is_voting || ids.elected_by.max(ids.successor_due).is_some_and(|until| Instant::now() < until)
+        let successor_due = ids.successor_due.map(|(_, due)| due);
+        ids.is_voting || ids.elected_by.max(successor_due).is_some_and(|until| Instant::now() < until)
     }
 
     /// Delays other elections during a transfer of the leadership, for `time` or until this replica's next vote. Without
     /// the delay, another voter could win while the successor still writes its log and its vote to disk.
-    pub(crate) fn await_successor(&self, leader: &Vote, time: Duration) {
+    pub(crate) fn await_successor(&self, leader: &Vote, successor: NodeId, time: Duration) {
         let mut ids = self.0.ids.lock();
         if ids.vote.is_some_and(|own| own.leader_id == leader.leader_id) {
-            ids.successor_due = Some(Instant::now() + time);
+            ids.successor_due = Some((successor, Instant::now() + time));
         }
     }
 
-    /// Ends the wait for a successor.
-    pub(crate) fn give_up_successor(&self) {
-        self.0.ids.lock().successor_due = None;
+    /// Ends the wait for a successor if the `lost` node is that successor, or the leader whose last entries it needs.
+    pub(crate) fn give_up_successor(&self, lost: NodeId) {
+        let mut ids = self.0.ids.lock();
+        let was_leader = ids.vote.is_some_and(|vote| vote.leader_id.node_id == lost);
+        ids.successor_due.take_if(|(successor, _)| was_leader || *successor == lost);
     }
 
     /// Whether a vote or an entry is waiting for the disk.
@@ -426,6 +429,20 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::memory::MemoryStores;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_loss_of_the_leader_or_its_successor_ends_the_wait_for_a_transfer() {
+        let leader = Vote::new(4, 1);
+        for (lost, still_waits) in [(1, false), (2, false), (3, true)] {
+            let found = RecoveredGroup { vote: Some(codec::encode_vote(&leader)), ..Default::default() };
+            let log =
+                GroupLog::open(MemoryStores::default().log.open(), GroupId(1), found, Fatal::default()).expect("opens");
+            log.await_successor(&leader, 2, Duration::from_secs(8));
+            log.give_up_successor(lost);
+            assert_eq!(log.is_electing(), still_waits, "node {lost} is lost");
+        }
+    }
 
     #[test]
     fn a_flush_queued_before_a_truncation_does_not_count_for_later_entries() {
