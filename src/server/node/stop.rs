@@ -115,8 +115,10 @@ impl Node {
     #[boxed]
     pub async fn halt(&self) -> anyhow::Result<()> {
         self.end_tasks();
+        // The connections close first. A follower that heard of the actors' end would stop issuing its tokens.
+        let halted = self.host.halt().await;
         self.supervisor.kill();
-        self.host.halt().await.context("the node did not stop cleanly")
+        halted.context("the node did not stop cleanly")
     }
 
     /// Ends the background tasks. Actors and host go on.
