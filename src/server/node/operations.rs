@@ -147,7 +147,8 @@ impl Node {
         match goal {
             Some(Goal::Lead { shard, .. }) if shard.0 == OperationStep::DIRECTORY => Ok(()),
             Some(Goal::Lead { shard, node }) if !self.leads(node, shard) => Err(OperationError::Refused(format!(
-                "node {node} is the preferred leader of shard {} already; it takes over as soon as it can",
+                "node {node} is the preferred leader of shard {} already; it takes over as soon as it can, \
+                 but not while the disks are slow",
                 shard.0
             ))),
             Some(Goal::Move { shard, to, .. }) if comes(&shard, &to) => {
