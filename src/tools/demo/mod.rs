@@ -185,7 +185,10 @@ async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress
     // The trial's unlimited budgets would have left the nodes with a low ceiling, so the limit is set after it.
     let mut limit = UpdateClusterSettingsRequest::default();
     limit.settings.get_or_insert_default().listener_cost_limit = LISTENER_COST_LIMIT;
-    limit.update_mask.get_or_insert_default().paths.push("listener_cost_limit".into());
+    // The listeners like all tracks equally. But a play lasts for a large part of the compressed day, so the first skips
+    // arrive long before the first streams, and they would hold a popular track back.
+    limit.settings.get_or_insert_default().skip_margin = Some(1.0);
+    limit.update_mask.get_or_insert_default().paths = vec!["listener_cost_limit".into(), "skip_margin".into()];
     let settings = client.inner().update_cluster_settings(limit).await?.settings.unwrap_or_default();
     progress.enter("generating the requests");
     let count = (seconds * requests_per_s) as usize;
