@@ -37,7 +37,7 @@ pub(crate) struct Nodes {
     shards: u32,
     /// Applies to the nodes that start from now on.
     pub(crate) configure: Configure,
-    /// The time of a sync on the nodes that are added from now on.
+    /// How long a disk sync takes. It applies to the nodes that are added from now on.
     pub(crate) sync_time: Duration,
 }
 

@@ -151,7 +151,7 @@ pub(super) async fn pass_on(shared: &Shared, group: &Group, to: NodeId) -> bool 
         metrics.membership_config.voter_ids().filter(|node| *node != to && *node != metrics.id).collect()
     };
     crash_point("before-leader-hands-over");
-    // A transfer to a node that is away would only hold the election back.
+    // Skip unreachable voters, because the others would wait for them instead of electing a leader.
     for successor in std::iter::once(to).chain(others.into_iter().filter(|node| shared.away(*node).is_none())) {
         if transfer(shared, group, successor).await {
             crash_point("after-leader-hands-over");

@@ -1,4 +1,4 @@
-//! Transfers one leadership, or all of them before a node stops.
+//! Transfers a group's leadership to another node. A node that stops does this for every group that it leads.
 
 use std::{sync::Arc, time::Duration};
 
@@ -101,9 +101,11 @@ fn allowance_of(shared: &Shared, node: NodeId) -> Duration {
     if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) }
 }
 
-/// Whether a transfer must wait, even if an operation asks for it. On slow disks, a transfer pauses writes for as long as
-/// a failover does. So that the pauses do not join up, it waits that long after a node has left or returned, and after this
-/// node has begun to lead the group. An unfit leader never waits.
+/// Whether a transfer must wait, even if an operation asks for it.
+///
+/// On slow disks, a transfer and a failover each pause writes for seconds, so one right after the other would be a long
+/// outage. A transfer therefore waits for the length of one failover after any node has disconnected or connected, and
+/// after this node has become the group's leader. An unfit leader never waits.
 pub(super) fn is_too_soon(
     shared: &Shared,
     directory: &Directory,
@@ -115,7 +117,7 @@ pub(super) fn is_too_soon(
     link_changes.chain(led_for).any(|ago| ago < failover) && shared.unfit(shared.node_id).is_none()
 }
 
-/// Holds other elections back for as long as the successor's disk may need, and returns that time.
+/// Delays other elections so that the successor has time to write its log and its vote to disk. Returns the delay.
 pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, successor: NodeId) -> Duration {
     let allowance = allowance_of(shared, successor);
     group.log.await_successor(leader, successor, allowance);

@@ -202,7 +202,7 @@ impl GroupLog {
         }
     }
 
-    /// Ends the wait for a successor if the `lost` node is that successor, or the leader whose last entries it needs.
+    /// Allows other elections again if the `lost` node is the leader or its successor, because a transfer needs both.
     pub(crate) fn give_up_successor(&self, lost: NodeId) {
         let mut ids = self.0.ids.lock();
         let was_leader = ids.vote.is_some_and(|vote| vote.leader_id.node_id == lost);

@@ -115,7 +115,7 @@ impl Node {
     #[boxed]
     pub async fn halt(&self) -> anyhow::Result<()> {
         self.end_tasks();
-        // The connections close first. A follower that heard of the actors' end would stop issuing its tokens.
+        // Close the connections first. Otherwise a follower could be told that an actor has failed, and stop issuing tokens.
         let halted = self.host.halt().await;
         self.supervisor.kill();
         halted.context("the node did not stop cleanly")
