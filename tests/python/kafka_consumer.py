@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import subprocess
+import sys
 import time
 import unittest
 from pathlib import Path
@@ -23,6 +24,9 @@ from andante.v1.outcome_pb2 import OutcomeKind
 
 CASES = json.loads((Path(__file__).parents[2] / "src/ingest/read/cases.json").read_text())
 TOKEN = bytes([3] + [0xFB] * 63)
+# Unlike a real broker, the mock refuses a member whose SyncGroup request arrives after that of the group's leader, and
+# then repeats the rebalance. The leader first asks for metadata, so this delay lets the other members arrive before it.
+ROUND_TRIP_MS = 100
 
 
 def meaning(mapping: LogMapping, text: str) -> str:
@@ -69,12 +73,13 @@ class Group(unittest.TestCase):
         with TemporaryDirectory() as name, Processes() as processes:
             folder = Path(name)
             cluster = Cluster(processes, Path(os.environ["PROGRAM"]), folder, 1, 20, int(os.environ.get("PORT", 0)))
-            kafka, tokens = Kafka(processes, folder), cluster.place(2_000)
+            kafka, tokens = Kafka(processes, folder, round_trip_ms=ROUND_TRIP_MS), cluster.place(2_000)
             log, places = Log.of(tokens, seed=1), []
             parts = iter([log.rows[start : start + 1_100] for start in range(0, len(log.rows), 1_100)])
 
             def consume(name: str, *options: str) -> subprocess.Popen[bytes]:
                 said = processes.enter_context((folder / name).open("w"))
+                processes.callback(lambda: print(f"{name} said:", (folder / name).read_text(), file=sys.stderr))
                 return kafka.consume(cluster.addresses, *options, stdout=said, stderr=said)
 
             def until_it_says(name: str, text: str) -> None:

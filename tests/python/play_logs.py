@@ -167,12 +167,12 @@ class Kafka:
 
     GROUP, REJECTS = "andante", "rejects"
 
-    def __init__(self, processes: Processes, folder: Path, topics: int = 1) -> None:
+    def __init__(self, processes: Processes, folder: Path, topics: int = 1, round_trip_ms: int = 0) -> None:
         # A mock partition keeps only its last 5 MB, so a large log needs several topics.
         self.topics = [f"plays-{number}" for number in range(topics)]
         self._processes, self._mapping = processes, folder / "mapping.json"
         self._mapping.write_text(json.dumps(MAPPING))
-        self._producer = Producer({"test.mock.num.brokers": 3, "log_level": 3})
+        self._producer = Producer({"test.mock.num.brokers": 3, "test.mock.broker.rtt": round_trip_ms, "log_level": 3})
         about = [self._producer.list_topics(topic, PATIENCE_S) for topic in [*self.topics, self.REJECTS]]
         self.brokers = ",".join(f"{broker.host}:{broker.port}" for broker in about[0].brokers.values())
         self._partitions = len(about[0].topics[self.topics[0]].partitions)
