@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use andante_testkit::skip::or_skip;
+use andante_testkit::{ports::Ports, skip::or_skip};
 
 use crate::{
     clients::{Nodes, python_environment},
@@ -72,6 +72,8 @@ fn a_program_for_the_released_python_client_still_works() {
 fn the_kafka_consumer_bills_each_play_once_through_rebalances_and_kills() {
     let test = "the_kafka_consumer_bills_each_play_once_through_rebalances_and_kills";
     let Some(python) = or_skip(test, install()) else { return };
-    let ran = succeed(unittest(&python, &["kafka_consumer"]).env("PROGRAM", ANDANTE));
+    let ports = Ports::reserve();
+    let first_port = ports.address(0).port().to_string();
+    let ran = succeed(unittest(&python, &["kafka_consumer"]).env("PROGRAM", ANDANTE).env("PORT", first_port));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
