@@ -82,6 +82,8 @@ pub struct Seen<'a> {
     pub overdue_backups: &'a [Remark],
     /// UTC milliseconds.
     pub now_ms: u64,
+    /// How far its clock is ahead of the [verified time](andante_base::clock), which the nodes share.
+    pub unverified_hours: u64,
 }
 
 impl Seen<'_> {

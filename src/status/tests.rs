@@ -101,6 +101,7 @@ impl View {
             conditions: &self.conditions,
             overdue_backups: &self.overdue_backups,
             now_ms: self.now_ms,
+            unverified_hours: 0,
         })
     }
 

@@ -102,7 +102,18 @@ impl Shown<'_> {
             let verb = if cordon.maintenance { "end-maintenance" } else { "uncordon" };
             Some(remark(text, format!("andante cluster {verb} {}", node.node_id)))
         });
-        self.pair().into_iter().chain(self.held_upgrade()).chain(cordoned).collect()
+        self.pair().into_iter().chain(self.unverified_time()).chain(self.held_upgrade()).chain(cordoned).collect()
+    }
+
+    fn unverified_time(&self) -> Option<Remark> {
+        (self.seen.unverified_hours > 0).then(|| {
+            let hours = count_of(self.seen.unverified_hours as usize, "hour", "hours");
+            let text = format!(
+                "the whole cluster was down for {hours}, or its clocks have jumped. Until you confirm the time, it closes \
+                 months and frees credit that much later"
+            );
+            remark(text, "andante server confirm-clock")
+        })
     }
 
     fn held_upgrade(&self) -> Option<Remark> {

@@ -11,7 +11,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{Node, condition::note_differences};
+use super::{Node, condition::note_differences, verified_time};
 
 /// A node that does not answer within this counts as down: a probe takes milliseconds, an election about a second.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -111,6 +111,7 @@ impl Node {
             conditions: &conditions,
             overdue_backups: &self.overdue_backups(),
             now_ms: self.now_ms(),
+            unverified_hours: verified_time::unverified_hours(&self.clock),
         });
         let open_setup_items = self.setup(Currency::UNNAMED).items.iter().filter(|item| !item.declined).count() as u32;
         v1::GetClusterStatusResponse { backups: self.backups(), open_setup_items, ..judged }

@@ -32,15 +32,21 @@ pub(super) async fn load(topology: &Topology, blocking: &dyn Blocking, data_dir:
     if topology.host.directory().borrow().nodes.keys().all(|node| *node == topology.me) {
         clock.learn_verified(&[]);
     }
-    let hours = clock.unverified_ms() / 3_600_000;
-    if hours > 0 && clock.verified_ms().is_some() {
+    let hours = unverified_hours(clock);
+    if hours > 0 {
         tracing::warn!(
             hours,
             "the clock has advanced while this node was down. Unless another node kept running, these hours do not count \
-             towards the purging of ended campaigns until you run `andante server confirm-clock`"
+             towards closing months, freeing credit and purging ended campaigns until you run \
+             `andante server confirm-clock`"
         );
     }
     store(clock, blocking, data_dir).await;
+}
+
+/// The whole hours that an operator has yet to confirm. A new node has none while it waits for the others' time.
+pub(super) fn unverified_hours(clock: &NodeClock) -> u64 {
+    clock.verified_ms().map_or(0, |_| clock.unverified_ms() / 3_600_000)
 }
 
 /// Keeps the stored time current. Call it right after [`load`].

@@ -6,7 +6,7 @@ use andante_campaign::day::DAY_MS;
 use andante_server::settings::Settings;
 use andante_testkit::trio::{NODES, Trio};
 
-use super::fixture::MovedClock;
+use super::fixture::{Fixture, MovedClock};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_join_do_not_count_a_jump_of_all_clocks_until_an_operator_confirms_it() {
@@ -23,4 +23,24 @@ async fn nodes_that_join_do_not_count_a_jump_of_all_clocks_until_an_operator_con
     }
     trio.node(0).confirm_clock(trio.node(0).wall_ms()).await.expect("confirms");
     trio.until("the jump counts", |trio| new.iter().all(|i| verified_ms(trio, *i) > Some(tomorrow_ms))).await;
+}
+
+#[tokio::test]
+async fn the_status_asks_to_confirm_the_time_after_an_outage_of_the_whole_cluster() {
+    async fn notes(fixture: &Fixture) -> Vec<String> {
+        let status = fixture.node.cluster_status(fixture.deadline()).await;
+        let about_time = status.notes.into_iter().filter(|note| note.command == "andante server confirm-clock");
+        about_time.map(|note| note.text).collect()
+    }
+    let fixture = Fixture::start().await;
+    assert!(notes(&fixture).await.is_empty());
+
+    // The extra minute keeps the rounding of milliseconds from changing the hours.
+    fixture.clock.step(10 * DAY_MS + 60_000);
+    let fixture = fixture.restart().await;
+    let said = notes(&fixture).await;
+    assert!(matches!(&said[..], [note] if note.contains("was down for 240 hours")), "{said:?}");
+
+    fixture.node.confirm_clock(fixture.node.wall_ms()).await.expect("confirms");
+    assert!(notes(&fixture).await.is_empty());
 }
