@@ -151,7 +151,7 @@ fn name_of(command: &Command) -> &'static str {
 #[test]
 fn recorded_logs_have_every_released_command_and_answer() {
     /// The names of [`name_of`], without those of commands that are not released yet.
-    const RELEASED_COMMANDS: usize = 31;
+    const RELEASED_COMMANDS: usize = 33;
     let (mut applied, mut refusals) = (BTreeSet::new(), BTreeSet::new());
     let (mut outcomes, mut grants) = (BTreeSet::new(), BTreeSet::new());
     for step in recorded_logs().values().flat_map(|log| &log.steps) {

@@ -22,12 +22,13 @@ fn limits_that_no_log_reaches_keep_their_released_values() {
     assert_eq!(counts, [100_000, 16_384, 10_000]);
     assert_eq!([DELETIONS_REMEMBERED, DELETED_ALLOWANCES_REMEMBERED], [4_096, 41_600]);
     assert_eq!(FEED_LIMIT_DEFAULT_BYTES, 64 << 20);
+    assert_eq!([ACCOUNTS_PER_SHARD_MAX, ACCOUNT_ENTRIES_MAX], [250_000, 100_000]);
 }
 
 pub(super) fn reached() -> Recorder {
     let mut recorder = Recorder::new();
     recorder.apply_command(&Command::default());
-    for part in [settings, requests, readers, rows, allowances, late_plays, purges] {
+    for part in [settings, requests, readers, rows, allowances, many_holders, late_plays, purges] {
         part(&mut recorder);
     }
     recorder
@@ -157,6 +158,22 @@ fn allowances(recorder: &mut Recorder) {
         let grants = (0..=OPEN_ALLOWANCES_MAX as u32).map(|at| Grant { number: first.number + at, ..first }).collect();
         tick(recorder, Tick { shrinks, grants, ..Tick::default() });
         recorder.now_ms += u64::from(round == 0);
+    }
+    recorder.wait(DAY_MS);
+}
+
+/// Fills the open allowances of one campaign, and the open tokens of another, under the limits of level 6.
+fn many_holders(recorder: &mut Recorder) {
+    for (name, tokens, open) in [
+        ("many-allowances", 1, OPEN_ALLOWANCES_OF_MANY_MAX),
+        ("many-tokens", ALLOWANCE_TOKENS_MAX - 1, OPEN_ALLOWANCES_MAX + 1),
+    ] {
+        let create = create(recorder, name, |spec| spec.budget_micros = MICROS_MAX);
+        recorder.apply(Kind::Create(create));
+        let first = recorder.grant(name, tokens, 60_000);
+        let grants = (0..=open as u32).map(|at| Grant { number: first.number + at, ..first }).collect();
+        tick(recorder, Tick { grants, allows_many_holders: true, ..Tick::default() });
+        assert_eq!(recorder.book.campaign(first.campaign).unwrap().open.len(), open, "{name}");
     }
     recorder.wait(DAY_MS);
 }

@@ -4,11 +4,12 @@ use andante_campaign::{
     book::{Book, RegisterPage, TrackRef, carriers::owner_key},
     day::DAY_MS,
     proto::{
-        Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, Checkpoint, Command, Content, Control,
-        Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, NextMonth,
-        OptIn, OptInFence, OptInTargets, Outcome, OwnerCommand, Recall, RegisterChange, Restore, RestoreBegin,
-        RestoreCampaigns, RestoreFinish, Reverse, SetBars, SetCarriers, SetShardTime, SetState, Settle, Shrink, Spec,
-        State, Tick, TrackChange, Update, command::Kind, feed_command::Action, owner_command, restore::Step,
+        AccountChange, AccountEntry, Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, CarrierStops,
+        Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange,
+        Kind as OutcomeKind, LostTime, NextMonth, OptIn, OptInFence, OptInTargets, Outcome, OwnerCommand, Recall,
+        RegisterChange, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, RightsNotice, SetBars,
+        SetCarriers, SetShardTime, SetState, Settle, Shrink, Spec, State, StatementPart, Stops, Tick, TrackChange,
+        Update, command::Kind, feed_command::Action, owner_command, restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
@@ -18,20 +19,26 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use super::recorder::Recorder;
 use crate::stage::{self, MARKETS, SURFACES, TRACKS};
 
+/// The latest level of a new log.
+const LEVEL: u32 = 6;
+/// The book has no calendar, so the months of a log can all have this length.
+const MONTH_DAYS: u32 = 31;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+/// From level 6 on, only opt-ins use this name, so that a log has a carrier most of the time.
+const CARRIER: &str = "e";
 const OWNERS: [&str; 2] = ["north", "south"];
 
 /// Some weeks at the latest level.
 pub(super) fn weeks(seed: u64) -> Recorder {
     let mut draw = Draw::new(seed);
-    draw.steps(5, 2_500);
+    draw.steps(LEVEL, 2_500);
     draw.recorder
 }
 
 /// A shard that begins at level 1 and is upgraded level by level.
 pub(super) fn upgraded(seed: u64) -> Recorder {
     let mut draw = Draw::new(seed);
-    (1..=5).for_each(|level| draw.steps(level, 300));
+    (1..=LEVEL).for_each(|level| draw.steps(level, 300));
     draw.recorder
 }
 
@@ -57,11 +64,11 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     draw.recorder.apply(restore(1, &all));
     for (id, step) in [(1, &begin), (1, &begin), (2, &begin), (1, &twice), (1, &all), (1, &all), (1, &finish(99))] {
         draw.recorder.apply(restore(id, step));
-        draw.steps(5, 3);
+        draw.steps(LEVEL, 3);
     }
     for _ in 0..2 {
         draw.recorder.apply(restore(1, &finish(count)));
-        draw.steps(5, 150);
+        draw.steps(LEVEL, 150);
     }
     draw.recorder
 }
@@ -111,6 +118,9 @@ impl Draw {
                 57..62 if level >= 4 => self.feed(),
                 62 if level >= 4 => self.recall(),
                 63 if level >= 5 => self.adjust(),
+                64..68 if level >= 6 => self.account(),
+                68 if level >= 6 => self.notice(),
+                69..72 if level >= 6 => self.stops(),
                 92..96 if level >= 5 => self.opt_in(),
                 96 | 97 if level >= 5 => self.register(),
                 98 if level >= 5 => self.bars(),
@@ -135,7 +145,82 @@ impl Draw {
             removes: self.one_in(5),
         };
         let changes = (0..20).map(change).collect();
-        self.recorder.apply(Kind::Register(RegisterChange { changes, tracks_max: 40, ..RegisterChange::default() }));
+        let mut register = RegisterChange { changes, tracks_max: 40, ..RegisterChange::default() };
+        if self.level >= 6 {
+            register.author = Some("editor".into());
+            register.now_ms = self.recorder.now_ms;
+            register.month = self.month();
+        }
+        self.recorder.apply(Kind::Register(register));
+    }
+
+    /// The first day of this month or of an earlier one, whose former tracks may have expired.
+    fn month(&mut self) -> u32 {
+        let today = (self.recorder.now_ms / DAY_MS) as u32;
+        (today / MONTH_DAYS - self.pick(&[0, 0, 1, 2, 20])) * MONTH_DAYS
+    }
+
+    /// Changes an account, and sometimes closes or reopens months.
+    fn account(&mut self) {
+        let owner = self.pick(&["", OWNERS[0], OWNERS[1]]);
+        let account = self.recorder.book.account(owner).unwrap_or_default();
+        let statement =
+            StatementPart { day: self.month(), number: self.pick(&[0, 1]), lines: vec![self.rng.random(); 5] };
+        let change = AccountChange {
+            owner: owner.into(),
+            version: account.version + u64::from(self.one_in(8)),
+            id: self.rng.random_range(0..10),
+            state: vec![self.rng.random(); 3],
+            entries: (0..self.rng.random_range(0..3)).map(|_| self.account_entry()).collect(),
+            closed_until_day: if self.one_in(3) { self.month() + MONTH_DAYS } else { account.closed_until_day },
+            statement: self.one_in(2).then_some(statement),
+            now_ms: self.recorder.now_ms,
+        };
+        self.recorder.apply(Kind::Account(change));
+    }
+
+    fn account_entry(&mut self) -> AccountEntry {
+        let event = self.pick(&["terms", "payment", "correction", "adjustment", "month_closed"]);
+        let change = FieldChange { field: "hold_ms".into(), before: "1".into(), after: "2".into(), before_hash: 0 };
+        AccountEntry {
+            id: self.rng.random_range(0..12).to_string(),
+            key: self.rng.random_range(0..3),
+            event: event.into(),
+            at_ms: self.recorder.now_ms,
+            author: "seller".into(),
+            reason: self.pick(&["", "overdue"]).into(),
+            amount_micros: self.pick(&[-30_000, 0, 70_000]),
+            changes: if event == "terms" { vec![change] } else { Vec::new() },
+            is_copy: event == "adjustment",
+        }
+    }
+
+    fn notice(&mut self) {
+        let notice = RightsNotice {
+            track_id: self.pick(&TRACKS).into(),
+            owner: self.pick(&["", OWNERS[0]]).into(),
+            what: self.pick(&["blocked", "unblocked"]).into(),
+            author: "editor".into(),
+            reason: "dispute".into(),
+            now_ms: self.recorder.now_ms,
+        };
+        self.recorder.apply(Kind::Notice(notice));
+    }
+
+    /// Sets or lifts the stops of the campaigns that may be carriers.
+    fn stops(&mut self) {
+        let mut carriers = Vec::new();
+        for name in [NAMES[2], NAMES[3], CARRIER] {
+            let Some(state) = self.recorder.book.campaign_by_name(name).cloned() else { continue };
+            let stops = Stops { all: self.one_in(4), tracks: self.some_tracks() };
+            let incarnation = state.incarnation + u32::from(self.one_in(8));
+            carriers.push(CarrierStops { campaign: state.key, incarnation, stops: self.one_in(2).then_some(stops) });
+        }
+        self.recorder.apply(Kind::SetBars(SetBars { carriers, now_ms: self.recorder.now_ms, ..SetBars::default() }));
+    }
+
+    fn some_tracks(&mut self) -> Vec<String> {
+        TRACKS.iter().filter(|_| self.one_in(3)).map(|track| (*track).into()).collect()
     }
 
     fn bars(&mut self) {
@@ -315,7 +400,8 @@ impl Draw {
             if self.one_in(8) {
                 let control =
                     Control { mu: self.pick(&[0.25, 3.0, f64::INFINITY]), estimates: vec![1, 2], learned: None };
-                tick.checkpoints.push(Checkpoint { campaign, incarnation, control: Some(control), displaced: 0 });
+                let displaced = if self.level >= 6 { self.rng.random_range(0..100) } else { 0 };
+                tick.checkpoints.push(Checkpoint { campaign, incarnation, control: Some(control), displaced });
             }
             tick.grants.push(grant);
         }
@@ -405,7 +491,7 @@ impl Draw {
             reason: "fraud".into(),
             author: "auditor".into(),
             at_ms: self.recorder.now_ms,
-            ..Adjustment::default()
+            feeds_id: self.level >= 6,
         };
         self.recorder.apply(Kind::Adjust(adjustment));
     }
@@ -413,6 +499,7 @@ impl Draw {
     /// Raises the fence of an opt-in, or creates or changes a carrier.
     fn opt_in(&mut self) {
         let (name, now_ms, owner) = (self.pick(&NAMES[2..]), self.recorder.now_ms, OWNERS[0]);
+        let name = if self.level >= 6 && self.one_in(3) { CARRIER } else { name };
         let fence = OptInFence { owner: owner_key(owner), stamp: now_ms - self.pick(&[0, 0, 0, DAY_MS]) };
         if self.one_in(5) {
             return drop(self.recorder.apply(Kind::FenceOptIn(fence)));
@@ -424,11 +511,24 @@ impl Draw {
         let (from_ms, markets) = (now_ms + self.pick(&[0, HOUR_MS, DAY_MS]), self.one_in(3).then(|| "SE".into()));
         let targets = Some(OptInTargets { markets: Vec::from_iter(markets), surfaces: Vec::new() });
         let next = self.one_in(2).then(|| NextMonth { from_ms, tracks: next, targets, ..NextMonth::default() });
-        (spec.tracks, spec.opt_in) = (tracks, Some(OptIn { artist: "Ada".into(), next, ..OptIn::default() }));
+        let mut withdrawn = Vec::new();
+        if self.level >= 6 {
+            withdrawn = self.some_tracks();
+            spec.set_billable(self.pick(&[OutcomeKind::Stream, OutcomeKind::Impression]));
+        }
+        let changes_billable = self.level >= 6 && !self.one_in(4);
+        (spec.tracks, spec.opt_in) =
+            (tracks, Some(OptIn { artist: "Ada".into(), next, withdrawn, ..OptIn::default() }));
         (spec.owner, spec.counts_plays, spec.price_micros) = (owner.into(), true, 1);
         let (expected_incarnation, expected_revision) =
             existing.map_or((0, 0), |state| (state.incarnation, state.revision));
-        let carriers = vec![Update { spec: Some(spec), expected_incarnation, expected_revision, ..Update::default() }];
+        let carriers = vec![Update {
+            spec: Some(spec),
+            expected_incarnation,
+            expected_revision,
+            changes_billable,
+            ..Update::default()
+        }];
         let author = Some(Author { name: self.pick(&["ann", "bob"]).into(), token_id: 7, imports: false });
         self.recorder.apply(Kind::SetCarriers(SetCarriers { fence: Some(fence), carriers, author, now_ms }));
     }
