@@ -11,10 +11,12 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-pub(crate) const RELEASED_LEVEL: u32 = 5;
+pub(crate) const RELEASED_LEVEL: u32 = 6;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
 /// From level 5 on, a sample has an adjustment that charges this amount.
 const ADJUSTED_MICROS: u64 = 7_000_000;
+/// From level 6 on, a sample has a closed month whose two plays and one adjustment add up to this amount.
+const CLOSED_MICROS: u64 = 3_002_000;
 
 fn sample_file(level: u32, extension: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/level-{level}.{extension}"))
@@ -147,18 +149,94 @@ fn data_from_level_5_on_keeps_its_payments_adjustments_credit_and_opt_ins() {
             ("cluster settings", json!({"listener_cap": 300, "balance_after_ms": 3_600_000})),
             ("feed status", json!({"readers": omitting})),
         ] {
-            contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), &expected, line);
+            check(&cluster, line, &expected);
         }
     }
 }
 
-/// Reports, lift, change logs, blocks and access tokens read as they did with the released program.
+/// A node closes no further month until an operator confirms its clock, so these answers hold on any later date.
+#[test]
+fn data_from_level_6_on_keeps_its_accounts_closed_months_stops_and_late_saves() {
+    for level in 6..=RELEASED_LEVEL {
+        let sample = sample_json(level, "json");
+        let text = |key: &str| sample[key].as_str().expect("text");
+        let cluster = Cluster::start(setup(level));
+        check_account(&cluster, text("closed_month"));
+        check_closed_month(&cluster, text("closed_month"));
+        check_paused_opt_in(&cluster, text("carrier"), text("closed_month"));
+        check(&cluster, "cluster settings", &json!({"displaced_share_limit": 0.4, "declined_setup": ["zones"]}));
+        let save = format!("outcome {} --kind save", text("punctual_token"));
+        check(&cluster, &save, &json!({"results": [{"status": "DUPLICATE"}]}));
+        check(&cluster, "report --campaign late", &json!({"total": {"saves": 1}}));
+    }
+}
+
+/// Runs a command, and checks that its answer contains `expected`.
+fn check(cluster: &Cluster, line: &str, expected: &Value) {
+    contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), expected, line);
+}
+
+fn check_account(cluster: &Cluster, closed_month: &str) {
+    let entries = json!([
+        {"event": "adjustment", "id": "note-0", "amount_micros": 3_000_000},
+        {"event": "month_closed", "id": closed_month, "balance_micros": CLOSED_MICROS},
+        {"event": "terms"},
+        {"event": "suspended", "reason": "invoice overdue"},
+        {"event": "reinstated"},
+        {"event": "payment", "id": "kept", "amount_micros": -10_000_000},
+        {"event": "payment", "id": "corrected", "amount_micros": -50_000_000},
+        {"event": "correction", "id": "corrected", "amount_micros": 45_000_000},
+        {"event": "payment", "id": "cancelled", "amount_micros": -8_000_000},
+        {"event": "correction", "id": "cancelled", "amount_micros": 8_000_000, "balance_micros": -11_998_000},
+    ]);
+    check(cluster, "owner journal west", &json!({"entries": entries}));
+    let unchanged = json!({"repeated": true, "owner": {"paid_micros": 15_000_000, "credit_limit_micros": 55_000_000}});
+    for payment in
+        ["10.00 --reference kept", "5.00 --reference corrected --correct", "0 --reference cancelled --correct"]
+    {
+        check(cluster, &format!("owner pay west {payment}"), &unchanged);
+    }
+    let corrected_again = json!({"repeated": false, "owner": {"paid_micros": 16_000_000}});
+    check(cluster, "owner pay west 6.00 --reference corrected --correct", &corrected_again);
+}
+
+/// The campaign and the track were renamed later, so only the stored statement and the former track have the first names.
+fn check_closed_month(cluster: &Cluster, month: &str) {
+    let rows = json!([
+        {"campaign": "past", "display_name": "First Name", "billed": 2, "due_micros": 2_000},
+        {"kind": "ADJUSTMENT", "key": "note-0", "due_micros": 3_000_000},
+    ]);
+    let statement = json!({"is_final": true, "may_be_incomplete": false, "due_micros": CLOSED_MICROS, "rows": rows});
+    check(cluster, &format!("report {month} --statement"), &statement);
+    let tracks = json!({"rows": [{"key": "t-past", "title": "First Title"}, {"kind": "ADJUSTMENT"}]});
+    check(cluster, &format!("report {month} --by track"), &tracks);
+}
+
+/// The track `w-1` was blocked before the pause, and `w-2` was withdrawn during it.
+fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
+    let export = cluster.json(0, &["opt-in", "export", &format!("{closed_month}-01..2099-12-31"), "--owner", "west"]);
+    contains(&export["records"], &json!([{"track_id": "w-1"}, {"track_id": "w-2"}]), "the export");
+    let until_ms = |record: usize| export["records"][record]["until_ms"].as_u64().expect("a number");
+    assert!(until_ms(0) < until_ms(1), "the block has stopped its track first: {export}");
+
+    check(cluster, "opt-in add --track w-2 --owner west --yes", &json!({"after": {"stopped_tracks": 2}}));
+    let paused = json!({"campaign": {"state": "PAUSED", "spec": {"track_ids": ["w-1", "w-2"]}}});
+    check(cluster, &format!("campaign get {carrier}"), &paused);
+}
+
+/// Reports, lift, change logs, blocks, journals and access tokens read as they did with the released program.
 fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     for (line, answer) in sample["answers"].as_object().expect("answers by command") {
-        contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), answer, line);
+        check(cluster, line, answer);
     }
-    let spent = 68_000 + if level >= 5 { ADJUSTED_MICROS } else { 0 };
-    let total = json!({"billed": 68, "spent_micros": spent, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
+    let spent = match level {
+        4 => 68_000,
+        5 => 68_000 + ADJUSTED_MICROS,
+        _ => 68_000 + ADJUSTED_MICROS + CLOSED_MICROS,
+    };
+    let billed = if level >= 6 { 70 } else { 68 };
+    let total =
+        json!({"billed": billed, "spent_micros": spent, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
     contains(&cluster.json(0, &["report"])["total"], &total, "the report");
     let capped = json!({
         "spec": {"daily_cap_micros": 2_000_000_000_000_u64, "time_zone": "Europe/Stockholm"},
@@ -170,11 +248,17 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
 
 fn check_feed(cluster: &Cluster, level: u32) {
     let mut rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
-    // After the upgrade, the node adds rows by itself when it creates accounts and closes months. They bill nothing.
-    assert!(rows.extract_if(.., |row| row["kind"] == "account").all(|row| row["amount_micros"] == 0));
+    if level < 6 {
+        // After the upgrade, the node adds rows by itself when it creates accounts and closes months. They bill nothing.
+        assert!(rows.extract_if(.., |row| row["kind"] == "account").all(|row| row["amount_micros"] == 0));
+    }
     let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
-    let counts = if level >= 5 { [68, 1, 17, 1] } else { [68, 1, 12, 0] };
-    assert_eq!(["billing", "reversal", "change", "adjustment"].map(count), counts);
+    let counts = match level {
+        4 => [68, 1, 12, 0, 0, 0],
+        5 => [68, 1, 17, 1, 0, 0],
+        _ => [70, 1, 23, 2, 14, 5],
+    };
+    assert_eq!(["billing", "reversal", "change", "adjustment", "account", "rights"].map(count), counts);
     let expected = feed_rows(&std::fs::read(sample_file(level, "feed.jsonl")).expect("the sample has a feed"));
     contains(&rows.into(), &expected.into(), "the feed");
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes the sample of a feature level. Run it once for each level, with the program that was released with that level:
 #   tests/data/formats/make.sh PROGRAM LEVEL
-# It takes about a minute, needs curl and Python, and writes four files beside itself:
+# It takes a few minutes, needs curl, Python and faketime, and writes four files beside itself:
 #   level-N.tar.gz         a node's data directory, with records of every kind
 #   level-N.json           the tokens that the node issued, and its last answers to commands that only read
 #   level-N.feed.jsonl     the rows of its feed, which no reader has acknowledged
@@ -15,7 +15,9 @@ trap '[ -z "$node" ] || kill -9 $node; rm -rf "$work"' EXIT
 cd "$work"
 export ANDANTE_ADDR=127.0.0.1:7490
 
-andante() { "$program" "$@" --json; }
+# The variables that set the program's clock back, if any.
+clock=()
+andante() { env "${clock[@]}" "$program" "$@" --json; }
 quietly() { andante "$@" >/dev/null; }
 
 # Prints the value of a Python expression, in which `it` is the JSON on standard input.
@@ -23,8 +25,8 @@ pick() { python3 -c "import json, sys; it = json.load(sys.stdin); print($1)"; }
 
 start() {
     # With so few entries between snapshots, the sample has both snapshots and shortened logs.
-    "$program" node --data-dir data --grpc $ANDANTE_ADDR --http 127.0.0.1:7491 --peer 127.0.0.1:7492 --shards 2 \
-        --set settings.snapshot_every_entries=20 "$@" >log 2>&1 &
+    env "${clock[@]}" "$program" node --data-dir data --grpc $ANDANTE_ADDR --http 127.0.0.1:7491 --peer 127.0.0.1:7492 \
+        --shards 2 --set settings.snapshot_every_entries=20 "$@" >log 2>&1 &
     node=$!
     until curl -sf --noproxy '*' http://127.0.0.1:7491/readyz >/dev/null; do kill -0 $node && sleep 0.1; done
 }
@@ -57,6 +59,7 @@ try_offer() { score "$1" --offers --arm 7 | pick '"".join(offer["quote"] for off
 slot() { first_of try_slot "$1"; }
 claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
 barred_tracks() { andante campaign get "$1" | pick 'it["campaign"].get("barred_tracks", "")'; }
+last_closed_day() { andante owner get "$1" | pick 'it["owner"]["last_closed_day"]'; }
 all_closed() { andante campaign get "$1" | pick '"" if it["campaign"]["ledger"]["open_allowances"] else "closed"'; }
 
 # Runs a command about one token, and checks the status in its answer. The status of a late play ends with _LATE.
@@ -67,11 +70,26 @@ expect() {
 }
 stream() { expect "$1" outcome "$2" --kind stream --stream-ms 60000 "${@:3}"; }
 
-# In the first run, allowances close and are forgotten soon, so that their tokens move to the campaign's tail.
-start --set settings.allowance_life_max_ms=10000
-quietly cluster settings --set currency=EUR --set promoted_share=0.75 --set close_grace_ms=1000 --set retry_window_ms=1000
+# The first run is 70 days in the past, so that a later one can close its month for the owner `west`. The command
+# `faketime` does not forward signals, so the program loads its library directly.
+clock=("LD_PRELOAD=$(faketime -m now printenv LD_PRELOAD)" FAKETIME=-70d FAKETIME_DONT_FAKE_MONOTONIC=1)
+closed_month=$(env "${clock[@]}" date -u +%Y-%m)
+start
 # The cluster keeps the feed's rows only for readers that exist.
 quietly feed read invoices
+printf 'track_id,title,artist,owner\nt-past,First Title,Cy Holm,west\nw-1,Dune,Cy Holm,west\nw-2,Reef,Cy Holm,west\n' >west.csv
+quietly track import west.csv
+create past --owner west --display-name "First Name"
+for _ in 1 2; do stream BILLED "$(claim past)"; done
+quietly campaign pause past
+quietly adjust note-0 --owner west --charge 3.00 --reason "lost plays"
+stop TERM
+clock=()
+
+# In the second run, allowances close and are forgotten soon, so that their tokens move to the campaign's tail.
+start --set settings.allowance_life_max_ms=10000
+quietly server confirm-clock
+quietly cluster settings --set currency=EUR --set promoted_share=0.75 --set close_grace_ms=1000 --set retry_window_ms=1000
 create late --owner indie --hold-ms 10000 --late-window 35d
 punctual=$(claim late)
 stream BILLED "$punctual"
@@ -83,6 +101,8 @@ first_of all_closed late >/dev/null
 # No command shows that an allowance is forgotten. That takes the retry window and the skew margin, which are 6 seconds.
 sleep 10
 stream BILLED_LATE "$reversed"
+expect RECORDED outcome "$punctual" --kind save
+first_of last_closed_day west >/dev/null
 # A new leader closes nothing during its grace. With the longest one, a test finds the tokens as they are left here, even
 # years later.
 quietly cluster settings --set close_grace_ms=600000 --set retry_window_ms=600000
@@ -140,6 +160,29 @@ quietly track block n-4 --owner north --reason "not cleared"
 quietly owner suspend south --reason "invoice overdue"
 quietly access token create eraser --role privacy
 quietly feed read anonymous --omit-listeners
+
+# The closed month keeps the former names of its campaign and its track.
+quietly campaign update past --display-name "Second Name"
+printf 'track_id,title\nt-past,Second Title\n' >renamed.csv
+quietly track import renamed.csv
+# The journal of `west` gets terms, a suspension that has ended, and payments. One is corrected, and another cancelled below.
+quietly owner add west --set credit-limit=40.00 --set max-opt-in-tracks=10
+quietly owner suspend west --reason "invoice overdue"
+quietly owner reinstate west
+quietly owner pay west 10.00 --reference kept
+quietly owner pay west 50.00 --reference corrected
+quietly owner pay west 5.00 --reference corrected --correct
+quietly owner pay west 8.00 --reference cancelled
+# Its opt-in gets a stop from a block, and has a track that was withdrawn during a pause.
+quietly opt-in set --track w-1,w-2 --owner west --yes
+quietly track block w-1 --reason "rights dispute"
+carrier=$(andante campaign list --owner west --with-opt-ins | pick '*{c["spec"]["name"] for c in it["campaigns"]} - {"past"}')
+# The leader records the stop in the background.
+sleep 3
+quietly campaign pause "$carrier"
+quietly opt-in withdraw --track w-2 --owner west --yes
+quietly access token create sales --role seller
+quietly cluster settings --set displaced_share_limit=0.4 --set declined_setup=zones
 stop TERM
 
 # The last run ends with a crash, so its commands may be only in the log.
@@ -148,12 +191,14 @@ stream BILLED "$(slot running)"
 stream BILLED_LATE "$late"
 expect REVERSED reverse "$reversed" --reason fraud
 quietly adjust note-1 --owner north --charge 7.00 --reason "lost plays"
+quietly owner pay west 0 --reference cancelled --correct
 andante campaign list >campaigns.json
 andante feed read invoices --peek >"$sample.feed.jsonl"
 reads=(
     "report --by day --campaign capped" "report --by campaign,track" "report --by arm" "lift capped"
     "campaign changes capped" "track blocked" "access token list" "track blocked --with-owners" "track list" "owner list"
-    "report --campaign capped --audience" "feed listener anna"
+    "report --campaign capped --audience" "feed listener anna" "owner journal west" "owner journal north"
+    "owner journal south" "owner journal --default"
 )
 for i in "${!reads[@]}"; do
     read -ra words <<<"${reads[i]}"
@@ -163,12 +208,13 @@ stop KILL
 
 tar --owner=0 --group=0 --numeric-owner -czf "$sample.tar.gz" data
 andante debug digest --data-dir data >"$sample.digests.json"
-export open settled punctual late reversed unreported held_out bound
+export open settled punctual late reversed unreported held_out bound closed_month carrier
 python3 - "${reads[@]}" >"$sample.json" <<'PY'
 import json, os, sys
 
 names = ["open", "settled", "punctual", "late", "reversed", "unreported", "held_out", "bound"]
 content = {f"{name}_token": os.environ[name] for name in names}
+content.update({name: os.environ[name] for name in ["closed_month", "carrier"]})
 content["campaigns"] = json.load(open("campaigns.json"))
 for campaign in content["campaigns"]["campaigns"]:
     if campaign["state"] == "ACTIVE":
