@@ -5,6 +5,8 @@
 
 #[path = "../released_clients/version_0_5.rs"]
 mod version_0_5;
+#[path = "../released_clients/version_0_6.rs"]
+mod version_0_6;
 
 use std::{
     collections::BTreeSet,
@@ -273,6 +275,12 @@ fn the_program_and_its_node_name_their_version_level_and_commit() {
 fn a_program_for_the_released_rust_client_still_works() {
     let desk = Desk::for_released_clients();
     tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_5::run(&desk.0.addresses()[0]));
+}
+
+#[test]
+fn a_program_for_the_additions_of_the_rust_client_0_6_still_works() {
+    let desk = Desk::for_released_clients();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_6::run(&desk.0.addresses()[0]));
 }
 
 #[test]
