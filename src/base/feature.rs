@@ -73,10 +73,9 @@
 //!   certificate authority can be replaced ([`NEW_AUTHORITY`]).
 //!   The directory also holds the settings for automatic balancing ([`BALANCING`]), and checks for itself that serve-only
 //!   nodes wait for this level.
-//! - **6** This level is not released yet, so its content may still change. Nodes tell each other their verified time,
-//!   the tracks that they have spared, and the protection that a campaign has earned. That needs no check, because older
-//!   programs ignore it. The directory holds the limit on the displaced share ([`DISPLACED_SHARE`]) and the declined items
-//!   of the set-up ([`DECLINED_SETUP`]). In the book:
+//! - **6** Nodes tell each other their verified time, the tracks that they have spared, and the protection that a campaign
+//!   has earned. That needs no check, because older programs ignore it. The directory holds the limit on the displaced
+//!   share ([`DISPLACED_SHARE`]) and the declined items of the set-up ([`DECLINED_SETUP`]). In the book:
 //!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
 //!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
 //!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]). With the same
@@ -88,6 +87,7 @@
 //!
 //!   Outside the log, patient reports wait ([`PATIENCE`]), cells sample the candidates that they cannot win
 //!   ([`OUT_OF_REACH`]), and serve-only nodes let the others count for forecasts ([`FORWARDED_COUNTS`]).
+//! - **7** This level is not released yet, and has no features so far.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -111,7 +111,7 @@ use andante_cluster::directory::Directory;
 use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;

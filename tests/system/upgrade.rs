@@ -48,6 +48,7 @@ const LEVEL_2: Release = (2, "0ab7525");
 const LEVEL_3: Release = (3, "ab470e4");
 const LEVEL_4: Release = (4, "7b7ca60");
 const LEVEL_5: Release = (5, "9ed5d62");
+const LEVEL_6: Release = (6, "d5e4b9a");
 const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
@@ -446,6 +447,16 @@ fn the_program_of_level_5_is_replaced_without_a_failed_request() {
 #[test]
 fn a_held_upgrade_from_level_5_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_5, true);
+}
+
+#[test]
+fn the_program_of_level_6_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_6, false);
+}
+
+#[test]
+fn a_held_upgrade_from_level_6_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_6, true);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use andante_testkit::{
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::{LEVEL_5, REFUSED, assert_equal_replicas, level, new_command, unpack, until_raised};
+use super::{LEVEL_5, LEVEL_6, REFUSED, Release, assert_equal_replicas, level, new_command, unpack, until_raised};
 use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
 
 const TRACKS: [&str; 2] = ["paid", "opted-in"];
@@ -112,11 +112,21 @@ fn book(cluster: &Cluster, node: usize, budget: &str) -> Option<i32> {
 
 #[test]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
+    upgrade_with_a_label(LEVEL_5);
+}
+
+#[test]
+fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_6() {
+    upgrade_with_a_label(LEVEL_6);
+}
+
+fn upgrade_with_a_label((released_level, commit): Release) {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let Some(released) = or_skip("a label's upgrade from level 5", unpack(LEVEL_5.1, dir.path())) else { return };
+    let test = format!("a label's upgrade from level {released_level}");
+    let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
     let mode = Mode { program: released.clone(), ..Mode::counted() };
     let mut cluster = mode.start(3);
-    cluster.until_status("the released level", |status| status.feature_level == LEVEL_5.0);
+    cluster.until_status("the released level", |status| status.feature_level == released_level);
     let mut label = Label::new(&cluster, &mode);
     let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
     let selection =
@@ -125,7 +135,7 @@ fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
 
     let mut reader = ingest(&released, &cluster);
     for node in 0..3 {
-        assert_eq!(level(&cluster, node), LEVEL_5.0);
+        assert_eq!(level(&cluster, node), released_level);
         label.play();
         assert!(cluster.terminate(node).success());
         label.play();
