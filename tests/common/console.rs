@@ -65,7 +65,7 @@ pub(crate) fn routes() -> BTreeSet<(&'static str, String)> {
         }
     }
     let mut routes = BTreeSet::new();
-    collect(&repository("src/console"), &mut routes);
+    collect(&repository("src/ui/console"), &mut routes);
     assert!(routes.len() > 15, "the routes have moved: {routes:?}");
     routes
 }

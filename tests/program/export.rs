@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, time::Duration};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_feed::{ExportEvent, ExportOptions, Exporter, date_of};
-use andante_store::Target;
+use andante_file_store::Target;
 use andante_testkit::cluster::{copy_dir, until};
 use serde_json::{Value, json};
 

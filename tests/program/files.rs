@@ -1,5 +1,5 @@
 //! Files as people and programs save them are read as what they mean, or refused with the cause: traces, and files of
-//! the command line with a real node. The tests in `src/cli/` have the variants of campaigns, requests and events.
+//! the command line with a real node. The tests in `src/ui/cli/` have the variants of campaigns, requests and events.
 
 use std::{io::Cursor, path::Path};
 

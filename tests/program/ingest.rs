@@ -1,4 +1,4 @@
-//! `andante ingest` with a real node. The tests in `src/ingest` have the formats and the changes of directories.
+//! `andante ingest` with a real node. The tests in `src/data/ingest` have the formats and the changes of directories.
 
 use std::{
     collections::BTreeSet,

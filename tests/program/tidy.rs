@@ -75,16 +75,20 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "waits for sled's own threads to release a file, on a blocking thread and never in the simulation",
     ),
     ("cluster/storage/file_lock.rs", "threads", "waits at a node's start for a lock that was just released"),
-    ("src/backup/", "threads", "a client"),
-    ("src/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
-    ("src/cli/", "threads", "the command line is not a node"),
-    ("src/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
-    ("src/console/", "threads", "it has threads of its own, and the simulation does not run it"),
-    ("src/frontend/", "threads", "a client"),
-    ("src/feed/", "threads", "a client"),
-    ("src/files/sheet/child.rs", "monotonic time", "the deadline of a real process, which the simulation never starts"),
-    ("src/ingest/", "threads", "a client"),
-    ("src/store/", "threads", "a client"),
+    ("src/data/backup/", "threads", "a client"),
+    ("src/node/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
+    ("src/ui/cli/", "threads", "the command line is not a node"),
+    ("src/ui/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
+    ("src/ui/console/", "threads", "it has threads of its own, and the simulation does not run it"),
+    ("src/ui/shared/", "threads", "a client"),
+    ("src/data/feed/", "threads", "a client"),
+    (
+        "src/data/files/sheet/child.rs",
+        "monotonic time",
+        "the deadline of a real process, which the simulation never starts",
+    ),
+    ("src/data/ingest/", "threads", "a client"),
+    ("src/data/file_store/", "threads", "a client"),
     ("src/tools/load/", "threads", "a client"),
     ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/demo/", "threads", "a client"),
@@ -102,16 +106,16 @@ const LAYERS: &[(&str, &[&str])] = &[
         "cluster/src",
         &["fatal", "tasks", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"],
     ),
-    ("src/cli", &["commands", "help", "units", "examples"]),
+    ("src/ui/cli", &["commands", "help", "units", "examples"]),
     (
-        "src/ingest",
+        "src/data/ingest",
         &[
             "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "state", "reject", "batch",
             "send", "commit", "scan", "run",
         ],
     ),
     (
-        "src/base",
+        "src/node/base",
         &[
             "wire_spec",
             "words",
@@ -138,9 +142,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("src/actor", &["weeks", "cell", "shard", "*"]),
     ("src/router", &["learner", "listener_cost", "peer", "counters", "decision_log", "topology", "exchange", "*"]),
-    ("src/management", &["selection", "*"]),
-    ("src/status", &["*", "operation", "activity"]),
-    ("src/server", &["node", "handlers"]),
+    ("src/node/management", &["selection", "*"]),
+    ("src/node/status", &["*", "operation", "activity"]),
+    ("src/node/server", &["node", "handlers"]),
 ];
 
 #[test]
@@ -212,7 +216,7 @@ fn modules_import_only_lower_layers() {
 
 #[test]
 fn no_modules_of_the_command_line_import_each_other() {
-    ["src/cli", "src/console", "src/frontend"].into_iter().for_each(assert_no_cycles);
+    ["src/ui/cli", "src/ui/console", "src/ui/shared"].into_iter().for_each(assert_no_cycles);
 }
 
 fn assert_no_cycles(folder: &str) {
@@ -243,7 +247,7 @@ fn assert_no_cycles(folder: &str) {
 
 #[test]
 fn crates_that_use_only_the_public_api_do_not_depend_on_the_server() {
-    for name in ["andante-client", "andante-feed", "andante-ingest", "andante-store"] {
+    for name in ["andante-client", "andante-feed", "andante-ingest", "andante-file-store"] {
         let mut inner = dependencies(name);
         inner.retain(|used| ["andante-server", "andante-cluster"].contains(&used.as_str()));
         assert!(inner.is_empty(), "{name} depends on {inner:?}");
@@ -266,7 +270,7 @@ fn dependencies(name: &str) -> BTreeSet<String> {
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
 #[test]
 fn every_file_of_tests_is_a_module_of_its_binary() {
-    let crates = ["chaos", "cluster", "cluster/storage", "src/backup", "src/campaign", "src/client", "src/tools"];
+    let crates = ["chaos", "cluster", "cluster/storage", "src/data/backup", "src/campaign", "src/client", "src/tools"];
     let of_the_program = ["tests/common", "tests/nodes", "tests/program", "tests/system"].map(|name| root().join(name));
     let folders = crates.iter().map(|name| root().join(name).join("tests")).chain(of_the_program);
     for folder in folders {
@@ -294,11 +298,11 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("cluster/src/peer/service.rs", 1, "one connection"),
     ("cluster/src/raft/runtime.rs", 1, "openraft watches its own tasks"),
     ("cluster/src/tasks.rs", 2, "the supervisor"),
-    ("src/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
-    ("src/server/handlers/connections.rs", 1, "one connection"),
-    ("src/server/handlers/feed.rs", 1, "one call"),
-    ("src/server/handlers/jobs.rs", 1, "one call"),
-    ("src/server/node/start.rs", 2, "the root of the actors, whose failure ends the ticks"),
+    ("src/node/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
+    ("src/node/server/handlers/connections.rs", 1, "one connection"),
+    ("src/node/server/handlers/feed.rs", 1, "one call"),
+    ("src/node/server/handlers/jobs.rs", 1, "one call"),
+    ("src/node/server/node/start.rs", 2, "the root of the actors, whose failure ends the ticks"),
 ];
 
 #[test]
@@ -307,12 +311,12 @@ fn a_node_starts_its_tasks_through_the_supervisor() {
     for folder in [
         "cluster/src",
         "src/actor",
-        "src/base",
-        "src/management",
-        "src/reports",
+        "src/node/base",
+        "src/node/management",
+        "src/node/reports",
         "src/router",
-        "src/server",
-        "src/status",
+        "src/node/server",
+        "src/node/status",
     ] {
         sources(&root().join(folder), &mut files);
     }

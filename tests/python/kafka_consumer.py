@@ -22,7 +22,7 @@ from andante.play_log import BadRowError, LogMapping, Reversal, Skipped
 from andante.settling import settle
 from andante.v1.outcome_pb2 import OutcomeKind
 
-CASES = json.loads((Path(__file__).parents[2] / "src/ingest/read/cases.json").read_text())
+CASES = json.loads((Path(__file__).parents[2] / "src/data/ingest/read/cases.json").read_text())
 TOKEN = bytes([3] + [0xFB] * 63)
 # Unlike a real broker, the mock refuses a member whose SyncGroup request arrives after that of the group's leader, and
 # then repeats the rebalance. The leader first asks for metadata, so this delay lets the other members arrive before it.

@@ -1,0 +1,308 @@
+//! Backs up in-process clusters, verifies the backups and restores them. The tests with real processes are in the
+//! repository's `tests/program`.
+
+mod releases;
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    time::Duration,
+};
+
+use andante_api::{
+    reason,
+    v1::{self, OutcomeStatus},
+};
+use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest, Schedule, Scheduler, TargetError};
+use andante_campaign::{proto::State, version::Version};
+use andante_client::{CallError, Client, ClientConfig};
+use andante_file_store::Target;
+use andante_testkit::{
+    campaign::spec,
+    served::{self, Served},
+    trio::{NODES, Trio, request, streamed},
+};
+use tonic_types::StatusExt as _;
+
+const SHARDS: u32 = 5;
+/// Campaigns that do not change during the backup.
+const QUIET: usize = 12;
+
+fn client(addresses: impl IntoIterator<Item = std::net::SocketAddr>) -> Client {
+    Client::production(ClientConfig::new(addresses.into_iter().map(|addr| addr.to_string()))).expect("a client")
+}
+
+fn quiet(i: usize) -> String {
+    format!("quiet-{i}")
+}
+
+async fn report(node: &Served, token: &[u8]) -> OutcomeStatus {
+    let answer = node.outcome().report(streamed(token)).await.expect("answers").into_inner();
+    answer.results[0].status()
+}
+
+/// The reason of a refusal.
+fn reason_of(error: BackupError) -> String {
+    match error {
+        BackupError::Call(CallError::Refused(status)) => status.get_details_error_info().expect("has details").reason,
+        other => panic!("{other}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_tokens_bill_nothing() {
+    let trio = Trio::start(SHARDS).await;
+    for i in 0..QUIET {
+        let name = quiet(i);
+        trio.node(i % NODES).campaigns().create(&name, spec(&name), trio.deadline()).await.expect("creates");
+    }
+    // Each campaign has one billed stream and one unused token.
+    let mut out = Vec::new();
+    for i in 0..QUIET {
+        let billed = trio.place(i % NODES, &quiet(i)).await;
+        let results = trio.node(i % NODES).router().report(&streamed(&billed.token), trio.deadline()).await;
+        assert_eq!(results[0].status(), OutcomeStatus::Billed);
+        out.push(trio.place(i % NODES, &quiet(i)).await.token);
+    }
+
+    let (dir, apis) = (tempfile::tempdir().expect("a folder"), [trio.serve(0).await, trio.serve(1).await]);
+    let old = client(apis.iter().map(|api| api.addr));
+    let (done, busy) = (AtomicBool::new(false), AtomicU64::new(0));
+    let load = async {
+        while !done.load(Ordering::Relaxed) {
+            let name = format!("busy-{}", busy.fetch_add(1, Ordering::Relaxed));
+            trio.node(2).campaigns().create(&name, spec(&name), trio.deadline()).await.expect("creates");
+            let placement = trio.place(2, &name).await;
+            trio.node(1).router().report(&streamed(&placement.token), trio.deadline()).await;
+        }
+    };
+    let backed_up = async {
+        // The backup starts under load.
+        trio.until("campaigns are created", |_| busy.load(Ordering::Relaxed) > 2).await;
+        let created = backup::create(&old, dir.path(), &|_| {}).await;
+        done.store(true, Ordering::Relaxed);
+        created.expect("backs up")
+    };
+    let ((), manifest) = tokio::join!(load, backed_up);
+    assert_eq!((manifest.shards.len(), manifest.incarnation), (SHARDS as usize, 1));
+    assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
+    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
+    assert_eq!(
+        reason_of(backup::restore(&old, dir.path(), LaterSpend::Ignored, true, |_| {}).await.unwrap_err()),
+        reason::NOT_RESTORABLE
+    );
+
+    let new = Served::start().await;
+    let to = client([new.grpc]);
+    assert!(!backup::restore(&to, dir.path(), LaterSpend::Ignored, true, |_| {}).await.expect("fits").repeated);
+    assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
+    begin_and_abandon_restore(&to, &new, &manifest).await;
+    let restored = backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
+    assert!(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("is done").repeated);
+
+    for (i, token) in out.iter().enumerate() {
+        let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
+        let (ledger, budget) = (campaign.ledger.expect("a ledger"), campaign.spec.expect("settings").budget_micros);
+        assert_eq!((ledger.billed, ledger.settled_micros), (1, 1_000));
+        assert!(ledger.open_micros >= 1_000 && ledger.settled_micros + ledger.open_micros <= budget);
+        assert_eq!(report(&new, token).await, OutcomeStatus::InvalidToken);
+        let results = trio.node(0).router().report(&streamed(token), trio.deadline()).await;
+        assert_eq!(results[0].status(), OutcomeStatus::Billed, "a token bills in its own cluster");
+    }
+    let fresh = new.place(&format!("track-{}", quiet(0))).await.token;
+    let results = trio.node(0).router().report(&streamed(&fresh), trio.deadline()).await;
+    assert_ne!(results[0].status(), OutcomeStatus::Billed, "a token of the new cluster does not bill in the old one");
+    assert_eq!(report(&new, &fresh).await, OutcomeStatus::Billed);
+
+    // A second restore is refused: the cluster already has campaigns.
+    let later = tempfile::tempdir().expect("a folder");
+    backup::create(&old, later.path(), &|_| {}).await.expect("backs up");
+    assert_eq!(
+        reason_of(backup::restore(&to, later.path(), LaterSpend::Ignored, false, |_| {}).await.unwrap_err()),
+        reason::NOT_RESTORABLE
+    );
+    new.stop().await;
+}
+
+/// Abandons a restore after its first step, and checks that nothing delivers in the cluster.
+async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Manifest) {
+    let begin = v1::BeginRestoreRequest {
+        backup_ms: 0,
+        backup_id: manifest.id().to_vec(),
+        incarnation: manifest.incarnation,
+        feature_level: manifest.feature_level,
+        settings: client.describe_cluster().await.expect("answers").settings,
+        next_incarnation: 100,
+        campaigns: manifest.campaigns,
+        dry_run: false,
+        blocked_tracks: Vec::new(),
+    };
+    client.begin_restore(&begin).await.expect("begins");
+    let create = v1::CreateCampaignRequest { request_id: "early".into(), spec: Some(served::spec("early")) };
+    let (code, why) = served::why(node.campaign().create_campaign(create).await);
+    assert_eq!((code, &*why), (tonic::Code::Unavailable, reason::UNAVAILABLE));
+    let finish = v1::FinishRestoreRequest {
+        backup_id: manifest.id().to_vec(),
+        campaigns: manifest.campaigns,
+        digest: vec![0; 16],
+    };
+    let refused = client.finish_restore(&finish).await.unwrap_err().to_string();
+    assert!(refused.contains("0 campaigns with the digest"), "{refused}");
+    let answer = node.score().score(request(&quiet(0), 1)).await.expect("answers").into_inner();
+    assert_eq!(answer.placements, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_their_money_again() {
+    let old = Served::start().await;
+    let from = client([old.grpc]);
+    old.create(served::spec("running")).await;
+    old.create(served::spec("deleted")).await;
+    from.delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() })
+        .await
+        .expect("deletes");
+    // A pause without a caller is not locked.
+    old.create(v1::CampaignSpec { budget_micros: 1_000, ..served::spec("paused") }).await;
+    let deadline = tokio::time::Instant::now() + served::TIMEOUT;
+    old.node.campaigns().set_state("pause", "paused", State::Paused, Version::ANY, deadline).await.expect("pauses");
+    let final_ledger = from.get_deleted_campaign("deleted").await.expect("is kept");
+    let dir = tempfile::tempdir().expect("a folder");
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("the folder is ours");
+    assert_eq!(backup::create(&from, dir.path(), &|_| {}).await.expect("backs up").final_ledgers(), 1);
+    old.stop().await;
+    let files = fs::read_dir(dir.path()).expect("lists").map(|entry| entry.expect("an entry").path());
+    for path in files.chain([dir.path().to_owned()]) {
+        assert_eq!(fs::metadata(&path).expect("is there").permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+
+    let budget_micros = served::spec("running").budget_micros;
+    for (later_spend, state, open_micros) in [
+        (LaterSpend::Ignored, v1::CampaignState::Active, 0),
+        (LaterSpend::HeldBack, v1::CampaignState::Active, budget_micros),
+        (LaterSpend::Paused, v1::CampaignState::Paused, 0),
+    ] {
+        let new = Served::start().await;
+        let to = client([new.grpc]);
+        let restored = backup::restore(&to, dir.path(), later_spend, false, |_| {}).await.expect("restores");
+        assert_eq!(restored.held_back_micros, open_micros + if open_micros > 0 { 1_000 } else { 0 });
+        let campaign = to.get_campaign("running").await.expect("is there");
+        assert_eq!((campaign.state(), campaign.ledger.expect("a ledger").open_micros), (state, open_micros));
+        assert_eq!(campaign.pause_locked, state == v1::CampaignState::Paused);
+        assert_eq!(to.get_campaign("paused").await.expect("is there").pause_locked, campaign.pause_locked);
+        let deleted = to.get_deleted_campaign("deleted").await.expect("is restored");
+        assert_eq!((&deleted.spec, &deleted.ledger), (&final_ledger.spec, &final_ledger.ledger));
+        new.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_names_everything_that_is_wrong_with_a_backup() {
+    let node = Served::start().await;
+    for i in 0..8 {
+        node.create(served::spec(&format!("c{i}"))).await;
+    }
+    let whole = tempfile::tempdir().expect("a folder");
+    let client = client([node.grpc]);
+    backup::create(&client, whole.path(), &|_| {}).await.expect("backs up");
+    let again = backup::create(&client, whole.path(), &|_| {}).await.unwrap_err().to_string();
+    assert!(again.contains("already contains a backup"), "{again}");
+    fs::remove_file(whole.path().join(MANIFEST)).expect("is there");
+    backup::create(&client, whole.path(), &|_| {}).await.expect("takes the place of one that was interrupted");
+    node.stop().await;
+
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stories/damage.txt");
+    let expected = fs::read_to_string(&path).expect("a story");
+    let played: String = expected.split_inclusive("\n\n").map(|block| play(block, whole.path())).collect();
+    if std::env::var_os("ANDANTE_REWRITE_STORIES").is_some() {
+        fs::write(&path, &played).expect("writes");
+    }
+    assert_eq!(expected, played);
+}
+
+/// Damages a copy of the backup as the block says. Returns the block with the output of `verify`.
+fn play(block: &str, whole: &Path) -> String {
+    let Some((damages, _)) = block.split_once("----\n") else { return block.to_owned() };
+    let copy = tempfile::tempdir().expect("a folder");
+    for entry in fs::read_dir(whole).expect("lists") {
+        let entry = entry.expect("an entry");
+        fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copies");
+    }
+    for line in damages.lines().filter(|line| !line.starts_with('#')) {
+        let words: Vec<&str> = line.split(' ').collect();
+        let path = copy.path().join(words[1]);
+        let mut bytes = fs::read(&path).expect("is there");
+        match words[0] {
+            "look-at" => {}
+            "remove" => {
+                fs::remove_file(&path).expect("is there");
+                continue;
+            }
+            "cut" => bytes.truncate(bytes.len() - words[2].parse::<usize>().expect("a number")),
+            "grow" => bytes.push(0),
+            "flip" => bytes[words[2].parse::<usize>().expect("a number")] ^= 1,
+            "copy-from" => bytes = fs::read(copy.path().join(words[2])).expect("is there"),
+            "replace" => {
+                let text = String::from_utf8(bytes).expect("text");
+                let [from, to] = [words[2], words[3]].map(|word| word.replace('·', " "));
+                assert!(text.contains(&from), "{text}");
+                bytes = text.replacen(&from, &to, 1).into_bytes();
+            }
+            other => panic!("no such damage: {other}"),
+        }
+        fs::write(&path, bytes).expect("writes");
+    }
+    let said = match backup::verify(copy.path(), |_| {}) {
+        Ok(_) => "complete".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    // Lengths differ from run to run.
+    let masked = said.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
+    format!("{damages}----\n{}\n\n", masked.collect::<Vec<_>>().join(" "))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
+    let hashes = async |node: &Served| {
+        client([node.grpc]).look_up_listeners(&["anna".into()]).await.expect("looks up").remove(0).hashes
+    };
+    let restore = async |from: Served, to: &Served| {
+        let dir = tempfile::tempdir().expect("a folder");
+        let manifest = backup::create(&client([from.grpc]), dir.path(), &|_| {}).await.expect("backs up");
+        assert_eq!(manifest.final_ledgers(), 0);
+        from.stop().await;
+        backup::restore(&client([to.grpc]), dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    };
+    // The second cluster has made its own key before its restore, and the third one has not.
+    let (first, second, third) = (Served::start().await, Served::start().await, Served::start().await);
+    let expected = [hashes(&second).await, hashes(&first).await].concat();
+    restore(first, &second).await;
+    assert_eq!(hashes(&second).await, expected);
+    restore(second, &third).await;
+    assert_eq!(hashes(&third).await, expected);
+    third.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduler_makes_no_backup_while_its_directory_is_gone() {
+    let (node, dir) = (Served::start().await, tempfile::tempdir().expect("a folder"));
+    let [root, volume] = ["backups", "volume"].map(|name| dir.path().join(name));
+    let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
+    let open = || Scheduler::new(client([node.grpc]), Target::Directory(root.clone()), None, schedule);
+    let scheduler = open().expect("locks");
+    scheduler.once(&|_| {}).await.expect("backs up");
+
+    fs::rename(&root, &volume).expect("renames");
+    assert!(matches!(scheduler.once(&|_| {}).await, Err(TargetError::Gone(_))));
+    fs::create_dir(&root).expect("the scheduler has not created it anew");
+    assert!(matches!(scheduler.once(&|_| {}).await, Err(gone @ TargetError::Gone(_)) if !gone.is_final()));
+
+    // A volume that is mounted again has the same files, but no longer the lock.
+    andante_testkit::cluster::copy_dir(&volume, &root);
+    scheduler.once(&|_| {}).await.expect("backs up");
+    assert!(matches!(open(), Err(TargetError::Busy(_))));
+    assert_eq!(backup::list(&Target::Directory(root.clone())).await.expect("lists").len(), 2);
+    node.stop().await;
+}

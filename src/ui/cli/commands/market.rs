@@ -1,0 +1,371 @@
+//! `andante simulate`: many campaigns on the pacing code, offline or on a cluster.
+
+use std::{
+    io::{Write, stdout},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+};
+
+use andante_files::{text, value};
+use andante_tools::{
+    backtest::KnownWeek,
+    market::{
+        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
+        Reports, SHEET_CAMPAIGNS_MAX, Situation,
+    },
+};
+use andante_ui_shared::{
+    campaign::{file, sheet::Reading},
+    connect::Common,
+    failure::Failure,
+    input::unread,
+    look::{self, percent},
+    output::Output,
+    time, typed,
+};
+use comfy_table::CellAlignment;
+
+/// The largest sheet of campaigns.
+const SHEET_BYTES_MAX: u64 = 256 << 20;
+
+/// Options of `andante simulate`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante simulate --slate-length 10 --cost-limit 1%
+  andante simulate --slate-length 10 --days 7 --nodes 5 --requests 300000
+  andante simulate --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
+  andante simulate --live --flight 10m --campaigns 50 --requests 6000")]
+pub(crate) struct Args {
+    /// Number of campaigns, from 2 to 2,000.
+    #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]
+    campaigns: u64,
+    /// The plays that the smallest and the largest budget pay for, such as 10-100. Default: from 3 to two thirds of the
+    /// requests, with most budgets small.
+    #[arg(long, value_name = "MIN-MAX", value_parser = plays)]
+    plays: Option<[u64; 2]>,
+    /// Length of the campaigns in days, from 1 to 31.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=31))]
+    days: u64,
+    /// Length of the campaigns instead of --days, from 10s to 31d. Traffic is even in a flight shorter than a day.
+    #[arg(long, value_name = "TIME", conflicts_with = "days", value_parser = typed::milliseconds_within::<FLIGHT_MIN_MS, FLIGHT_MAX_MS>)]
+    flight: Option<u64>,
+    /// Divide the hold time and the delays of outcomes by this number, from 1 to 270. With 144, a flight of ten minutes
+    /// stands for a day.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=270))]
+    speed: u64,
+    /// Total number of score requests, from 1,000 to 10,000,000. More requests also mean larger budgets.
+    #[arg(long, value_name = "N", default_value_t = 150_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
+    requests: u64,
+    /// Which weekly pattern of traffic the campaigns expect when they start.
+    #[arg(long, value_enum, default_value = "learned")]
+    known_week: KnownWeek,
+    /// Multiply all relevance by this factor in the second half, as a retrained model might. From 0.000001 to 1,000,000.
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
+    rescale: f64,
+    /// Number of nodes, from 1 to 64. The requests are spread evenly over them.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
+    nodes: u64,
+    /// Let the callers ask for ten slots. By default they rank with offers and claim those in a slate of 30 tracks.
+    #[arg(long)]
+    slots: bool,
+    /// How the callers report their placements.
+    #[arg(long, value_enum, default_value = "mixed")]
+    reports: Reports,
+    /// The share of the tracks that listeners skip nine times in ten, from 0 to 1. They then skip the others once in ten.
+    #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = value::decimal)]
+    disliked: f64,
+    /// Let half of the campaigns halve their price in the middle of the flight.
+    #[arg(long)]
+    edits: bool,
+    /// Give the promoted tracks no relevance in the first request, and send a hundred requests with extreme relevances.
+    #[arg(long)]
+    odd_input: bool,
+    /// Let the callers build slates of this length, from 1 to 100, and send it with each request. The campaigns then have
+    /// one or two tracks from the head, the middle or the tail.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    slate_length: Option<u32>,
+    /// Let the callers build the same slates and claim only the tracks that a boost has moved, without sending the length.
+    #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "opt_ins", "unprotected", "organic_depth"])]
+    withhold_length: bool,
+    /// Limit the listener cost of each surface to this share, such as 1%.
+    #[arg(long, value_name = "SHARE", requires = "slate_length", value_parser = typed::share)]
+    cost_limit: Option<f64>,
+    /// Opt in this share of the artists, such as 25%. An artist has five tracks.
+    #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
+    opt_ins: Option<f64>,
+    /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
+    #[arg(long, requires = "slate_length")]
+    unprotected: bool,
+    /// Let labels or rankers depart from the ideal in this way.
+    #[arg(long, value_enum, requires = "slate_length", conflicts_with_all = ["withhold_length", "live"])]
+    situation: Option<Situation>,
+    /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
+    #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
+    organic_depth: Option<u32>,
+    /// The mean number of slates in a listener's visit, from 1 to 5. After each slate, the visit ends with a chance of
+    /// one in N, and at the latest after five slates. No track is played twice in a visit.
+    #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = value::decimal)]
+    slates: f64,
+    /// Multiply all budgets by this factor, from 0.0001 to 1,000.
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
+    demand: f64,
+    /// Give each campaign a daily cap of this many times its budget for an average day, from 0.1 to 31.
+    #[arg(long, value_name = "X", conflicts_with = "campaign_file", value_parser = value::decimal)]
+    daily_cap: Option<f64>,
+    /// The share of the plays that are reported late, after two days on average. The campaigns get the longest late window.
+    #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = typed::share)]
+    late: f64,
+    /// Report each outcome this long after its placement, up to 7d. From the hold time of 45m on, the campaigns get the
+    /// longest late window. Default: most come within five minutes.
+    #[arg(long, value_name = "TIME", value_parser = typed::milliseconds_within::<0, { 7 * DAY_MS }>)]
+    report_after: Option<u64>,
+    /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
+    listener_scale: f64,
+    /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. Each JSON line
+    /// has at_ms, listener, surface, track_ids and relevances. The output of `andante feed decisions` has this form. A
+    /// listener's consecutive requests count as one visit.
+    #[arg(long, value_name = "FILE", value_parser = typed::path(),
+        conflicts_with_all = ["days", "flight", "requests", "rescale", "reports", "disliked", "edits", "odd_input"])]
+    replay: Option<PathBuf>,
+    /// Replay with the campaigns of this file, which `andante campaign import` could read. Their dates are stretched over
+    /// the time of the requests. Default: campaigns are drawn from the tracks of the requests.
+    #[arg(long, value_name = "FILE", value_parser = typed::path(), requires = "replay", conflicts_with_all = ["campaigns", "plays"])]
+    campaign_file: Option<PathBuf>,
+    #[command(flatten)]
+    reading: Reading,
+    /// Play the market on the cluster at --addr, in real time. The command creates campaigns there and deletes them
+    /// afterwards. Use a test cluster.
+    #[arg(long, conflicts_with_all = ["nodes", "known_week", "cost_limit", "opt_ins", "unprotected", "late", "replay"])]
+    live: bool,
+    /// Seed from which tracks, listeners and outcomes are generated.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+fn plays(text: &str) -> Result<[u64; 2], String> {
+    const PLAYS_MAX: u32 = 10_000_000;
+    let (fewest, most) = text.split_once('-').unwrap_or((text, text));
+    let (fewest, most) = (typed::count(fewest.trim())?, typed::count(most.trim())?);
+    if !(1..=most).contains(&fewest) || most > PLAYS_MAX {
+        return Err(format!("must be two rising numbers from 1 to {PLAYS_MAX}, such as 10-100"));
+    }
+    Ok([fewest.into(), most.into()])
+}
+
+/// Runs it.
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!((1e-6..=1e6).contains(&args.rescale), "--rescale must be 0.000001 to 1000000");
+    anyhow::ensure!((0.0..=1.0).contains(&args.disliked), "--disliked must be from 0 to 1");
+    for (option, value, [least, most]) in [
+        ("--cost-limit", args.cost_limit, [0.0001, 1.0]),
+        ("--opt-ins", args.opt_ins, [0.0, 1.0]),
+        ("--slates", Some(args.slates), [1.0, 5.0]),
+        ("--demand", Some(args.demand), [0.0001, 1_000.0]),
+        ("--daily-cap", args.daily_cap, [0.1, 31.0]),
+        ("--late", Some(args.late), [0.0, 1.0]),
+        ("--listener-scale", Some(args.listener_scale), [0.001, 1_000.0]),
+    ] {
+        if let Some(value) = value.filter(|value| !(least..=most).contains(value)) {
+            return Err(Failure::usage(format!("{option} must be from {least} to {most}, but is {value}")).into());
+        }
+    }
+    if args.live && args.report_after.is_some_and(|delay_ms| delay_ms > DAY_MS / 6) {
+        return Err(Failure::usage("--report-after must be at most 4h with --live").into());
+    }
+    let recording = args.replay.as_deref().map(|path| recording(path, &args)).transpose()?;
+    let options = Options {
+        campaigns: args.campaigns as usize,
+        plays: args.plays,
+        flight_ms: args.flight.unwrap_or(args.days * DAY_MS),
+        speed: args.speed,
+        requests: args.requests,
+        known_week: args.known_week,
+        rescale: args.rescale,
+        nodes: args.nodes as usize,
+        slots: args.slots,
+        reports: args.reports,
+        disliked: args.disliked,
+        edits: args.edits,
+        odd_input: args.odd_input,
+        slate_length: args.slate_length,
+        withholds_length: args.withhold_length,
+        organic_depth: args.organic_depth.unwrap_or(0),
+        slates: args.slates,
+        cost_limit: args.cost_limit,
+        opt_ins: args.opt_ins.unwrap_or(0.0),
+        protects_rivals: !args.unprotected,
+        situation: args.situation,
+        demand: args.demand,
+        daily_cap: args.daily_cap,
+        late: args.late,
+        report_after_ms: args.report_after,
+        listener_scale: args.listener_scale,
+        recording: recording.map(Arc::new),
+        seed: args.seed,
+        ..Options::default()
+    };
+    let report = if args.live {
+        Output::new(args.common.json).note(format_args!(
+            "the flight lasts {}, and then the command waits for the last outcomes",
+            time::length(options.flight_ms)
+        ));
+        market::run_live(&options, &args.common.client()?).await?
+    } else {
+        tokio::task::spawn_blocking(move || market::run(&options)).await??
+    };
+    if args.common.json {
+        writeln!(stdout(), "{}", serde_json::to_string(&report)?)?;
+    } else {
+        print(&report, &args)?;
+    }
+    Ok(if report.overspend_micros == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Reads the requests to replay, and their campaigns.
+fn recording(path: &Path, args: &Args) -> anyhow::Result<Recording> {
+    let wrong = |path: &Path, why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let text = text::read(path, RECORDING_BYTES_MAX).map_err(unread)?;
+    let mut recording = Recording::read(&text).map_err(|why| wrong(path, why))?;
+    if let Some(path) = &args.campaign_file {
+        let mut sheet = Vec::new();
+        let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
+            // One campaign too many is enough for the error.
+            sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
+        })?;
+        let notes = recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?;
+        let output = Output::new(args.common.json);
+        findings.notes().iter().chain(&notes).for_each(|note| output.note(format_args!("note: {note}")));
+    }
+    Ok(recording)
+}
+
+fn print(report: &Report, args: &Args) -> std::io::Result<()> {
+    let mut out = stdout().lock();
+    let mut sizes =
+        look::table(["plays", "campaigns", "utilisation", "5th percentile", "median", "value in hindsight"]);
+    for class in &report.sizes {
+        let [lowest, median, all] = class.utilisation;
+        sizes.add_row([
+            format!("{} to {}", class.plays[0], class.plays[1]),
+            class.campaigns.to_string(),
+            percent::<1>(all),
+            percent::<1>(lowest),
+            percent::<1>(median),
+            percent::<1>(class.value_ratio),
+        ]);
+    }
+    let mut progress = look::table(["flight over", "planned", "billed", "campaigns on plan", "stranded", "reported"]);
+    for at in &report.progress {
+        progress.add_row(
+            [at.flight, at.planned, at.billed, at.on_plan, at.stranded, at.stranded_reported].map(percent::<1>),
+        );
+    }
+    let mut classes = look::table(["popularity", "campaigns", "delivered", "net gain"]);
+    for class in &report.allocation.popularity {
+        let name = class.popularity.name().to_owned();
+        classes.add_row([name, class.campaigns.to_string(), percent::<1>(class.delivered), class.net_gain.to_string()]);
+    }
+    for mut table in [sizes, progress, classes] {
+        table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+        writeln!(out, "{table}")?;
+    }
+    writeln!(out, "requests      {}, with {} billed placements", report.requests, report.billed)?;
+    let [lowest, median, all] = report.utilisation.map(percent::<1>);
+    writeln!(out, "utilisation   {all}; 5th percentile {lowest}, median {median}")?;
+    if args.disliked > 0.0 {
+        let [lowest, _, all] = report.liked_utilisation.map(percent::<1>);
+        writeln!(out, "liked         the campaigns with mostly liked tracks used {all}; 5th percentile {lowest}")?;
+    }
+    writeln!(out, "skips         {} of {} placements", report.skips, report.placements)?;
+    if args.edits {
+        writeln!(out, "old price     {} placements later than two seconds after an edit", report.at_old_price)?;
+    }
+    writeln!(out, "overspent     {} micros", report.overspend_micros)?;
+    if args.slate_length.is_none() && args.replay.is_none() {
+        let equal = report.equal_share * 100.0;
+        writeln!(
+            out,
+            "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst",
+            100.0 - equal
+        )?;
+    }
+    if let Some(exchange) = report.exchange.filter(|_| args.nodes > 1) {
+        let (reports, calls) = (exchange.reports, exchange.calls_for_tokens);
+        writeln!(
+            out,
+            "exchange      {reports} reports and {calls} calls for tokens, for {} opportunities",
+            exchange.opportunities
+        )?;
+    }
+    if let Some(used) = report.daily_cap_used {
+        writeln!(out, "daily caps    a campaign spent at most {} of its cap in a day", percent::<1>(used))?;
+    }
+    print_allocation(&mut out, &report.allocation, args)?;
+    if let Some(cost) = report.measured_cost.filter(|_| args.situation.is_some()) {
+        writeln!(out, "measured      the nodes put the listener cost at {}", percent::<2>(cost))?;
+    }
+    if let Some(of) = &report.opt_ins {
+        let cost = percent::<2>(of.listener_cost);
+        writeln!(out, "opt-ins       {} artists got {} plays for a listener cost of {cost}", of.artists, of.plays)?;
+    }
+    for hour in [6, 12, 18] {
+        if let Some(until) = report.hours.get(hour - 1) {
+            let [spend, traffic] = [until.spend, until.traffic].map(percent::<0>);
+            writeln!(out, "by {hour:>2}:00      {spend} of the spend, {traffic} of the traffic")?;
+        }
+    }
+    if report.hours.len() > 1 {
+        let gap = report.hour_gap * 100.0;
+        writeln!(out, "by the hour   spend is at most {gap:.1} percentage points from the traffic")?;
+    }
+    for lost in &report.lost {
+        writeln!(out, "lost          {}: {}", lost.count, lost.reason)?;
+    }
+    Ok(())
+}
+
+fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) -> std::io::Result<()> {
+    let Allocation { campaigns, net_gain, losing_campaigns, .. } = allocation;
+    let (late, unfunded) = campaigns.iter().fold((0, 0), |sum, of| (sum.0 + of.billed_late, sum.1 + of.unfunded));
+    if args.late > 0.0 || late + unfunded > 0 {
+        writeln!(out, "late plays    {late} billed, {unfunded} unfunded")?;
+    }
+    write!(out, "listener cost {} of the slates' relevance", percent::<2>(allocation.listener_cost))?;
+    if let Some((optimum, ratio)) = allocation.optimum_cost.zip(allocation.cost_ratio) {
+        write!(out, ", which is {ratio:.2} times the optimum of {}", percent::<2>(optimum))?;
+    }
+    writeln!(out)?;
+    for of in allocation.surfaces.iter().filter(|_| allocation.surfaces.len() > 1) {
+        writeln!(out, "              {} on {:?}", percent::<2>(of.listener_cost), of.surface)?;
+    }
+    for (model, cost) in (1..).zip(&allocation.models).filter(|_| allocation.models.len() > 1) {
+        writeln!(out, "              {} with ranking model {model}", percent::<2>(*cost))?;
+    }
+    writeln!(out, "other artists lost {} of their streams", percent::<1>(allocation.outsiders_loss))?;
+    writeln!(
+        out,
+        "net gain      {net_gain} plays, which is {} of the billed ones",
+        percent::<1>(allocation.net_gain_share)
+    )?;
+    writeln!(
+        out,
+        "anyway        {} of the paid plays would have come without promotion",
+        percent::<1>(allocation.anyway_share)
+    )?;
+    writeln!(
+        out,
+        "losers        {losing_campaigns} of {} campaigns have fewer plays than without promotion",
+        campaigns.len()
+    )?;
+    let scaled = (args.listener_scale != 1.0).then_some(("the tenth on another scale", allocation.scaled));
+    let groups = [("the ten most promoted", allocation.most_promoted), ("the heaviest tenth", allocation.heaviest)];
+    for (group, share) in groups.into_iter().chain(scaled) {
+        let [placements, requests] = [share.placements, share.requests].map(percent::<1>);
+        writeln!(out, "listeners     {group} had {placements} of the placements and {requests} of the requests")?;
+    }
+    Ok(())
+}

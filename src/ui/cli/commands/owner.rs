@@ -1,0 +1,324 @@
+//! `andante owner`.
+
+mod add;
+mod journal;
+
+use std::process::ExitCode;
+
+use andante_api::v1::{self, Owner};
+use andante_client::{CallError, Client};
+use andante_files::value::money_text;
+use andante_ui_shared::{
+    connect::Common,
+    failure::Failure,
+    look::{self, counted, in_line},
+    output::Output,
+    terms::{self, TERMS, Term},
+    typed,
+};
+use clap::Subcommand;
+
+const PAGE_OWNERS: u32 = 1_000;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Add a label with its terms and its credit limit, and print its access token.
+    ///
+    /// The token cannot be shown again. If you redirect it to a file, the command makes that file private. A repeated
+    /// command creates no second token, and exits with code 4.
+    #[command(after_help = "Examples:
+  andante owner add northlight --set credit-limit=5000.00 --set min-price=0.02 > northlight-token")]
+    Add(add::Args),
+    /// Show an owner's terms, its credit and what it has booked.
+    #[command(after_help = "Examples:
+  andante owner get northlight")]
+    Get(Named),
+    /// List the owners that have terms, credit or a suspension, and show the default terms.
+    #[command(after_help = "Examples:
+  andante owner list")]
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Set the default terms or those of one owner, and list the campaigns that do not fit.
+    ///
+    /// Terms limit the access tokens that are bound to owners, and supply their defaults. A term that an owner does not
+    /// have is taken from the default terms, and otherwise has a standard value. Campaigns that do not fit keep running.
+    #[command(after_help = "Examples:
+  andante owner set-terms --default
+  andante owner set-terms northlight --set min-price=0.02 --set max-campaigns=2000")]
+    SetTerms(SetTerms),
+    /// Replace an owner's credit limit together with its payments.
+    ///
+    /// What the owner owed before it had a limit uses no credit. To change the limit and keep the payments, use
+    /// `set-terms` with the term credit-limit.
+    #[command(after_help = "Examples:
+  andante owner set-credit northlight 5000.00
+  andante owner set-credit northlight none")]
+    SetCredit {
+        #[command(flatten)]
+        named: Named,
+        /// The limit, such as 5000.00, or `none`. It replaces the earlier limit together with its payments. Required.
+        #[arg(value_name = "AMOUNT", value_parser = limit)]
+        limit: Limit,
+    },
+    /// Record a payment, which adds to the owner's credit.
+    #[command(after_help = "Examples:
+  andante owner pay northlight 1200.00 --reference invoice-2027-031
+  andante owner pay northlight 120.00 --reference invoice-2027-031 --correct")]
+    Pay {
+        #[command(flatten)]
+        named: Named,
+        /// The amount, such as 1200.00. Required.
+        #[arg(value_parser = typed::money)]
+        amount: u64,
+        /// What identifies the payment, such as an invoice number. A repeated command counts once. Required.
+        #[arg(long, value_parser = typed::text)]
+        reference: String,
+        /// Replace the amount of the earlier payment with this reference. 0 cancels that payment.
+        #[arg(long)]
+        correct: bool,
+    },
+    /// List an owner's payments, adjustments, closed months, terms and suspensions, with a running balance.
+    #[command(after_help = "Examples:
+  andante owner journal northlight
+  andante owner journal --default")]
+    Journal {
+        /// The owner, such as a record label. Required unless you give --default.
+        #[arg(value_parser = typed::filter, required_unless_present = "default")]
+        owner: Option<String>,
+        /// List the changes of the default terms.
+        #[arg(long, conflicts_with = "owner")]
+        default: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Stop all campaigns of an owner, and keep its access tokens from creating and updating campaigns.
+    #[command(after_help = "Examples:
+  andante owner suspend northlight --reason \"invoice overdue\"")]
+    Suspend {
+        #[command(flatten)]
+        named: Named,
+        /// Why the owner is suspended. The owner cannot read it. Required.
+        #[arg(long, value_parser = typed::text)]
+        reason: String,
+    },
+    /// End the suspension of an owner.
+    #[command(after_help = "Examples:
+  andante owner reinstate northlight")]
+    Reinstate(Named),
+}
+
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// The owner, such as a record label. Required.
+    #[arg(value_parser = typed::filter)]
+    owner: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+struct SetTerms {
+    /// The owner, such as a record label. Required unless you give --default.
+    #[arg(value_parser = typed::filter, required_unless_present = "default")]
+    owner: Option<String>,
+    /// Set the default terms, which apply to all owners.
+    #[arg(long, conflicts_with = "owner")]
+    default: bool,
+    /// Set a term, such as min-price=0.02. Without a value, the term is inherited again. Repeat the option for several
+    /// terms. The output names all of them. By default, the terms keep their values.
+    #[arg(long, value_name = "TERM=VALUE", value_parser = assignment)]
+    set: Vec<(&'static Term, String)>,
+    /// Remove the owner's own terms, or with --default the default terms.
+    #[arg(long, conflicts_with = "set")]
+    remove: bool,
+    /// Only show the terms and the campaigns that would not fit.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A credit limit in micros, if there is one.
+#[derive(Debug, Clone, Copy)]
+struct Limit(Option<u64>);
+
+fn limit(text: &str) -> Result<Limit, String> {
+    Ok(Limit(if text.trim().eq_ignore_ascii_case("none") { None } else { Some(typed::money(text)?) }))
+}
+
+fn assignment(text: &str) -> Result<(&'static Term, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write a term and its value, such as min-price=0.02")?;
+    let names = || TERMS.iter().map(|term| term.name).collect::<Vec<_>>().join(", ");
+    let term = TERMS.iter().find(|term| term.name == name.trim().replace('_', "-"));
+    Ok((term.ok_or_else(|| format!("there is no term {name:?}. The terms are {}", names()))?, value.trim().to_owned()))
+}
+
+fn with_assignments(mut terms: v1::OwnerTerms, set: &[(&'static Term, String)]) -> Result<v1::OwnerTerms, Failure> {
+    for (term, value) in set {
+        (term.read)(&mut terms, value).map_err(|why| Failure::usage(format!("{}: {why}", term.name)))?;
+    }
+    Ok(terms)
+}
+
+impl Args {
+    pub(crate) fn common(&self) -> &Common {
+        match &self.command {
+            Command::Add(add::Args { common, .. })
+            | Command::List { common }
+            | Command::Journal { common, .. }
+            | Command::SetTerms(SetTerms { common, .. }) => common,
+            Command::Get(named)
+            | Command::Reinstate(named)
+            | Command::SetCredit { named, .. }
+            | Command::Pay { named, .. }
+            | Command::Suspend { named, .. } => &named.common,
+        }
+    }
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (client, output) = (args.common().client()?, Output::new(args.common().json));
+    match args.command {
+        Command::Get(Named { owner, .. }) => {
+            let got = client.get_owner(v1::GetOwnerRequest { owner, with_usage: true }).await?;
+            let owner = got.owner.clone().unwrap_or_default();
+            output.result(&got, |got| format!("{}\n{}", facts(&owner, got.usage), terms_table(&owner)))?;
+            journal::warn_of_missing(&got.missing_times, output);
+        }
+        Command::Add(args) => add::run(&client, args, output).await?,
+        Command::List { .. } => output.result(&all_owners(&client).await?, list)?,
+        Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
+        Command::SetTerms(args) => set_terms(&client, args, output).await?,
+        Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
+            let set = client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            if set.cancelled_payments_micros > 0 {
+                output.note(format!(
+                    "warning: payments of {} no longer add to the credit. To count them again, run `set-credit` with none, \
+                     and then `set-terms` with --set credit-limit=AMOUNT",
+                    money_text(set.cancelled_payments_micros)
+                ));
+            }
+        }
+        Command::Pay { named: Named { owner, .. }, amount, reference, correct } => {
+            let known = super::adjust::is_known(&client, &owner).await;
+            let paid = client
+                .record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference, corrects: correct })
+                .await?;
+            if matches!(known, Ok(false)) {
+                output.note(super::adjust::UNKNOWN_OWNER);
+            }
+            if paid.repeated {
+                output.note("this payment was already recorded, so nothing was changed");
+            }
+            output.result(&paid, |paid| summary(paid.owner.as_ref()))?;
+        }
+        Command::Suspend { named: Named { owner, .. }, reason } => {
+            let page = v1::ListCampaignsRequest {
+                owner: owner.clone(),
+                page_size: 1,
+                with_opt_ins: true,
+                ..Default::default()
+            };
+            let set = client.set_suspension(v1::SetSuspensionRequest { owner, suspended: true, reason }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            if client.list_campaigns(page).await.is_ok_and(|page| page.campaigns.is_empty()) {
+                output.note("warning: this owner has no campaigns. Check its name");
+            }
+        }
+        Command::Reinstate(Named { owner, .. }) => {
+            let set = client.set_suspension(v1::SetSuspensionRequest { owner, ..Default::default() }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn all_owners(client: &Client) -> Result<v1::ListOwnersResponse, CallError> {
+    let mut all = v1::ListOwnersResponse::default();
+    loop {
+        let request =
+            v1::ListOwnersRequest { page_size: PAGE_OWNERS, page_token: all.next_page_token, ..Default::default() };
+        let mut page = client.list_owners(request).await?;
+        all.owners.append(&mut page.owners);
+        all = v1::ListOwnersResponse { owners: all.owners, ..page };
+        if all.next_page_token.is_empty() {
+            return Ok(all);
+        }
+    }
+}
+
+async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
+    let owner = args.owner.unwrap_or_default();
+    let own = with_assignments(terms::read(client, &owner).await?.own_terms.unwrap_or_default(), &args.set)?;
+    // A node of feature level 5 ignores the mask, so the request has the other terms too.
+    let paths = args.set.iter().map(|(term, _)| term.field.to_owned()).collect();
+    let (terms, update_mask) = (!args.remove).then_some((own, prost_types::FieldMask { paths })).unzip();
+    let request = v1::SetTermsRequest { owner, terms, dry_run: args.dry_run, update_mask, etag: String::new() };
+    let set = client.set_terms(request).await.map_err(|error| terms::named(error.into()))?;
+    output.result(&set, |set| {
+        let mut lines = vec![terms_table(&set.owner.clone().unwrap_or_default())];
+        if set.misfit_count > 0 {
+            let (count, listed) = (counted(set.misfit_count, "campaign"), set.misfits.len());
+            let part = if listed as u64 == set.misfit_count {
+                String::new()
+            } else {
+                format!(", of which the first {listed}")
+            };
+            lines.push(format!("outside these terms, but not stopped: {count}{part}"));
+        }
+        lines.extend(set.misfits.iter().map(|one| format!("  {}: {}", one.name, terms::misfit(one))));
+        lines.join("\n")
+    })?;
+    if args.dry_run {
+        output.note("this was a dry run, so nothing was changed");
+    }
+    Ok(())
+}
+
+fn summary(owner: Option<&Owner>) -> String {
+    owner.map_or_else(String::new, |owner| facts(owner, None))
+}
+
+fn facts(owner: &Owner, usage: Option<v1::OwnerUsage>) -> String {
+    let facts = [("owner", owner.name.clone())].into_iter().chain(terms::facts(owner, usage));
+    facts.map(|(title, value)| format!("{title:<14}{}", in_line(&value))).collect::<Vec<_>>().join("\n")
+}
+
+fn terms_table(owner: &Owner) -> String {
+    let Some(in_force) = owner.terms else {
+        return "no terms are set, so tokens that are bound to owners choose all settings".to_owned();
+    };
+    let (mut table, own) = (look::table(["term", "value", "source"]), owner.own_terms.unwrap_or_default());
+    for term in TERMS {
+        let inherited = match (&*owner.name, term.name) {
+            ("", _) => "standard",
+            // An owner can have a limit of its own without any own terms.
+            (_, "credit-limit") if owner.own_terms.is_none() && in_force.credit_limit_micros.is_some() => {
+                "set or default"
+            }
+            _ => "default",
+        };
+        let source = if (term.text)(&own).is_some() { "set" } else { inherited };
+        table.add_row([term.name, &(term.text)(&in_force).unwrap_or("none".into()), source]);
+    }
+    table.to_string()
+}
+
+fn list(listed: &v1::ListOwnersResponse) -> String {
+    let mut table = look::table(["owner", "terms", "credit limit", "state"]);
+    for owner in &listed.owners {
+        let terms = owner.own_terms.map(|_| "own").or(owner.terms.map(|_| "default")).unwrap_or("none");
+        let limit = owner.credit_limit_micros.map_or("none".into(), money_text);
+        table.add_row([&*in_line(&owner.name), terms, &limit, if owner.suspended { "suspended" } else { "active" }]);
+    }
+    format!("{table}\ndefault terms:\n{}", terms_table(&listed.defaults.clone().unwrap_or_default()))
+}

@@ -1,0 +1,289 @@
+//! `andante cluster recover`.
+
+use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
+
+use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
+use andante_cluster::{env::Env, host::offline};
+use andante_ui_shared::{
+    failure::{Failure, REFUSED},
+    look::{bar, counted, money, table},
+    output::Output,
+    time,
+};
+use comfy_table::Table;
+use serde::Serialize;
+use tokio::task::spawn_blocking;
+
+/// How many of the campaigns with the most money held back are listed. `recovered.json` lists all of them.
+const SHOWN_MAX: usize = 10;
+
+const HELP: &str = "\
+Examples:
+  andante cluster recover --data-dir /var/lib/andante --other /mnt/node-2/andante
+  andante cluster recover --data-dir /var/lib/andante --lost-at 2026-05-01T03:20Z --yes
+
+Exit codes:
+  0  The node was recovered.
+  1  The data cannot be read.
+  3  A directory is not the data directory of a node.
+  4  The recovery was not confirmed or is not possible. Nothing was changed.";
+
+/// Turn one stopped node into a cluster of its own after most nodes are permanently lost.
+///
+/// The command first shows which data has survived, which writes may be lost, and how much money it will hold back to
+/// prevent double spending. It changes nothing until you confirm.
+#[derive(Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Args {
+    /// The data directory of the stopped node that becomes the new cluster (required).
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The data directories of other stopped nodes of the cluster, which may have newer data. They are only read.
+    #[arg(long = "other", value_name = "DIR", num_args = 1..)]
+    others: Vec<PathBuf>,
+    /// When the lost nodes stopped serving, such as 2026-05-01T03:20Z or -2h. If this is after the latest surviving log
+    /// entry, all free money is held back. The default is `latest`, which means that the surviving data was up to date.
+    #[arg(long, value_name = "TIME", value_parser = lost_at, allow_hyphen_values = true)]
+    lost_at: Option<u64>,
+    /// If an old copy has writes that a true replica lacks, keep the side of this node. The other side's writes are
+    /// lost.
+    #[arg(long, value_name = "NODE")]
+    prefer: Option<u64>,
+    /// Do not ask for confirmation. This requires --lost-at, because a wrong assumption could spend money twice.
+    #[arg(long, requires = "lost_at")]
+    yes: bool,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+fn lost_at(text: &str) -> Result<u64, String> {
+    if text == "latest" {
+        return Ok(0);
+    }
+    let at_ms = time::parse(text)?;
+    if at_ms > time::now_ms() {
+        return Err(format!("{} is in the future. Give the time when the lost nodes stopped", time::show(at_ms)));
+    }
+    Ok(at_ms)
+}
+
+/// The result of the command.
+#[derive(Debug, Serialize)]
+struct Outcome {
+    /// Whether the node was recovered. If it was not, nothing was changed.
+    recovered: bool,
+    /// The folder with the node's previous data.
+    former_data: Option<PathBuf>,
+    /// `None` means that an interrupted recovery was completed. Its report is in `recovered.json`.
+    #[serde(flatten)]
+    report: Option<Report>,
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let Args { data_dir, others, lost_at, prefer, yes, json } = args;
+    let output = Output::new(json);
+    let dir = data_dir.clone();
+    if let Some(former) = spawn_blocking(move || offline::finish(&dir)).await?.map_err(Failure::from)? {
+        let outcome = Outcome { recovered: true, former_data: Some(former), report: None };
+        output.result(&outcome, |outcome| {
+            format!("An interrupted recovery has now been completed.\n{}", describe_done(outcome))
+        })?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let has_lost_at = lost_at.is_some();
+    let recovery = inspect(Options { data_dir, others, lost_ms: lost_at, preferred: prefer }, output).await?;
+    let report = recovery.report().clone();
+    if !json {
+        output.result(&report, |report| describe(report, has_lost_at))?;
+    }
+    let question = format!("Turn node {} into a single-node cluster and accept these losses?", report.node_id);
+    if !yes && output.confirm(question).await? != Some(true) {
+        let refused = "nothing was changed. To recover without a prompt, pass --yes together with --lost-at";
+        if json {
+            output.result(&Outcome { recovered: false, former_data: None, report: Some(report) }, |_| String::new())?;
+        }
+        return Err(Failure::new(REFUSED, refused).into());
+    }
+    let former = spawn_blocking(move || recovery.force_single_node()).await?.map_err(Failure::from)?;
+    let outcome = Outcome { recovered: true, former_data: Some(former), report: Some(report) };
+    output.result(&outcome, describe_done)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Reads the stopped nodes. If the operator must choose between two sides, shows both and asks on a terminal.
+async fn inspect(mut options: Options, output: Output) -> anyhow::Result<Recovery> {
+    loop {
+        let shards = bar(output.is_json(), None, "{spinner} {pos} shards read {elapsed}");
+        let (read, seen) = (options.clone(), shards.clone());
+        let inspected = spawn_blocking(move || Recovery::inspect(&Env::production(), read, || seen.inc(1))).await?;
+        shards.finish_and_clear();
+        if let Err(RecoverError::Forked(forks)) = &inspected {
+            output.result(&serde_json::json!({ "recovered": false, "forks": forks }), |_| {
+                fork_table(forks).to_string()
+            })?;
+            let answer =
+                output.ask("Only one side can be kept. Enter the number of its node, or nothing to stop:").await?;
+            options.preferred = answer.and_then(|node| node.parse().ok());
+            if options.preferred.is_some() {
+                continue;
+            }
+        }
+        return Ok(inspected.map_err(Failure::from)?);
+    }
+}
+
+fn fork_table(forks: &[Fork]) -> Table {
+    let side = |Side { node, writes, latest_ms }: Side| match latest_ms {
+        0 => format!("node {node}: {}", counted(writes, "write")),
+        _ => format!("node {node}: {}, the last at {}", counted(writes, "write"), time::show(latest_ms)),
+    };
+    let mut table = table(["", "only the true replica has", "only the old copy has"]);
+    for fork in forks {
+        table.add_row([format!("shard {}", fork.shard), side(fork.replica), side(fork.old_copy)]);
+    }
+    table
+}
+
+fn nodes<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
+    nodes.into_iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// `has_lost_at` says whether the operator passed `--lost-at`.
+fn describe(report: &Report, has_lost_at: bool) -> String {
+    let Report { node_id, removed, latest_ms, lost_ms, held_back, .. } = report;
+    let mut text = format!("{}\n", replica_table(report));
+    if !report.forks.is_empty() {
+        text += &format!("{}\n", fork_table(&report.forks));
+    }
+    let removed = if removed.is_empty() { "none".to_owned() } else { nodes(removed) };
+    text += &format!("kept node     {node_id}\nremoved nodes {removed}\n");
+    let latest = if *latest_ms == 0 { "unknown".to_owned() } else { time::show(*latest_ms) };
+    text += &format!("latest entry  {latest}\n");
+    if lost_ms > latest_ms {
+        text += &format!("lost at       {}, so all free money is held back\n", time::show(*lost_ms));
+    } else if has_lost_at {
+        text += "lost at       the time of the latest entry, according to --lost-at\n";
+    } else {
+        text += "lost at       assumed to be the same time. If the lost nodes served longer, pass --lost-at.\n";
+    }
+    let micros: u64 = held_back.iter().map(|campaign| campaign.micros).sum();
+    if micros == 0 {
+        return text + "held back     nothing";
+    }
+    text += &format!(
+        "held back     {} from {}, because the lost nodes may have billed it\n\
+         Outcomes that are reported later can still be billed from this money.\n{}",
+        money(micros),
+        counted(held_back.len() as u64, "campaign"),
+        held_back_table(held_back)
+    );
+    text
+}
+
+fn replica_table(report: &Report) -> Table {
+    let mut table = table(["", "nodes (last log entry)", "used", "may be lost", "campaigns", "held back"]);
+    let row = |name: String, surviving: &SurvivingReplicas, campaigns: String, held_back: String| {
+        let SurvivingReplicas { replicas, old_copies, best, more_on } = surviving;
+        let old = |node: &u64| if old_copies.contains(node) { ", old copy" } else { "" };
+        let replicas: Vec<String> =
+            replicas.iter().map(|(node, index)| format!("{node} ({index}{})", old(node))).collect();
+        let lost = match best {
+            None => "everything".to_owned(),
+            Some(_) if more_on.is_empty() => "nothing".to_owned(),
+            Some(_) => format!("writes only on nodes {}", nodes(more_on)),
+        };
+        let best = best.map_or("none".to_owned(), |node| format!("node {node}"));
+        [name, replicas.join(" "), best, lost, campaigns, held_back]
+    };
+    table.add_row(row("directory".to_owned(), &report.directory, String::new(), String::new()));
+    for shard in &report.shards {
+        let held_back = money(shard.held_back_micros);
+        let held_back = if shard.was_behind { format!("{held_back} (all, replica was behind)") } else { held_back };
+        table.add_row(row(format!("shard {}", shard.shard), &shard.surviving, shard.campaigns.to_string(), held_back));
+    }
+    table
+}
+
+fn held_back_table(held_back: &[CampaignReport]) -> Table {
+    let mut most: Vec<&CampaignReport> = held_back.iter().collect();
+    most.sort_by_key(|campaign| Reverse(campaign.micros));
+    let mut table = table(["campaign", "held back", "until"]);
+    for CampaignReport { campaign, micros, until_ms } in most.iter().take(SHOWN_MAX) {
+        table.add_row([campaign.clone(), money(*micros), time::show(*until_ms)]);
+    }
+    if most.len() > SHOWN_MAX {
+        table.add_row([format!("{} more", most.len() - SHOWN_MAX), String::new(), String::new()]);
+    }
+    table
+}
+
+fn describe_done(outcome: &Outcome) -> String {
+    let former = outcome.former_data.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default();
+    format!(
+        "The node is now a single-node cluster. Start it, and then join other nodes with empty data directories.\n\
+         The report is saved as recovered.json in its data directory.\n\
+         Its previous data is in {former}. Delete that folder once the cluster works."
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_backup::recover::ShardReport;
+
+    use super::*;
+
+    #[test]
+    fn the_lost_nodes_have_not_served_in_the_future() {
+        assert_eq!(lost_at("latest"), Ok(0));
+        assert!(lost_at("now").is_ok() && lost_at("-2h").is_ok());
+        assert!(lost_at("+2h").is_err_and(|why| why.contains("is in the future")));
+    }
+
+    #[test]
+    fn the_report_names_what_may_be_lost_and_what_is_held_back() {
+        let surviving = |best: Option<u64>, more_on: &[u64]| SurvivingReplicas {
+            replicas: best.map(|node| (node, 4_711)).into_iter().chain([(2, 17)]).collect(),
+            old_copies: [2].into(),
+            best,
+            more_on: more_on.iter().copied().collect(),
+        };
+        let shard = |shard, surviving, held_back_micros| ShardReport {
+            shard,
+            surviving,
+            was_behind: false,
+            campaigns: 2,
+            held_back_micros,
+        };
+        let held =
+            |i: u64| CampaignReport { campaign: format!("c{i}"), micros: i * 10_000, until_ms: 1_767_225_600_000 };
+        let report = Report {
+            cluster_id: "00".into(),
+            node_id: 3,
+            removed: [1, 2].into(),
+            latest_ms: 1_767_225_500_000,
+            lost_ms: 1_767_225_500_000,
+            directory: surviving(Some(3), &[]),
+            shards: vec![shard(0, surviving(Some(3), &[1, 2]), 780_000), shard(1, surviving(None, &[]), 0)],
+            held_back: (1..=12).map(held).collect(),
+            forks: Vec::new(),
+        };
+        assert!(!describe(&report, true).contains("assumed"));
+        let text = describe(&report, false);
+        for part in [
+            "2 (17, old copy) 3 (4711)",
+            "writes only on nodes 1, 2",
+            "everything",
+            "removed nodes 1, 2",
+            "assumed to be the same time",
+            "held back     0.78 from 12 campaigns",
+            "2026-01-01T00:00:00Z",
+            "c12",
+            "2 more",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+        assert!(!text.contains("c2 "), "the smallest amounts are not listed: {text}");
+    }
+}

@@ -1,0 +1,305 @@
+//! `andante score`.
+
+pub(super) mod view;
+
+use std::{mem::take, path::PathBuf, process::ExitCode};
+
+use andante_api::v1::ScoreRequest;
+use andante_files::{json::Document, value};
+use andante_ui_shared::{
+    connect::Common,
+    failure::Failure,
+    input::read_bounded,
+    json,
+    output::Output,
+    score::{Candidates, candidates, completed},
+    typed,
+    wording::Wording,
+};
+
+/// Largest request file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Options of `andante score`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
+  andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
+  andante score --file request.json --json")]
+pub(crate) struct Args {
+    /// A stable, pseudonymous id of the listener. Required unless --file is given.
+    #[arg(long, required_unless_present = "file")]
+    listener: Option<String>,
+    /// Where the tracks will appear, such as radio, autoplay or mix. Default: radio.
+    #[arg(long)]
+    surface: Option<String>,
+    /// The listener's country, as a two-letter code such as SE. Required unless --file is given.
+    #[arg(long, required_unless_present = "file")]
+    market: Option<String>,
+    /// The candidate tracks, each with its relevance for this listener, such as t1:0.8,t2:0.3. Required unless --file
+    /// is given.
+    #[arg(
+        long = "candidate",
+        value_name = "TRACK:RELEVANCE,...",
+        value_parser = candidates,
+        required_unless_present = "file"
+    )]
+    candidates: Vec<Candidates>,
+    /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `boosted`, which is
+    /// relevance × (1 + score). With --json, the scores are in `offers`.
+    #[arg(long)]
+    offers: bool,
+    /// Show what each campaign decided about its tracks, and why.
+    #[arg(long)]
+    explain: bool,
+    /// Mark a preview whose relevances are made up. The node learns nothing from the request, and leaves it out of
+    /// the decision log.
+    #[arg(long, conflicts_with = "offers")]
+    dry_run: bool,
+    /// The listener's group in your experiment, from 0 to 65535. Default: 0, which means no experiment.
+    #[arg(long)]
+    arm: Option<u16>,
+    /// Let Andante choose up to this many placements, instead of making offers. Each placement has a token for `andante
+    /// outcome`. Default: 0.
+    #[arg(long)]
+    slots: Option<u32>,
+    /// The number of tracks that you will play. Campaigns then bid only to move tracks into that slate, and with --slots
+    /// the reply has the finished slate.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    slate_length: Option<u32>,
+    /// The lowest relevance in the slate that your own rules build without promotion. Default: the slate has the most
+    /// relevant candidates.
+    #[arg(long, value_name = "RELEVANCE", value_parser = value::decimal)]
+    cutoff: Option<f64>,
+    /// Do not promote the candidates down to this rank, because the listener would soon hear them anyway.
+    #[arg(long, value_name = "RANK", value_parser = typed::count)]
+    organic_depth: Option<u32>,
+    /// The promoted tracks that the listener has had recently. They count toward the cluster's listener_cap.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    promoted_recently: Option<u32>,
+    /// Tracks that the listener has skipped. They are not promoted.
+    #[arg(long = "skipped", value_name = "TRACK,...", value_delimiter = ',')]
+    skipped_track_ids: Vec<String>,
+    /// The number of tracks to which the cluster's promoted share applies, without the other effects of --slate-length.
+    /// Default: the share applies to the candidates.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    slate_size: Option<u32>,
+    /// Shorten the time in which the placements can be billed, such as to 5m. They then have no late window, so a later
+    /// play is free. With --offers, give it to `andante claim` instead. Default: each campaign's hold time.
+    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
+    hold_ms: Option<u64>,
+    /// The name of the model that computed the relevances. Default: none.
+    #[arg(long)]
+    model: Option<String>,
+    /// Read a ScoreRequest from this JSON file, or from standard input for `-`. Options override the file.
+    #[arg(long, short)]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode> {
+    let output = Output::new(args.common.json);
+    let request = args.request()?;
+    let answer = args.common.client()?.score(request.clone()).await;
+    let packed = ["track_ids", "relevances"].map(|field| (field.to_owned(), "--candidate".to_owned())).to_vec();
+    let wording = if args.candidates.is_empty() { wording } else { wording.with_file(&packed) };
+    let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
+    output.result(&answer, |answer| view::describe(&request, answer))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Args {
+    pub(crate) fn request(&self) -> anyhow::Result<ScoreRequest> {
+        let mut request = match &self.file {
+            Some(path) => read_request(&read_bounded(path, FILE_BYTES_MAX)?)
+                .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?,
+            None => ScoreRequest::default(),
+        };
+        for (field, given) in [
+            (&mut request.listener_id, &self.listener),
+            (&mut request.surface, &self.surface),
+            (&mut request.market, &self.market),
+            (&mut request.model, &self.model),
+        ] {
+            if let Some(given) = given {
+                *field = value::clean(given);
+            }
+        }
+        if !self.candidates.is_empty() {
+            request.candidates = self.candidates.iter().flat_map(|Candidates(list)| list.clone()).collect();
+            (request.track_ids, request.relevances) = (Vec::new(), Vec::new());
+        }
+        request.offers |= self.offers;
+        request.explain |= self.explain;
+        request.dry_run |= self.dry_run;
+        request.arm = self.arm.map_or(request.arm, u32::from);
+        // A node that is too old for offers refuses packed lists. It would answer `candidates` with a preview, which
+        // can look like a reply without offers.
+        if request.offers && request.track_ids.is_empty() && request.relevances.is_empty() {
+            let candidates = take(&mut request.candidates).into_iter();
+            (request.track_ids, request.relevances) = candidates.map(|one| (one.track_id, one.relevance)).unzip();
+        }
+        request.slots = self.slots.unwrap_or(request.slots);
+        request.slate_size = self.slate_size.unwrap_or(request.slate_size);
+        request.slate_length = self.slate_length.unwrap_or(request.slate_length);
+        request.cutoff = self.cutoff.unwrap_or(request.cutoff);
+        request.organic_depth = self.organic_depth.unwrap_or(request.organic_depth);
+        request.promoted_recently = self.promoted_recently.unwrap_or(request.promoted_recently);
+        if !self.skipped_track_ids.is_empty() {
+            request.skipped_track_ids = self.skipped_track_ids.iter().map(|track| value::clean(track)).collect();
+        }
+        request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
+        Ok(completed(request))
+    }
+}
+
+fn read_request(text: &str) -> Result<ScoreRequest, String> {
+    let document = Document::new(text);
+    let requests = document.values()?;
+    match requests[..] {
+        [request] => json::record("ScoreRequest", request).map(|(request, _)| request),
+        [] => Err("the file contains no request".to_owned()),
+        [_, second, ..] => {
+            Err(format!("line {}: a second request starts here, but the file may have only one", second.line()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use andante_api::v1::Candidate;
+    use andante_files::text;
+
+    const PLAIN: &str = concat!(
+        r#"{"listener_id": "anna", "surface": "mix", "market": "SE", "slots": 1, "hold_ms": 60000, "#,
+        r#""model": "tower-3", "candidates": [{"track_id": "t-1", "relevance": 0.9}, "#,
+        r#"{"track_id": "t-2", "relevance": 4}]}"#,
+    );
+
+    fn plain() -> ScoreRequest {
+        let of = |track: &str, relevance| Candidate { track_id: track.into(), relevance };
+        ScoreRequest {
+            listener_id: "anna".into(),
+            surface: "mix".into(),
+            market: "SE".into(),
+            candidates: vec![of("t-1", 0.9), of("t-2", 4.0)],
+            slots: 1,
+            hold_ms: 60_000,
+            model: "tower-3".into(),
+            ..Default::default()
+        }
+    }
+
+    fn with(old: &str, new: &str) -> Vec<u8> {
+        assert!(PLAIN.contains(old), "{old}");
+        PLAIN.replace(old, new).into_bytes()
+    }
+
+    #[test]
+    fn a_request_is_the_same_however_it_is_saved() {
+        let mut variants = andante_testkit::texts::saved(PLAIN);
+        variants.extend([
+            ("camelCase", with("listener_id", "listenerId")),
+            ("camelCase of candidates", with("track_id", "trackId")),
+            ("numbers as text", with("60000", "\"60000\"")),
+            ("numbers of pandas", with("60000", "60000.0")),
+            ("slots of pandas", with("\"slots\": 1", "\"slots\": 1.0")),
+            ("exponent", with("60000", "6e4")),
+            ("null", with("\"slots\"", "\"request_id\": null, \"slots\"")),
+            ("relevance as text", with("0.9", "\"0.9\"")),
+            ("decimal comma", with("0.9", "\"0,9\"")),
+            ("relevance of pandas", with("4}", "4.0}")),
+            ("relevance of Java", with("0.9", "9.0E-1")),
+            ("spaces", with("\"t-1\"", "\" t-1 \"")),
+            ("no-break space", with("\"SE\"", "\"SE\u{a0}\"")),
+            ("escapes", with("anna", "\\u0061nna")),
+        ]);
+        assert!(variants.len() >= 25);
+        for (variant, bytes) in variants {
+            let read = text::decode(&bytes).and_then(|text| read_request(&text));
+            assert_eq!(read, Ok(plain()), "{variant}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_request_is_refused_with_line_and_field() {
+        let cases = [
+            (with("\"relevance\": 4", "\"score\": 4"), "line 1, candidates[1]: unknown field `score`"),
+            (with(", \"relevance\": 4", ""), "line 1, candidates[1].relevance: the value is missing. Write a number"),
+            (with("0.9", "\"high\""), "line 1, candidates[0].relevance: \"high\" is not a number like 0.5"),
+            (with("60000", "-1"), "line 1, hold_ms: -1 is below 0"),
+            (format!("{PLAIN}\n{PLAIN}").into_bytes(), "line 2: a second request"),
+            (b"\n".to_vec(), "the file contains no request"),
+            (b"track_id,relevance\n".to_vec(), "line 1: this is not valid JSON"),
+        ];
+        for (bytes, expected) in cases {
+            let text = String::from_utf8(bytes).expect("is text");
+            let error = read_request(&text).expect_err(&text);
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
+    }
+
+    #[derive(Debug, clap::Parser)]
+    struct Cli {
+        #[command(flatten)]
+        args: Args,
+    }
+
+    fn request(args: &[&str]) -> ScoreRequest {
+        let cli = Cli::try_parse_from([&["cli"][..], args].concat()).expect("is right");
+        let request = cli.args.request().expect("is right");
+        assert!(request.request_id.starts_with("cli-"), "{request:?}");
+        ScoreRequest { request_id: String::new(), ..request }
+    }
+
+    #[test]
+    fn options_win_over_the_file() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, PLAIN).expect("writes");
+        let path = file.path().to_str().expect("is text");
+        let changed = |args: &[&str]| request(&[&["--file", path][..], args].concat());
+        assert_eq!(changed(&[]), plain());
+        assert_eq!(changed(&["--slots", "0"]), ScoreRequest { slots: 0, ..plain() });
+        assert_eq!(changed(&["--surface", "radio"]), ScoreRequest { surface: "radio".into(), ..plain() });
+        assert_eq!(changed(&["--hold", "0"]), ScoreRequest { hold_ms: 0, ..plain() });
+        assert_eq!(changed(&["--hold", "5m"]), ScoreRequest { hold_ms: 300_000, ..plain() });
+        assert_eq!(changed(&["--market", "no"]), ScoreRequest { market: "NO".into(), ..plain() });
+        assert_eq!(changed(&["--listener", "ben"]), ScoreRequest { listener_id: "ben".into(), ..plain() });
+        assert_eq!(changed(&["--model", ""]), ScoreRequest { model: String::new(), ..plain() });
+        let candidates = vec![Candidate { track_id: "x".into(), relevance: 1.0 }];
+        assert_eq!(changed(&["--candidate", "x:1"]), ScoreRequest { candidates, ..plain() });
+    }
+
+    #[test]
+    fn options_alone_have_their_defaults() {
+        let scored = request(&["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9, t-2:4"]);
+        let expected = ScoreRequest { surface: "radio".into(), slots: 0, hold_ms: 0, model: String::new(), ..plain() };
+        assert_eq!(scored, expected);
+        assert!(Cli::try_parse_from(["cli", "--listener", "anna", "--market", "SE"]).is_err(), "without candidates");
+    }
+
+    #[test]
+    fn offers_are_requested_with_packed_lists() {
+        let typed = ["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9,t-2:-0.003"];
+        let asked = request(&[&typed[..], &["--offers", "--explain", "--arm", "7"]].concat());
+        assert_eq!((asked.offers, asked.explain, asked.arm, asked.candidates), (true, true, 7, vec![]));
+        assert_eq!((asked.track_ids.join(","), asked.relevances), ("t-1,t-2".into(), vec![0.9, -0.003]));
+        assert!(Cli::try_parse_from([&["cli"][..], &typed, &["--arm", "65536"]].concat()).is_err());
+    }
+
+    #[test]
+    fn typed_candidates_replace_the_packed_lists_of_a_file() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, r#"{"trackIds": ["t"], "relevances": [0.5], "offers": true, "arm": 2}"#).expect("writes");
+        let path = file.path().to_str().expect("is text");
+        for (more, track, relevance) in [(&[][..], "t", 0.5), (&["--candidate", "x:1"][..], "x", 1.0)] {
+            let asked = request(&[&["--file", path][..], more].concat());
+            assert_eq!((asked.offers, asked.arm, asked.candidates), (true, 2, vec![]));
+            assert_eq!((asked.track_ids.concat(), asked.relevances), (track.into(), vec![relevance]));
+        }
+    }
+}

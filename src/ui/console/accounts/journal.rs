@@ -1,0 +1,107 @@
+//! An owner's journal as a table, with the latest entry first.
+
+use andante_api::v1::JournalEntry;
+use andante_files::value::money_text;
+use andante_ui_shared::terms::change_in_words;
+use askama::Template;
+
+use super::state::State;
+use crate::{
+    amounts::Amounts,
+    campaigns::{Paging, dates},
+    fields::link,
+    text::{self, capitalised},
+    visit::Visit,
+};
+
+#[derive(Template)]
+#[template(path = "accounts/journal.html")]
+pub(super) struct Journal {
+    rows: Vec<Row>,
+    paging: Paging,
+    /// The times whose entries may be lost.
+    gaps: Vec<String>,
+}
+
+struct Row {
+    day: String,
+    title: String,
+    details: String,
+    author: String,
+    amount: String,
+    balance: String,
+    /// The link and the title of what can be done about the entry.
+    action: Option<(String, &'static str)>,
+}
+
+impl Journal {
+    pub(super) fn new(visit: &Visit, state: &State, amounts: Amounts, may_change: bool) -> Self {
+        let paging = Paging::new("/owner/account", &visit.query, state.entries().len());
+        let mut balance_units = state.balance_units(amounts);
+        let mut rows = Vec::new();
+        for (position, entry) in state.entries().iter().rev().enumerate().take(paging.rows.end) {
+            let units = amounts.units(entry.amount_micros);
+            if position >= paging.rows.start {
+                let has_money = entry.amount_micros != 0;
+                let reason = Some(entry.reason.clone()).filter(|reason| !reason.is_empty());
+                let changes =
+                    entry.changes.iter().filter(|_| !entry.event.starts_with("month_")).filter_map(change_in_words);
+                rows.push(Row {
+                    day: dates::day(entry.at_ms, "UTC"),
+                    title: title(entry),
+                    details: capitalised(&reason.into_iter().chain(changes).collect::<Vec<_>>().join("; ")),
+                    author: entry.author.clone(),
+                    amount: if has_money { amounts.show_units(units) } else { String::new() },
+                    balance: amounts.show_units(balance_units),
+                    action: action(state, entry, may_change),
+                });
+            }
+            balance_units = balance_units.saturating_sub(units);
+        }
+        let lost = state.journal.iter().flat_map(|journal| &journal.missing_times);
+        let gaps = lost.map(|lost| {
+            let [from, until] = [lost.from_ms, lost.until_ms].map(|ms| text::time(ms, "UTC"));
+            format!("The service may have lost the entries from {from} to {until}.")
+        });
+        Self { rows, paging, gaps: gaps.collect() }
+    }
+}
+
+fn title(JournalEntry { id, event, amount_micros, .. }: &JournalEntry) -> String {
+    match &**event {
+        "payment" => format!("Payment {id}"),
+        "correction" => format!("Correction of the payment {id}"),
+        "adjustment" if *amount_micros < 0 => format!("Credit {id}"),
+        "adjustment" => format!("Charge {id}"),
+        "month_closed" => format!("Plays of {}", dates::month(id)),
+        "month_reopened" => format!("{} was reopened", dates::month(id)),
+        "migrated" => "The account was opened".to_owned(),
+        other => capitalised(&other.replace('_', " ")),
+    }
+}
+
+/// A link to the statement of a month, or to a form that is filled in to correct the entry.
+fn action(state: &State, entry: &JournalEntry, may_change: bool) -> Option<(String, &'static str)> {
+    let (name, id) = (&*state.owner.name, &*entry.id);
+    match &*entry.event {
+        "month_closed" => Some((link("/owner/statements", &[("name", name), ("period", id)]), "Statement")),
+        "payment" if may_change => {
+            let amount = money_text(state.paid_micros(id)?);
+            Some((
+                link("/owner/account", &[("name", name), ("reference", id), ("amount", &amount)]) + "#amount",
+                "Correct",
+            ))
+        }
+        "adjustment" if may_change => {
+            let fields = [
+                ("name", name),
+                ("adjustment-kind", if entry.amount_micros < 0 { "charge" } else { "credit" }),
+                ("adjustment-amount", &money_text(entry.amount_micros.unsigned_abs())),
+                ("adjustment-id", &format!("{id}-undone")),
+                ("adjustment-reason", &format!("Takes back {id}")),
+            ];
+            Some((link("/owner/account", &fields) + "#adjustment-amount", "Take back"))
+        }
+        _ => None,
+    }
+}

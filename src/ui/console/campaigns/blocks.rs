@@ -1,0 +1,89 @@
+//! The tracks that an owner has blocked in all its campaigns and opt-ins.
+
+use andante_api::v1::{BlockTrackRequest, BlockedTrack, ListBlockedTracksRequest, Role, UnblockTrackRequest};
+use andante_ui_shared::titles::{self, Titles};
+use askama::Template;
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse as _, Redirect},
+};
+use serde_json::json;
+
+use super::{dates, named_owner};
+use crate::{
+    editing::require,
+    fields::{Fields, link},
+    problem::Problem,
+    visit::{Answer, Section, Visit},
+};
+
+#[derive(Template)]
+#[template(path = "campaigns/blocks.html")]
+struct Page {
+    name: String,
+    action: String,
+    may_edit: bool,
+    /// The id, the title, the reason, and when and by whom it was blocked.
+    blocks: Vec<(String, String, String, String)>,
+    /// The id and the title of each track of the campaign from which the visitor has come.
+    choices: Vec<(String, String)>,
+}
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    let name = named_owner(&visit)?;
+    let mut blocked = visit.client.list_blocked_tracks(ListBlockedTracksRequest { with_owners: true }).await?.tracks;
+    // A suspension is listed as a block without a track.
+    blocked.retain(|block| block.owner == name && !block.track_id.is_empty());
+    let mut choices = match visit.query.get("campaign") {
+        "" => Vec::new(),
+        campaign => Box::pin(visit.campaign(campaign)).await?.spec.unwrap_or_default().track_ids,
+    };
+    choices.retain(|id| blocked.iter().all(|block| block.track_id != *id));
+    let ids: Vec<String> = blocked.iter().map(|block| &block.track_id).chain(&choices).cloned().collect();
+    let titles = Box::pin(Titles::read(&visit.client, ids)).await;
+    let title = |id: &str| match titles.names(id) {
+        ("", _) => id.to_owned(),
+        (title, "") => title.to_owned(),
+        (title, artist) => format!("{title} by {artist}"),
+    };
+    let block = |block: &BlockedTrack| {
+        let who = if block.author.is_empty() { String::new() } else { format!(" by {}", block.author) };
+        let when = format!("Blocked on {}{who}", dates::day(block.blocked_ms, "UTC"));
+        (block.track_id.clone(), title(&block.track_id), block.reason.clone(), when)
+    };
+    let page = Page {
+        action: address(&visit, &name),
+        may_edit: visit.may(Role::Campaign),
+        blocks: blocked.iter().map(block).collect(),
+        choices: choices.iter().map(|id| (id.clone(), title(id))).collect(),
+        name,
+    };
+    Ok(visit.show(Section::Campaigns, "Blocked tracks", &page, &json!({"tracks": blocked})))
+}
+
+fn address(visit: &Visit, owner: &str) -> String {
+    link("/owner/blocks", &[("name", owner), ("campaign", visit.query.get("campaign"))])
+}
+
+pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
+    require(&visit, Role::Campaign)?;
+    let name = named_owner(&visit)?;
+    match (form.get("unblock"), form.get("track")) {
+        ("", track) => {
+            let ids = Box::pin(titles::ids_of_isrc(&visit.client, track)).await;
+            for track_id in if ids.is_empty() { vec![track.to_owned()] } else { ids } {
+                let (reason, owner) = (form.get("reason").to_owned(), name.clone());
+                visit.client.block_track(BlockTrackRequest { track_id, reason, owner }).await?;
+            }
+        }
+        (track, _) => {
+            let request = UnblockTrackRequest { track_id: track.to_owned(), owner: name.clone() };
+            match visit.client.unblock_track(request).await.map_err(Problem::from) {
+                // A form that is sent twice finds the block gone.
+                Err(problem) if problem.status != StatusCode::NOT_FOUND => return Err(problem),
+                _ => {}
+            }
+        }
+    }
+    Ok(Redirect::to(&address(&visit, &name)).into_response())
+}

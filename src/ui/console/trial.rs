@@ -1,0 +1,322 @@
+//! The page on which integrators try a request and see what each campaign decides.
+//!
+//! The request is a preview that is marked as a dry run. It reserves no money, and pacing learns nothing from its
+//! made-up relevances. The form is posted, so that a listener's id does not get into an address.
+
+use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
+use andante_campaign::merge::{Offer, Selection};
+use andante_files::value;
+use andante_ui_shared::{
+    failure::Failure,
+    look::counted,
+    score::{self, omitted_decisions, why_missing},
+    wording::{Wording, field_of},
+};
+use askama::Template;
+use axum::routing::get;
+use serde_json::json;
+
+use super::{
+    Routes,
+    editing::{
+        campaign_link,
+        command::option,
+        control::{Control, Errors, Input},
+        require,
+    },
+    fields::{Fields, link},
+    text,
+    visit::{Answer, Section, Visit},
+};
+
+/// Each input with its field in the API, its label and its hint. Its name is its option of `andante score`.
+const INPUTS: [(&str, &str, &str, &str); 5] = [
+    ("listener", "listener_id", "Listener", "Any id will do. A real one also shows frequency caps."),
+    ("market", "market", "Market", "The listener's country, such as SE."),
+    ("surface", "surface", "Surface", "Such as radio, autoplay or mix."),
+    ("model", "model", "Model", "Only if your ranker names one."),
+    (
+        "candidate",
+        "candidates",
+        "Candidates",
+        "Up to 500 tracks with their relevances, one on each line, such as nl-01:0.9",
+    ),
+];
+/// The most campaigns that are shown for one candidate, and for all of them. The JSON has every decision.
+const PER_CANDIDATE_MAX: usize = 50;
+const DECISIONS_MAX: usize = 2_000;
+/// The most tracks in a link to the form, which keeps its address short.
+const LINKED_TRACKS_MAX: usize = 5;
+
+#[derive(Template)]
+#[template(path = "editing/trial.html")]
+struct Page {
+    errors: Errors,
+    controls: Vec<Control>,
+    result: Option<Scored>,
+}
+
+struct Scored {
+    summary: String,
+    missing: Vec<String>,
+    tracks: Vec<Track>,
+    /// The candidates that no campaign contains.
+    others: Vec<String>,
+    command: String,
+}
+
+/// A candidate that campaigns contain.
+struct Track {
+    id: String,
+    relevance: f64,
+    score: f64,
+    /// Which campaign would make the offer. It is empty if none would.
+    offer: String,
+    rows: Vec<Row>,
+    unlisted: usize,
+}
+
+struct Row {
+    campaign: String,
+    /// It is empty if the visitor may not read campaigns.
+    link: String,
+    score: f64,
+    price: String,
+    needed: String,
+    why: String,
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::new().route("/try", get(ask).post(try_request))
+}
+
+/// A link to the form, filled in with a request that this campaign targets.
+pub(super) fn link_for(spec: &CampaignSpec) -> String {
+    let candidates: Vec<String> = spec.track_ids.iter().take(LINKED_TRACKS_MAX).map(|id| format!("{id}:0.9")).collect();
+    let (market, surface) = (spec.markets.first().map_or("US", String::as_str), spec.surfaces.first());
+    let surface = surface.map_or("", String::as_str);
+    link("/try", &[("market", market), ("surface", surface), ("candidate", &candidates.join("\n"))])
+}
+
+async fn ask(visit: Visit) -> Answer {
+    require(&visit, Role::Score)?;
+    let listener_id = "test-listener";
+    let surface = Some(visit.query.get("surface")).filter(|surface| !surface.is_empty()).unwrap_or(score::SURFACE);
+    let form = visit.query.with("listener", listener_id).with("surface", surface);
+    let data = json!({"listener_id": listener_id, "surface": surface});
+    Ok(visit.show(Section::Trial, "Try a request", &page(&form, Errors::default(), None), &data))
+}
+
+async fn try_request(visit: Visit, form: Fields) -> Answer {
+    require(&visit, Role::Score)?;
+    let errors = match request_of(&form) {
+        Ok(request) => match visit.client.score(request.clone()).await.map_err(Failure::from) {
+            Ok(response) => {
+                let mut scored = scored(&request, &response, &visit.info.currency, visit.may(Role::Reader));
+                let ids = request.candidates.iter().map(|candidate| candidate.track_id.clone()).collect();
+                let titles = Box::pin(andante_ui_shared::titles::Titles::read(&visit.client, ids)).await;
+                let shown = scored.tracks.iter_mut().map(|track| &mut track.id).chain(&mut scored.others);
+                shown.for_each(|id| *id = titles.show(id));
+                let page = page(&form, Errors::default(), Some(scored));
+                return Ok(visit.show(Section::Trial, "Try a request", &page, &response));
+            }
+            Err(failure) if visit.query.wants_json() => return Err(failure.into()),
+            Err(failure) => errors_of(&failure),
+        },
+        Err(errors) if visit.query.wants_json() => return Err(errors.into_failure().into()),
+        Err(errors) => errors,
+    };
+    Ok(visit.show(Section::Trial, "Try a request", &page(&form, errors, None), &()))
+}
+
+fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
+    let candidates = score::candidates(form.get("candidate")).map_err(|why| {
+        let mut errors = Errors::default();
+        errors.add("candidate", &format!("Candidates: {why}"));
+        errors
+    })?;
+    let [listener_id, market, surface, model] =
+        ["listener", "market", "surface", "model"].map(|name| value::clean(form.get(name)));
+    Ok(score::completed(ScoreRequest {
+        listener_id,
+        market,
+        surface,
+        model,
+        candidates: candidates.0,
+        explain: true,
+        dry_run: true,
+        ..ScoreRequest::default()
+    }))
+}
+
+fn errors_of(failure: &Failure) -> Errors {
+    let wording = Wording::of_form(&INPUTS.map(|(_, field, label, _)| (field.to_owned(), label.to_owned())).to_vec());
+    let mut errors = Errors::default();
+    for (path, why) in failure.violations() {
+        let input = INPUTS.iter().find(|(_, field, ..)| *field == field_of(path));
+        errors.add(input.map_or("", |(name, ..)| name), &wording.violation(path, why));
+    }
+    if errors.is_empty() {
+        errors.add("", &failure.to_string());
+    }
+    errors
+}
+
+fn page(form: &Fields, errors: Errors, result: Option<Scored>) -> Page {
+    let control = |(name, _, label, hint): (&'static str, &str, &str, &'static str)| Control {
+        name,
+        label: label.to_owned(),
+        hint,
+        input: if name == "candidate" { Input::Lines } else { Input::Line },
+        is_required: !matches!(name, "surface" | "model"),
+        value: form.get(name).to_owned(),
+        error: errors.of(name),
+        ..Control::default()
+    };
+    let controls = INPUTS.map(control).to_vec();
+    Page { errors, controls, result }
+}
+
+fn arguments(request: &ScoreRequest) -> Vec<String> {
+    let candidates: Vec<String> =
+        request.candidates.iter().map(|one| format!("{}:{}", one.track_id, one.relevance)).collect();
+    let values = [&request.listener_id, &request.market, &request.surface, &request.model, &candidates.join(",")];
+    let filled = INPUTS.iter().zip(values).filter(|(_, value)| !value.is_empty());
+    let options = filled.flat_map(|((name, ..), value)| option(name, value));
+    ["score".to_owned()].into_iter().chain(options).chain(["--explain".to_owned(), "--dry-run".to_owned()]).collect()
+}
+
+fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_links: bool) -> Scored {
+    let (mut tracks, mut others, mut room) = (Vec::new(), Vec::new(), DECISIONS_MAX);
+    for (position, candidate) in request.candidates.iter().enumerate() {
+        let repeats = || request.candidates.iter().map(|other| other.track_id == candidate.track_id);
+        if repeats().position(|is_same| is_same) != Some(position) {
+            continue;
+        }
+        let mut decisions: Vec<&CampaignDecision> =
+            response.decisions.iter().filter(|decision| decision.candidate as usize == position).collect();
+        decisions.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.campaign.cmp(&b.campaign)));
+        let Some(best) = decisions.first() else {
+            others.push(candidate.track_id.clone());
+            continue;
+        };
+        let listed = decisions.len().min(PER_CANDIDATE_MAX).min(room.max(1));
+        room = room.saturating_sub(listed);
+        let same = request.candidates.iter().zip(repeats()).filter(|(_, is_same)| *is_same);
+        tracks.push(Track {
+            id: candidate.track_id.clone(),
+            relevance: same.map(|(other, _)| other.relevance).fold(f64::MIN, f64::max),
+            score: best.score,
+            offer: offer(&decisions),
+            rows: decisions[..listed].iter().map(|decision| row(decision, currency, has_links)).collect(),
+            unlisted: decisions.len() - listed,
+        });
+    }
+    let missing = response.coverage.iter().flat_map(|coverage| &coverage.missing);
+    let missing =
+        missing.map(|one| format!("The campaigns of shard {} are missing: {}.", one.shard, why_missing(one.reason())));
+    let missing = missing.chain(omitted_decisions(response));
+    let (wanted, all) = (tracks.iter().filter(|track| track.score > 0.0).count(), tracks.len() + others.len());
+    Scored {
+        summary: format!("Campaigns want to promote {wanted} of {}", counted(all as u64, "candidate")),
+        missing: missing.collect(),
+        tracks,
+        others,
+        command: text::command(arguments(request)),
+    }
+}
+
+/// A preview names the highest score, but the price decides which campaign makes an offer.
+fn offer(decisions: &[&CampaignDecision]) -> String {
+    let winner = |chance: fn(u64) -> u64| {
+        let bid = |(decision, campaign): (&&CampaignDecision, u64)| {
+            // A goal in plays competes with a price of 1 micro.
+            let price_micros = decision.price_micros.max(1);
+            Offer { candidate: 0, place: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
+        };
+        let winners = Selection::for_ranker(1, decisions.iter().zip(0..).map(bid).collect(), 1).winners();
+        winners.first().map(|offer| &decisions[offer.campaign as usize].campaign)
+    };
+    let rivals = decisions.iter().filter(|decision| decision.score > 0.0).count();
+    match (winner(|position| position), winner(|position| !position)) {
+        (Some(only), _) if rivals == 1 => format!("The campaign {only} would make the offer."),
+        (Some(first), Some(last)) if first == last => format!(
+            "The campaign {first} would make the offer. It pays the most among those with at least half of the \
+             highest score."
+        ),
+        (Some(_), _) => "Several campaigns pay the same highest price, so chance would decide the offer.".to_owned(),
+        (None, _) => String::new(),
+    }
+}
+
+fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
+    use DecisionReason::{Outbid, Pacing, Promoted, RelevanceFloor};
+    let (reason, needed) = (decision.reason(), decision.relevance_needed);
+    let has_threshold = matches!(reason, Promoted | Outbid | Pacing | RelevanceFloor) && needed < f64::MAX;
+    Row {
+        campaign: decision.campaign.clone(),
+        link: if has_links { campaign_link(&decision.campaign) } else { String::new() },
+        score: decision.score,
+        price: if decision.price_micros == 0 {
+            "None".to_owned()
+        } else {
+            text::money(decision.price_micros, currency)
+        },
+        needed: if has_threshold { format!("{needed:.3}") } else { "–".to_owned() },
+        why: match reason {
+            Promoted => "It gives the highest score.".to_owned(),
+            Outbid => "Its score is not the highest.".to_owned(),
+            _ => text::sentence(&decision.detail),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn request(candidates: &str) -> ScoreRequest {
+        let form = Fields::parse(b"listener=-anna+b&market=se&surface=&model=m%271").with("candidate", candidates);
+        request_of(&form).unwrap()
+    }
+
+    fn decision(candidate: u32, campaign: &str, score: f64, price_micros: u64) -> CampaignDecision {
+        CampaignDecision { candidate, campaign: campaign.into(), score, price_micros, ..Default::default() }
+    }
+
+    #[test]
+    fn the_command_sends_the_same_dry_run() {
+        let request = request("-t1:0.9\r\nspotify:track:x : 1.125\r\nt3:1e-7");
+        assert!(request.dry_run && request.explain && !request.offers && request.slots == 0);
+        let parsed =
+            andante_cli::score_request(["andante".to_owned()].into_iter().chain(arguments(&request)).map(Into::into))
+                .unwrap();
+        assert_eq!(ScoreRequest { request_id: request.request_id.clone(), ..parsed }, request);
+    }
+
+    #[test]
+    fn each_candidate_is_shown_once_with_its_strongest_campaign_first() {
+        let decisions = vec![decision(0, "none", 0.0, 9), decision(0, "high", 0.8, 1), decision(3, "none", 0.0, 9)];
+        let response = ScoreResponse { decisions, ..Default::default() };
+        let scored = scored(&request("a:0.2,b:1,a:0.7,c:1"), &response, "", false);
+        assert_eq!(
+            (scored.summary.as_str(), scored.others.concat()),
+            ("Campaigns want to promote 1 of 3 candidates", "b".into())
+        );
+        let [a, c] = &scored.tracks[..] else { panic!("two candidates have campaigns") };
+        assert_eq!((a.relevance, a.rows[0].campaign.as_str(), a.rows.len(), c.offer.as_str()), (0.7, "high", 2, ""));
+    }
+
+    #[test]
+    fn the_offer_goes_to_the_highest_price_among_the_strong_scores() {
+        let offer = |others: &[(&str, f64, u64)]| {
+            let all = [("best", 0.8, 10)].iter().chain(others);
+            let decisions: Vec<_> = all.map(|(name, score, price)| decision(0, name, *score, *price)).collect();
+            offer(&decisions.iter().collect::<Vec<_>>())
+        };
+        assert_eq!(offer(&[("idle", 0.0, 99)]), "The campaign best would make the offer.");
+        assert!(offer(&[("dear", 0.5, 20), ("weak", 0.3, 99)]).starts_with("The campaign dear would"));
+        assert!(offer(&[("equal", 0.5, 10)]).contains("chance"));
+    }
+}
