@@ -1,6 +1,6 @@
 //! Draws a plan from a seed.
 
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 
 use crate::{
     dice::Dice,

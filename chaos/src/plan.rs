@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 

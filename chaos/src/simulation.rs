@@ -6,13 +6,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use andante_campaign::book::CampaignState;
-use andante_cluster::{ShardId, env::limit_queues, placement::REPLICATION};
-use andante_server::{
+use andante_actor::{
     cell::HolderState,
-    node::Node,
     shard::{Role, Shard},
 };
+use andante_campaign::book::CampaignState;
+use andante_cluster::{ShardId, env::limit_queues, placement::REPLICATION};
+use andante_server::node::Node;
 
 use crate::{
     faults::{self, End},

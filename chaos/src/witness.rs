@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use andante_actor::shard::BookObserver;
 use andante_campaign::{book::Book, proto};
 use andante_cluster::{
     GroupId, ShardId,
@@ -18,7 +19,6 @@ use andante_cluster::{
         memory::{Crash, DiskObserver, LogOp, StateOp, Unsynced},
     },
 };
-use andante_server::shard::BookObserver;
 use parking_lot::Mutex;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;

@@ -9,6 +9,7 @@ use std::{
     time::Instant,
 };
 
+use andante_actor::cell::{Block, Cell, LocalShard, OptInAccess, ScoreQuery, track_key};
 use andante_campaign::{
     book::Book,
     limits::{ALLOWANCE_TOKENS_MAX, HOLD_DEFAULT_MS, MICROS_MAX, MIN_STREAM_DEFAULT_MS},
@@ -18,7 +19,6 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ids::ShardId;
-use andante_server::cell::{Block, Cell, LocalShard, OptInAccess, ScoreQuery, track_key};
 use criterion::{Criterion, criterion_group, criterion_main};
 
 /// Candidates of a request, and campaigns that offer for each.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
-use andante_server::access::OPERATOR_TOKEN_FILE;
+use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_testkit::cluster::{Cluster, Setup};
 
 use super::{ANDANTE, repository, succeed};

@@ -6,15 +6,14 @@ use andante_api::v1::{
     self, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
     score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
 };
+use andante_base::{access::CertificateSource, settings::Settings};
 use andante_cluster::{
     env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
     storage::{DiskStores, LogEngineConfig, memory::MemoryStores},
 };
 use andante_server::{
-    access::CertificateSource,
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
-    settings::Settings,
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 use tonic::{Code, Status, transport::Channel};

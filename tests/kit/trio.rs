@@ -2,7 +2,9 @@
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
+use andante_actor::shard::Role;
 use andante_api::v1;
+use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
 use andante_cluster::{
     ShardId,
     env::{Clock, Env, OsThreads, SystemClock, SystemRng},
@@ -10,11 +12,8 @@ use andante_cluster::{
     storage::{Stores as _, memory::MemoryStores},
 };
 use andante_server::{
-    feature::FEATURE_LEVEL,
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
-    settings::Settings,
-    shard::Role,
 };
 use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;

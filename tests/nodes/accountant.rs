@@ -13,9 +13,9 @@ use std::{
 };
 
 use andante_api::v1::{self, CampaignSpec, OutcomeStatus, OwnerTerms, ReportDimension};
+use andante_base::calendar;
 use andante_campaign::{day::DAY_MS, merge::chance};
 use andante_client::Client;
-use andante_server::calendar;
 use andante_testkit::{
     served::{Served, TIMEOUT, spec},
     trio::streamed,

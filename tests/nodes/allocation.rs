@@ -1,11 +1,12 @@
 //! How opt-ins share the listener cost that paid campaigns leave, and how they explain themselves.
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_base::settings::ClusterSettings;
 use andante_campaign::{
     limits::{MICROS_MAX, TIME_MAX_MS},
     proto,
 };
-use andante_server::{node::Node, settings::ClusterSettings};
+use andante_server::node::Node;
 use andante_testkit::{
     campaign,
     served::{Served, TIMEOUT, score_request, spec},

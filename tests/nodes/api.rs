@@ -11,7 +11,7 @@ use andante_api::{
     reason,
     v1::{self, CampaignState, OutcomeKind, OutcomeStatus, cluster_service_client::ClusterServiceClient},
 };
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 use andante_testkit::served::{Served, TIMEOUT, fields, patient_settings, score_request, spec, why};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Request};

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use andante_api::v1::{self, ReportDimension as By, ReportRowKind};
+use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_campaign::{
     backup::LedgersDigest,
     book::{Book, carriers::owner_key},
@@ -14,7 +15,6 @@ use andante_campaign::{
 };
 use andante_client::{Client, ClientConfig, event};
 use andante_cluster::env::{Clock as _, SystemClock};
-use andante_server::access::OPERATOR_TOKEN_FILE;
 use andante_testkit::{
     campaign,
     served::{Served, Setup, TIMEOUT, score_request, spec},

@@ -2,23 +2,20 @@
 
 use std::{collections::BTreeSet, task::Poll, time::Duration};
 
+use andante_actor::shard::Role;
 use andante_api::v1::{
     ClusterHealth, GetClusterStatusResponse, MissingReason, OutcomeStatus, ScoreResponse,
     score_service_client::ScoreServiceClient,
 };
+use andante_base::{feature::HOLDERS, settings::Settings};
 use andante_campaign::{
     proto::{self, State},
     token::campaign_key,
     version::Version,
 };
 use andante_cluster::{ShardId, host::Leadership};
-use andante_server::{
-    campaigns::ListQuery,
-    feature::HOLDERS,
-    peer::v1::{ScoreRequest, router_service_client::RouterServiceClient},
-    settings::Settings,
-    shard::Role,
-};
+use andante_management::ListQuery;
+use andante_router::peer::v1::{ScoreRequest, router_service_client::RouterServiceClient};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},

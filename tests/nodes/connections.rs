@@ -11,13 +11,13 @@ use std::{
 };
 
 use andante_api::{reason, v1};
+use andante_base::access::CertificateSource;
 use andante_client::{Client, ClientConfig, Deadlines};
 use andante_cluster::{
     env::{CallerEnv, Env, Incoming, Io, Network, TcpNetwork},
     storage::memory::MemoryStores,
 };
 use andante_server::{
-    access::CertificateSource,
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use andante_api::v1::{
     self, CheckResult, DeliveryCondition as Condition, OutcomeKind, campaign_service_client::CampaignServiceClient,
 };
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 use andante_testkit::{
     served::{spec, why},
     trio::{NODES, PATIENCE, Trio, request},

@@ -14,9 +14,9 @@ use andante_api::v1::{
     self, FeedRowKind as Kind, OutcomeStatus, ReversalStatus, access_service_client::AccessServiceClient,
     feed_service_client::FeedServiceClient,
 };
+use andante_base::settings::Settings;
 use andante_client::{Client, ClientConfig};
 use andante_cluster::env::{Clock, SystemClock};
-use andante_server::settings::Settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},

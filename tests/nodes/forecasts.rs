@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use andante_api::v1::{self, ForecastLimit};
-use andante_client::{Client, ClientConfig};
-use andante_server::{
+use andante_base::{
     access::OPERATOR_TOKEN_FILE,
-    node::Node,
     settings::{ClusterSettings, Settings},
 };
+use andante_client::{Client, ClientConfig};
+use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, spec},
     trio::{NODES, Trio},

@@ -1,7 +1,7 @@
 //! What protects listeners: the quality of tracks, and the promoted share of a slate.
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind};
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 use andante_testkit::{
     served::{Served, TIMEOUT, score_request, spec},
     trio::{NODES, Trio},

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_api::v1::{ClaimRequest, ClaimStatus, OutcomeStatus, Placement, ScoreRequest, ScoreResponse};
+use andante_base::{metrics::PeerCall, settings::Settings};
 use andante_campaign::{
     proto::{Spec, State},
     score::SCATTER,
     token::campaign_key,
     version::Version,
 };
-use andante_server::{cell::LEADER_SILENCE_MS, metrics::PeerCall, settings::Settings};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, not_used, request, streamed},

@@ -1,8 +1,8 @@
 //! Leaders change: the new ones hand out tokens, old tokens bill, and money comes back.
 
+use andante_actor::shard::Role;
 use andante_api::v1::OutcomeStatus;
 use andante_campaign::{proto::State, token::campaign_key, version::Version};
-use andante_server::shard::Role;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, request, streamed},

@@ -4,7 +4,8 @@ use andante_api::v1::{
     self, CampaignOrder, CampaignPhase, ListCampaignsRequest, ListCampaignsResponse,
     campaign_service_client::CampaignServiceClient,
 };
-use andante_server::{campaigns::ListQuery, feature::HISTORY, settings::Settings};
+use andante_base::{feature::HISTORY, settings::Settings};
+use andante_management::ListQuery;
 use andante_testkit::{
     served::{fields, spec, why},
     trio::{NODES, PATIENCE, Trio, streamed},

@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
+use andante_actor::{
+    cell::Cell,
+    shard::{BookMachine, CellObserver, Shard},
+};
 use andante_campaign::{
     proto::{self, Holder, Kind, OutcomeStatus, Reply, State, command::Kind as Command},
     token::campaign_key,
 };
 use andante_cluster::{Machine, ShardId};
-use andante_server::{
-    cell::Cell,
-    shard::{BookMachine, CellObserver, Shard},
-};
 use prost::Message;
 
 struct NoObserver;

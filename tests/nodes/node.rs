@@ -11,7 +11,7 @@ use andante_campaign::{
     proto::{self, State},
     version::Version,
 };
-use andante_server::campaigns::WriteError;
+use andante_management::WriteError;
 use fixture::{Fixture, events, request, spec};
 
 #[tokio::test]
@@ -242,13 +242,13 @@ async fn lists_are_in_name_order_filtered_and_paged() {
         let owner = if i % 2 == 0 { "even" } else { "odd" };
         fixture.create(proto::Spec { owner: owner.into(), ..spec(&format!("c{i}")) }).await;
     }
-    let names = |views: &[andante_server::campaigns::CampaignView]| -> Vec<String> {
+    let names = |views: &[andante_management::CampaignView]| -> Vec<String> {
         views.iter().map(|view| view.campaign.spec.clone().expect("it has settings").name).collect()
     };
     let campaigns = fixture.node.campaigns();
     let list = async |filter, after: &str, limit| {
-        let after = andante_server::campaigns::Position { rank: 0, name: after.into() };
-        let query = andante_server::campaigns::ListQuery { filter, after, limit, ..Default::default() };
+        let after = andante_management::Position { rank: 0, name: after.into() };
+        let query = andante_management::ListQuery { filter, after, limit, ..Default::default() };
         let page = campaigns.list(&query, fixture.deadline()).await.expect("lists");
         (page.views, page.next.is_some())
     };
@@ -256,7 +256,7 @@ async fn lists_are_in_name_order_filtered_and_paged() {
     assert_eq!((names(&page), more), (vec!["c1".into(), "c2".into()], true));
     let (page, more) = list(Default::default(), "c2", 10).await;
     assert_eq!((names(&page), more), (vec!["c3".into(), "c4".into(), "c5".into()], false));
-    let odd = andante_server::campaigns::ListFilter { owner: Some("odd".into()), ..Default::default() };
+    let odd = andante_management::ListFilter { owner: Some("odd".into()), ..Default::default() };
     let (page, _) = list(odd, "", 10).await;
     assert_eq!(names(&page), ["c1", "c3", "c5"]);
 }
@@ -332,7 +332,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
 async fn on_real_stores_a_restart_finds_the_state_it_left() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let start = async || {
-        let settings = andante_server::settings::Settings { tick_ms: 10, ..Default::default() };
+        let settings = andante_base::settings::Settings { tick_ms: 10, ..Default::default() };
         let config = andante_server::node::NodeConfig {
             shards: Some(4),
             settings,

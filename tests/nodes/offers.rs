@@ -5,13 +5,14 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use andante_actor::cell::track_key;
 use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind, OutcomeStatus};
+use andante_base::settings::Settings;
 use andante_campaign::{
     explain::LostReason,
     token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES, TRACK_MASK, campaign_key},
 };
 use andante_cluster::env::{Clock, SystemClock};
-use andante_server::{cell::track_key, settings::Settings};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},

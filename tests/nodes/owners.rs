@@ -11,7 +11,7 @@ use andante_api::v1::{
     self, ReportDimension, Role,
     SelectionAction::{Add, Remove},
 };
-use andante_server::{access::OPERATOR_TOKEN_FILE, rpc::Method};
+use andante_base::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::streamed,

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use andante_api::v1::{OutcomeStatus, Placement};
 use andante_campaign::{proto, token::campaign_key};
-use andante_server::campaigns::CampaignView;
+use andante_management::CampaignView;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, streamed},

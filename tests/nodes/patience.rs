@@ -1,9 +1,10 @@
 //! Patient reports and the posts for lift: how many log entries they take, and what happens to them when nodes stop.
 
+use andante_actor::shard::patience::WAIT_MAX_MS;
 use andante_api::v1::{self, OutcomeStatus};
+use andante_base::settings::Settings;
 use andante_campaign::{proto::Spec, token::campaign_key};
 use andante_cluster::ShardId;
-use andante_server::{settings::Settings, shard::patience::WAIT_MAX_MS};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate};
+use andante_base::settings::Settings;
 use andante_client::{Client, ClientConfig};
-use andante_server::{
-    register::{Allowed, TrackFilter},
-    settings::Settings,
-};
+use andante_rules::register::{Allowed, TrackFilter};
 use andante_testkit::{
     campaign::spec,
     trio::{Trio, request},

@@ -8,16 +8,14 @@ use std::{
 };
 
 use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceClient};
+use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
 use andante_cluster::{
     env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
     host::Join,
     security::JoinToken,
     storage::memory::MemoryStores,
 };
-use andante_server::{
-    access::{CertificateSource, OPERATOR_TOKEN_FILE},
-    node::{Node, NodeConfig, PeerConfig},
-};
+use andante_server::node::{Node, NodeConfig, PeerConfig};
 use andante_testkit::served;
 use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
 use base64::{

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use andante_api::{reason, v1};
+use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_cluster::ShardId;
-use andante_server::{access::OPERATOR_TOKEN_FILE, node::Node};
+use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio},

@@ -1,8 +1,8 @@
 //! Requests that say where their slate ends, and the settings that limit what promotion costs listeners.
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_base::settings::ClusterSettings;
 use andante_campaign::protection::FREE_SPARES_PER_DAY;
-use andante_server::settings::ClusterSettings;
 use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
 use tokio::time::Instant;
 

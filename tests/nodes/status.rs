@@ -1,5 +1,6 @@
 //! Tests that the cluster's status reports calls, backups and differing replicas, and that callers share one status.
 
+use andante_actor::shard::BookMachine;
 use andante_api::v1::{
     self, backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,
     score_service_client::ScoreServiceClient,
@@ -9,7 +10,7 @@ use andante_campaign::{
     proto::{CloseExpired, Command, FeedCommand, command::Kind, feed_command::Action},
 };
 use andante_cluster::{Machine as _, ShardId, host::Leadership, placement::fitness::Unfit};
-use andante_server::{shard::BookMachine, status::why_not_stop};
+use andante_status::why_not_stop;
 use andante_testkit::{
     served::{Served, score_request},
     trio::{PATIENCE, Trio},

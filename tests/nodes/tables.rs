@@ -1,11 +1,11 @@
 //! Tables with a limit make room, and show how full they are.
 
 use andante_api::v1;
-use andante_cluster::directory::Directory;
-use andante_server::{
+use andante_base::{
     access::{AccessError, NewToken, Role, Roles},
     settings::Settings,
 };
+use andante_cluster::directory::Directory;
 use andante_testkit::{
     served::{Served, TIMEOUT, score_request, spec},
     trio::{NODES, Trio},

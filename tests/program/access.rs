@@ -14,15 +14,15 @@ use andante_api::{
     reason,
     v1::{self, OutcomeKind, OutcomeStatus, access_service_client::AccessServiceClient},
 };
+use andante_base::{
+    access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles},
+    rpc::Method,
+    settings::Settings,
+};
 use andante_campaign::proto;
 use andante_cluster::{
     directory::Directory,
     env::{Clock, Env, SystemClock, SystemRng},
-};
-use andante_server::{
-    access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles},
-    rpc::Method,
-    settings::Settings,
 };
 use andante_testkit::served;
 use andante_testkit::served::{Served, Setup, TIMEOUT, patient_settings, spec, why};
@@ -426,7 +426,7 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     assert_eq!(again, rotation, "one rotation at a time");
     assert_eq!(key_of(&served.place("track-c1").await.token), 1, "the next key is published first");
 
-    clock.pass(andante_server::settings::KEY_LEAD_MS);
+    clock.pass(andante_base::settings::KEY_LEAD_MS);
     let minted = async {
         loop {
             let placement = served.place("track-c1").await;
@@ -494,7 +494,7 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
     trio.crash(away).await;
     let rotation = trio.node(present).rotate_token_keys(trio.deadline()).await.expect("rotates");
     assert_eq!((rotation.current, rotation.next), (1, 2));
-    clock.pass(andante_server::settings::KEY_LEAD_MS);
+    clock.pass(andante_base::settings::KEY_LEAD_MS);
     let mut after = Vec::new();
     for i in trio.running() {
         after.extend([place_with(&trio, i, 2).await.token, place_with(&trio, i, 2).await.token]);
@@ -516,7 +516,7 @@ async fn token_keys_rotate_by_themselves_when_they_are_due() {
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let mut directory = served.node.host().directory();
     let revision = |directory: &Directory| directory.settings["token_keys"].revision;
-    for pass_ms in [rotation_ms, andante_server::settings::KEY_LEAD_MS] {
+    for pass_ms in [rotation_ms, andante_base::settings::KEY_LEAD_MS] {
         let before = revision(&directory.borrow());
         clock.pass(pass_ms);
         let stepped = directory.wait_for(|directory| revision(directory) != before);

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use andante_api::{reason, v1};
-use andante_server::{metrics::code_name, rpc::Method};
+use andante_base::{metrics::code_name, rpc::Method};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto,

@@ -1,6 +1,6 @@
 //! Cluster settings: all nodes obey the directory, however they are configured.
 
-use andante_server::settings::Settings;
+use andante_base::settings::Settings;
 use andante_testkit::cluster::{Cluster, Setup, until};
 use andante_testkit::trio::{NODES, Trio};
 use serde_json::Value;

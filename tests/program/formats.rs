@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use andante_server::feature::FEATURE_LEVEL;
+use andante_base::feature::FEATURE_LEVEL;
 use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 

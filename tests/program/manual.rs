@@ -5,13 +5,13 @@
 
 use std::{collections::BTreeSet, fs, io::Cursor, path::Path};
 
-use andante_cli::exit_code;
-use andante_server::{
+use andante_base::{
     config,
     feature::FEATURE_LEVEL,
     metrics::Metrics,
     settings::{ClusterSettings, Kind},
 };
+use andante_cli::exit_code;
 use andante_tools::trace::{Format, Reader};
 
 use crate::pages::{PAGES, Page, repository};

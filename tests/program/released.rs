@@ -15,8 +15,8 @@ use std::{
     process::{Command, Output},
 };
 
+use andante_base::feature::FEATURE_LEVEL;
 use andante_cli::exit_code::*;
-use andante_server::feature::FEATURE_LEVEL;
 use andante_testkit::cluster::{Cluster, Setup};
 use clap::{Arg, ArgAction};
 use serde_json::{Value, json};

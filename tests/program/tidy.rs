@@ -126,7 +126,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "feature",
             "calendar",
             "owners",
-            "register",
             "blocked",
             "documented",
             "settings",
@@ -136,13 +135,14 @@ const LAYERS: &[(&str, &[&str])] = &[
             "rpc",
             "metrics",
             "work",
+            "pages",
             "config",
             "telemetry",
         ],
     ),
     ("src/actor", &["weeks", "cell", "shard", "*"]),
     ("src/router", &["learner", "listener_cost", "peer", "counters", "decision_log", "topology", "exchange", "*"]),
-    ("src/node/management", &["selection", "*"]),
+    ("src/node/management", &["selection", "reports", "*"]),
     ("src/node/status", &["*", "operation", "activity"]),
     ("src/node/server", &["node", "handlers"]),
 ];
@@ -255,16 +255,33 @@ fn crates_that_use_only_the_public_api_do_not_depend_on_the_server() {
     assert!(dependencies("andante-feed").contains("andante-files"), "indirect dependencies are found");
 }
 
+/// The crates of a chain are compiled one after the other, however many cores a machine has.
+#[test]
+fn no_chain_of_crates_is_longer_than_ten() {
+    fn longest_chain(name: &str) -> Vec<String> {
+        let below = direct_dependencies(name).iter().map(|used| longest_chain(used)).max_by_key(Vec::len);
+        let mut chain = below.unwrap_or_default();
+        chain.push(name.to_owned());
+        chain
+    }
+    let chain = longest_chain("andante-cli");
+    assert!((2..=10).contains(&chain.len()), "{chain:?}");
+    assert!(!dependencies("andante-console").contains("andante-server"));
+}
+
 /// The project's crates that a crate needs, directly or through others. Those of its tests do not count.
 fn dependencies(name: &str) -> BTreeSet<String> {
+    direct_dependencies(name).into_iter().flat_map(|used| dependencies(&used).into_iter().chain([used])).collect()
+}
+
+fn direct_dependencies(name: &str) -> Vec<String> {
     let manifest = |folder: &str| fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
     let (workspace, entry) = (manifest("."), format!("{name} = {{ path = \""));
     let folder = workspace.lines().find_map(|line| line.strip_prefix(&entry)?.split('"').next());
     let own = manifest(folder.expect("the workspace lists the crate"));
     let section = own.lines().skip_while(|line| *line != "[dependencies]").skip(1);
     let names = section.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split([' ', '.']).next());
-    let direct = names.filter(|name| name.starts_with("andante-"));
-    direct.flat_map(|used| dependencies(used).into_iter().chain([used.to_owned()])).collect()
+    names.filter(|name| name.starts_with("andante-")).map(str::to_owned).collect()
 }
 
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
@@ -313,7 +330,7 @@ fn a_node_starts_its_tasks_through_the_supervisor() {
         "src/actor",
         "src/node/base",
         "src/node/management",
-        "src/node/reports",
+        "src/node/rules",
         "src/router",
         "src/node/server",
         "src/node/status",

@@ -1,8 +1,8 @@
 //! A node joins without a valid join token. All nodes must then use the same port for clients, so this test needs a
 //! second loopback address, which only Linux has by default.
 
+use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_cluster::security::JoinToken;
-use andante_server::access::OPERATOR_TOKEN_FILE;
 use andante_testkit::cluster::{Cluster, Setup};
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");

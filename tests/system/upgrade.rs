@@ -14,6 +14,7 @@ use std::{
 };
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
+use andante_base::feature::{FEATURE_LEVEL, OFFERS};
 use andante_campaign::{
     proto::{Refusal, State},
     token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
@@ -21,11 +22,8 @@ use andante_campaign::{
 };
 use andante_client::{CallError, Client, Reported, ScoreRetries};
 use andante_cluster::env::Env;
-use andante_server::{
-    campaigns::WriteError,
-    feature::{FEATURE_LEVEL, OFFERS},
-    node::{Node, NodeConfig},
-};
+use andante_management::WriteError;
+use andante_server::node::{Node, NodeConfig};
 use andante_testkit::{
     campaign::spec,
     cluster::{Cluster, PATIENCE, Setup, until},

@@ -106,7 +106,7 @@ fn without_host(plan: &Plan, host: u32) -> Plan {
 
 #[cfg(test)]
 mod tests {
-    use andante_server::settings::Settings;
+    use andante_base::settings::Settings;
 
     use super::*;
     use crate::plan::{Injection, Load};

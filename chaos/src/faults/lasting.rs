@@ -5,9 +5,10 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
+use andante_actor::shard::Role;
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse};
 use andante_cluster::host::Leadership;
-use andante_server::{shard::Role, status::why_not_stop};
+use andante_status::why_not_stop;
 
 use super::{Dice, End, Fault, Injection, Link, Plan, Shape, World, any_node, disturb};
 

@@ -1,6 +1,6 @@
 //! A second node is tried out and switched off: the first one goes on without it.
 
-use andante_server::shard::Role;
+use andante_actor::shard::Role;
 
 use super::{Dice, End, Fault, Injection, Plan, Shape, World};
 

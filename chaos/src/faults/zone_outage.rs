@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
+use andante_actor::shard::Role;
 use andante_cluster::host::Leadership;
-use andante_server::shard::Role;
 
 use super::{Dice, End, Fault, Injection, Plan, Shape, World, any_node};
 use crate::plan::ZONES;

@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_campaign::{book::Effect, proto::State};
 use andante_cluster::{NodeId, ShardId};
-use andante_server::cell::LEADER_SILENCE_MS;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId};
 use crate::{markers::Markers, plan::Plan, world::World};

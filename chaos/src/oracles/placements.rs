@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use andante_actor::cell::HolderState;
 use andante_campaign::{book::Effect, proto::Holder};
 use andante_cluster::NodeId;
-use andante_server::cell::HolderState;
 
 use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
 use crate::{plan::Plan, world::World};

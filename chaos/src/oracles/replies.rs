@@ -6,9 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_api::v1::{self, MissingReason};
 use andante_cluster::ShardId;
-use andante_server::cell::LEADER_SILENCE_MS;
 
 use super::{ClientEvent, Found, Oracle, TokenId, tracks};
 use crate::{

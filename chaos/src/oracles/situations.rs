@@ -6,16 +6,16 @@ use std::{
     sync::Arc,
 };
 
+use andante_actor::{
+    cell::HolderState,
+    shard::{Role, patience::WAIT_MAX_MS},
+};
 use andante_api::v1;
 use andante_campaign::{
     book::Book,
     proto::{self, command::Kind as Command},
 };
 use andante_cluster::{NodeId, ShardId};
-use andante_server::{
-    cell::HolderState,
-    shard::{Role, patience::WAIT_MAX_MS},
-};
 
 use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
 use crate::{

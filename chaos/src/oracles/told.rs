@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use andante_actor::shard::Role;
 use andante_api::v1;
 use andante_campaign::{
     book::{CampaignState, Effect},
     proto::State,
 };
-use andante_server::shard::Role;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId};
 use crate::world::{World, clock::epoch_ms};

@@ -8,7 +8,7 @@ use std::{
 
 use andante_api::v1::{self, ClusterHealth, OperationKind, OperationState};
 use andante_client::{Authority, Client, ClientConfig};
-use andante_server::status::why_not_stop;
+use andante_status::why_not_stop;
 use andante_tools::verify::workload;
 use anyhow::{Context as _, anyhow};
 use tokio::time::{Instant, sleep};

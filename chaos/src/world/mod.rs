@@ -18,8 +18,9 @@ use std::{
     time::Duration,
 };
 
+use andante_actor::shard::Shard;
 use andante_cluster::directory::{Directory, StepState};
-use andante_server::{node::Node, shard::Shard};
+use andante_server::node::Node;
 use turmoil::Sim;
 
 use self::{

@@ -11,6 +11,7 @@ use std::{
 };
 
 use andante_backup::recover::{Options, Recovery};
+use andante_base::settings::Settings;
 use andante_cluster::{
     env::Env,
     host::{FatalReason, Join},
@@ -19,7 +20,6 @@ use andante_cluster::{
 use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
-    settings::Settings,
 };
 use anyhow::Context as _;
 use parking_lot::Mutex;

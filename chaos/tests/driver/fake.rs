@@ -2,12 +2,12 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
+use andante_base::settings::Settings;
 use andante_chaos::{
     faults, markers,
     plan::{Injection, Load, Plan},
     report::{FaultCount, Report, Violation},
 };
-use andante_server::settings::Settings;
 use serde_json::Value;
 use tempfile::TempDir;
 

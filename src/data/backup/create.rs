@@ -1,5 +1,6 @@
 //! Makes a backup of a running cluster.
 
+use andante_base::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
 use async_recursion::async_recursion as boxed;
 use std::{
     fs, io,
@@ -21,7 +22,6 @@ use crate::{
 use andante_api::v1;
 use andante_client::Client;
 use andante_cluster::host::offline::COPIES;
-use andante_server::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
 
 /// The number of shards that are backed up at once, so that one is written while another one arrives.
 const CONCURRENT_SHARDS: usize = 2;

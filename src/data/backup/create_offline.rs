@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
+use andante_base::{
+    backup_records, blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, settings::stored::cluster_settings_of,
+};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -15,9 +18,6 @@ use andante_cluster::{
     ShardId,
     env::Env,
     host::offline::{OfflineError, ReplayLimit, Survivors},
-};
-use andante_server::{
-    backup_records, blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of,
 };
 
 /// Describes how much of a shard could be read from a stopped node.

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `manifest.json` | The list of the other files, with their checksums. |
 //! | `shard-000.campaigns` | The campaigns of one shard. |
-//! | `shard-000.ledgers` | The final ledgers of its deleted campaigns, and the [records](andante_server::backup_records) of level 5 and later. |
+//! | `shard-000.ledgers` | The final ledgers of its deleted campaigns, and the [records](andante_base::backup_records) of level 5 and later. |
 //!
 //! The manifest is written last, so a directory without it is an incomplete backup. In a shard's file, each campaign is
 //! a 4-byte big-endian length followed by an encoded `andante.book.v1.CampaignBackup`. A final ledger is an

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use andante_base::backup_records::holds_records;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +12,6 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
-use andante_server::backup_records::holds_records;
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
@@ -19,7 +19,7 @@ pub const MANIFEST: &str = "manifest.json";
 pub(crate) const FORMAT: u32 = 1;
 
 /// Describes a backup and lists its files. Its fields are those of feature level 4, so that every later program can
-/// read it. Newer data is in the [records](andante_server::backup_records) among the final ledgers.
+/// read it. Newer data is in the [records](andante_base::backup_records) among the final ledgers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -276,7 +276,7 @@ mod tests {
             let manifest = Manifest::parse(text.as_bytes()).expect("the checksum matches");
             assert_eq!(v1::ClusterSettings::from(manifest.settings.clone()), expected);
             // A node of this version sends all settings, whatever the cluster's feature level.
-            let sent = andante_server::settings::ClusterSettings::from(expected).into();
+            let sent = andante_base::settings::ClusterSettings::from(expected).into();
             let settings = BackupSettings::new(sent, manifest.feature_level);
             assert_eq!(serde_json::to_string(&Manifest { settings, ..manifest }).expect("it is JSON"), text);
             // Tools that sort the keys do not change a manifest, but an unknown setting does.
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_manifest_of_any_later_level_has_the_settings_of_level_4() {
-        let settings = andante_server::settings::ClusterSettings { listener_cap: 3, ..Default::default() };
+        let settings = andante_base::settings::ClusterSettings { listener_cap: 3, ..Default::default() };
         let written = |level| serde_json::to_string(&BackupSettings::new(settings.clone().into(), level));
         assert_eq!(written(u32::MAX).expect("it is JSON"), written(4).expect("it is JSON"));
         assert!(!written(5).expect("it is JSON").contains("listener_cap"));

@@ -12,6 +12,10 @@ use std::{
     path::PathBuf,
 };
 
+use andante_base::{
+    feature,
+    settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS},
+};
 use serde::Serialize;
 
 use crate::{
@@ -23,10 +27,6 @@ use andante_cluster::{
     Record, ShardId,
     env::Env,
     host::offline::{OfflineError, OwnWrites, ReplayLimit, ReplicaSummary, Survivors},
-};
-use andante_server::{
-    feature,
-    settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS},
 };
 
 /// Leader changes and clock skew delay the closing of an allowance by less than this. An allowance that is overdue for

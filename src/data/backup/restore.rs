@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use andante_base::feature::{FEATURE_LEVEL, OWNER_TERMS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use serde::Serialize;
@@ -19,7 +20,6 @@ use andante_campaign::{
     proto::{CampaignBackup, State},
 };
 use andante_client::Client;
-use andante_server::feature::{FEATURE_LEVEL, OWNER_TERMS};
 
 /// The maximum size of a batch. Only a batch with a single campaign may be larger.
 const BATCH_BYTES: usize = 1 << 20;
@@ -100,7 +100,7 @@ pub async fn restore(
     let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
     let (dir, manifest) = (dir.to_owned(), restored.manifest.clone());
     let (backup_ms, locks_pauses) = (manifest.begun_ms, manifest.feature_level >= OWNER_TERMS);
-    let has_journal = manifest.feature_level >= andante_server::feature::JOURNAL;
+    let has_journal = manifest.feature_level >= andante_base::feature::JOURNAL;
     let reader = Reader { dir, later_spend, backup_ms, locks_pauses, has_journal, batches, totals: Totals::default() };
     let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });

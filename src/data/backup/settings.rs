@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::from_value;
-
-use andante_api::v1;
-use andante_server::{
+use andante_base::{
     backup_records::MANIFEST_LEVEL,
     feature::CLUSTER_SETTINGS,
     settings::{ClusterSettings, Kind, Value},
 };
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::from_value;
+
+use andante_api::v1;
 
 /// The cluster's settings in a manifest. The checksum covers them as they are written, and all programs of a feature
 /// level must compute the same checksum. A setting of a later level is therefore left out below that level if it is

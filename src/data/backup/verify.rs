@@ -2,6 +2,7 @@
 
 use std::{io, path::Path};
 
+use andante_base::feature::FEATURE_LEVEL;
 use prost::Message as _;
 
 use crate::{
@@ -14,7 +15,6 @@ use andante_campaign::{
     book::is_final_ledger,
     proto::Campaign,
 };
-use andante_server::feature::FEATURE_LEVEL;
 
 /// Checks the files, their checksums, each campaign and the digests, as a restore does. Calls `progress` for each
 /// campaign. Only the cluster can judge the campaigns of a newer feature level, so of those it checks the bytes alone.

@@ -6,11 +6,11 @@
 //! | [`records`], [`directory_setting`] | The records that nodes keep in the directory, and how they change. |
 //! | [`feature`] | The commands that a cluster may use. |
 //! | [`owners`], [`blocked`], [`surface_list`], [`listener_keys`] | The directory's lists and keys. |
-//! | [`register`] | The rules of the track register. |
 //! | [`settings`], [`clock`] | The settings of a node and of its cluster, and the node's time. |
 //! | [`backup_records`] | The data that a backup carries beside the campaigns. |
 //! | [`access`], [`rpc`], [`metrics`] | Access tokens, the table of RPCs, and counters. |
 //! | [`work`] | Admission: classes of work, fair shares, and the yielding of bulk work to scores. |
+//! | [`pages`] | The interface between the server and the web console. |
 //! | [`config`], [`telemetry`] | What operators configure, and logs and traces. |
 
 pub mod access;
@@ -25,8 +25,8 @@ pub mod feature;
 pub mod listener_keys;
 pub mod metrics;
 pub mod owners;
+pub mod pages;
 pub mod records;
-pub mod register;
 pub mod rpc;
 pub mod settings;
 pub mod surface_list;

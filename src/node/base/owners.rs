@@ -1,14 +1,8 @@
-//! The terms and the credit of owners. [`terms`] decides which settings fit, [`credit`] keeps an owner's bookings within its
-//! limits, and [`account`] makes the entries of its journal.
+//! The records of owners in the directory. `andante-rules` has the rules for their terms and credit.
 //!
-//! This file keeps the records in the directory. The setting `owners/N` has those of the owners whose hash modulo 48 is N.
+//! The setting `owners/N` has those of the owners whose hash modulo 48 is N.
 //! From feature level 6 on, only the record with the default terms changes, and an owner's account replaces its record.
 //! The old records stay, so that no backup and no reader can miss an owner while it moves.
-
-pub mod account;
-pub mod credit;
-mod level_5;
-pub mod terms;
 
 use std::{borrow::Cow, collections::BTreeMap};
 

@@ -4,6 +4,7 @@
 //! them, and every node obeys it.
 
 mod cluster;
+pub mod stored;
 
 use serde::{Deserialize, Serialize};
 

@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use andante_base::{
-    register::{READ_MAX, TrackFilter},
-    work::checkpoint,
-};
+use andante_base::work::checkpoint;
 use andante_campaign::proto::Track;
 use andante_files::value::{clean, fold};
+use andante_rules::register::{READ_MAX, TrackFilter};
 use tokio::time::Instant;
 
 use crate::{ReadError, register::Register};

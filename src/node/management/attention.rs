@@ -27,7 +27,6 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_files::value::percent;
-use andante_reports::explanation::why_blocked;
 use parking_lot::RwLock;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -37,6 +36,7 @@ use super::{
     projection::{Progress, most_plays, plays},
     scan::{Scan, phase},
 };
+use crate::reports::explanation::why_blocked;
 
 /// The pause between two looks at which shards this node leads.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -15,7 +15,6 @@ use andante_actor::shard::{Role, Shard};
 use andante_base::{
     feature,
     owners::{self, DEFAULTS},
-    register::{Allowed, Lookup},
     work::{Job, Tenant, checkpoint},
 };
 use andante_campaign::{
@@ -25,6 +24,7 @@ use andante_campaign::{
 };
 use andante_cluster::{ShardId, directory::Directory};
 use andante_router::peer::v1::ReadRegister;
+use andante_rules::register::{Allowed, Lookup};
 use futures::future::join_all;
 use tokio::{
     sync::watch,

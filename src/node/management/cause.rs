@@ -10,9 +10,10 @@ use andante_campaign::{
     proto::State,
 };
 use andante_files::value::percent;
-use andante_reports::{advice, explanation::why_blocked};
+use andante_rules::advice;
 
 use super::{Diagnoses, scan::phase};
+use crate::reports::explanation::why_blocked;
 
 /// The condition that a reason belongs to, and the reason as a noun phrase.
 pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {

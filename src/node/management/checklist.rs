@@ -16,10 +16,6 @@ use andante_campaign::{
     quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
-use andante_reports::{
-    checks::{self, Facts, opt_in},
-    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
-};
 use andante_router::{peer, topology::Topology};
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
@@ -27,6 +23,10 @@ use tokio::time::{Duration, Instant, sleep, timeout_at};
 use super::{
     Campaigns, Forecasts, Read, ReadError, Register, projection,
     shard_client::{ShardClient, part_of},
+};
+use crate::reports::{
+    checks::{self, Facts, opt_in},
+    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until, why_unlimited},
 };
 
 /// An actor publishes its status once a second, so a status of this age is as fresh as can be expected.

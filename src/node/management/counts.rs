@@ -1,4 +1,4 @@
-//! Reads what an owner has booked from all shards. [`credit`](andante_base::owners::credit) explains the steps.
+//! Reads what an owner has booked from all shards. [`credit`](andante_rules::credit) explains the steps.
 
 use andante_api::v1::{ReportDimension, ReportFigures, ReportRow};
 use andante_base::{
@@ -12,6 +12,10 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_router::peer::v1::{Days, ReadReport};
+use andante_rules::{
+    credit::{Credit as _, count_campaign},
+    level_5::Level5Credit as _,
+};
 use futures::future::try_join_all;
 use tokio::time::{Instant, timeout_at};
 
@@ -67,7 +71,7 @@ impl Management {
     ) -> Result<(OwnerCount, Vec<String>), ReadError> {
         let mut record = record.clone();
         self.for_each_of(vec![record.name.clone()], deadline, |view| {
-            count.add(&view.campaign);
+            count_campaign(&mut count, &view.campaign);
             view.campaign.spec.iter().for_each(|spec| record.add_spelling(&spec.owner));
         })
         .await?;

@@ -6,14 +6,14 @@
 use std::{future::ready, sync::Arc};
 
 use andante_api::v1::{GetReportResponse, ReportDimension};
-use andante_base::{register::Lookup, work::checkpoint};
+use andante_base::work::checkpoint;
 use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
-use andante_reports::report::Report;
 use andante_router::{
     peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
     topology::Topology,
 };
+use andante_rules::register::Lookup;
 use futures::TryStreamExt as _;
 use tokio::{
     sync::Mutex,
@@ -24,6 +24,7 @@ use super::{
     Read, ReadError, Register, SCANS_AT_ONCE,
     shard_client::{ShardClient, unavailable},
 };
+use crate::reports::report::Report;
 
 /// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
 const PART_NAMES: usize = 256;

@@ -9,7 +9,7 @@
 //! - `checklist` collects the facts about one campaign's delivery.
 //! - `projection` says where a delivery will end, `attention` flags campaigns, and `cause` words why they lag.
 //! - `forecast` collects the counts of all nodes and the competing campaigns for the model.
-//! - `histories` reads change logs and reports.
+//! - `histories` reads change logs and histories, and [`reports`] turns them into what owners read.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
 //! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
@@ -34,6 +34,7 @@ mod management;
 mod projection;
 mod reads;
 mod register;
+pub mod reports;
 pub mod requests;
 mod scan;
 pub mod selection;
@@ -49,7 +50,6 @@ use andante_base::{
     settings::{Settings, SettingsInForce},
 };
 use andante_campaign::proto;
-pub use andante_reports::{CampaignView, PacingView};
 use andante_router::topology::Topology;
 
 use self::shard_client::ShardClient;
@@ -64,6 +64,7 @@ pub use self::{
     management::Management,
     reads::{Named, Read},
     register::{OPTIONAL_WAIT, Register, TrackPage},
+    reports::{CampaignView, PacingView},
     shard_client::{SCANS_AT_ONCE, SHARDS_AT_ONCE},
 };
 

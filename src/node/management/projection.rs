@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use andante_actor::{cell::HolderState, shard::Shard};
 use andante_api::v1;
-use andante_base::{calendar, register::is_visible, work::checkpoint};
+use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     book::CampaignState,
     explain::{
@@ -16,11 +16,12 @@ use andante_campaign::{
     pacing::Settings,
     proto::{self, Change, FieldChange},
 };
-use andante_reports::{daily_cap::LowCap, explanation::why_blocked};
 use andante_router::peer::v1::RecentDelivery;
+use andante_rules::register::is_visible;
 use tokio::time::Instant;
 
 use super::{Campaigns, Diagnoses, shard_client::part_of};
+use crate::reports::{daily_cap::LowCap, explanation::why_blocked};
 
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];

@@ -10,13 +10,13 @@ use andante_actor::{cell::HolderState, shard::Shard};
 use andante_base::{rpc::Pool, work::checkpoint};
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::ShardId;
-use andante_reports::explanation;
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{CampaignView, Campaigns, PacingView, ReadError, list::List, shard_client::part_of};
+use crate::reports::explanation;
 
 /// Campaigns read one by one at the same time.
 const READS_AT_ONCE: usize = 64;

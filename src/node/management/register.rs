@@ -8,7 +8,6 @@ use std::{
 
 use andante_base::{
     calendar, directory_setting, feature, owners,
-    register::{self, ISRC_TRACKS_MAX, Lookup, READ_MAX, TrackFilter},
     work::{self, Workload, checkpoint},
 };
 use andante_campaign::{
@@ -22,6 +21,7 @@ use andante_router::{
     peer::v1::{ListTracks, ReadRegister, RegisterPart},
     topology::Topology,
 };
+use andante_rules::register::{self, ISRC_TRACKS_MAX, Lookup, READ_MAX, TrackFilter};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Duration, Instant};
 

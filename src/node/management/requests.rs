@@ -1,7 +1,6 @@
 //! What the calls of the API do to campaigns, owners, tracks, opt-ins and the feed. The server's handlers only admit a
-//! call and pass it here.
+//! call and pass it here. `andante-rules` has the pure functions that check a request.
 //!
-//! - [`validate`], [`spec`], [`mask`], `page` and `warnings` read requests, as pure functions.
 //! - [`admission`] prepares every edit of a campaign, and holds it to its owner's terms and credit.
 //! - [`error`] says why a call has no result. Every function here that can fail returns that type.
 //! - The other modules have one subject each.
@@ -16,14 +15,10 @@ pub mod feed;
 pub mod forecast;
 pub mod import;
 pub mod lift;
-pub mod mask;
 pub mod opt_in;
 pub mod owner;
 mod page;
 pub mod report;
-pub mod review;
-pub mod spec;
+pub mod shown;
 pub mod tokens;
 pub mod track;
-pub mod validate;
-mod warnings;

@@ -16,9 +16,9 @@ use andante_campaign::{
     pacing::Settings,
 };
 use andante_files::value::fold;
-use andante_reports::explanation::phase_of;
 
 use super::ListFilter;
+use crate::reports::explanation::phase_of;
 
 /// Campaigns read from a book at once.
 const READ_AT_ONCE: usize = 32;

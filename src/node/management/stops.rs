@@ -22,11 +22,10 @@ use andante_campaign::{
     token::{campaign_key, track_key},
 };
 use andante_cluster::ShardId;
-use andante_reports::explanation::why_unlimited;
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::Management;
+use crate::{Management, reports::explanation::why_unlimited};
 
 /// The longest wait for the directory or for a shard.
 const WAIT_MAX: Duration = Duration::from_secs(3);

@@ -52,7 +52,7 @@ pub enum Progress<'a> {
 /// caller is assumed to support them.
 pub async fn level_without_offers(config: &ClientConfig) -> Option<u32> {
     let status = Client::production(config.clone()).ok()?.cluster_status().await.ok()?;
-    Some(status.feature_level).filter(|level| (1..andante_server::feature::OFFERS).contains(level))
+    Some(status.feature_level).filter(|level| (1..andante_base::feature::OFFERS).contains(level))
 }
 
 /// Creates campaigns, measures, and deletes them.

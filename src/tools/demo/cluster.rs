@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use andante_base::pages::Pages;
 use andante_cluster::{
     ShardId,
     env::Env,
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use andante_api::v1::{NodeStatus, ShardStatus};
 use andante_server::{
-    handlers::{self, Listeners, Pages, ServeConfig},
+    handlers::{self, Listeners, ServeConfig},
     node::{Node, NodeConfig, PeerConfig},
 };
 

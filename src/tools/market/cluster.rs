@@ -17,6 +17,15 @@ use std::{
     sync::Arc,
 };
 
+use andante_actor::{
+    Executor, TimerQueue,
+    cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
+};
+use andante_base::{
+    calendar,
+    feature::{self, FEATURE_LEVEL},
+    settings::Settings,
+};
 use andante_campaign::{
     book::{Book, CampaignState, Effect},
     controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
@@ -27,13 +36,6 @@ use andante_campaign::{
     traffic::Shape,
 };
 use andante_cluster::ShardId;
-use andante_server::{
-    actor::{Executor, TimerQueue},
-    calendar,
-    cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
-    feature::{self, FEATURE_LEVEL},
-    settings::Settings,
-};
 use anyhow::Context as _;
 
 use super::{record::Balance, report::Exchange, world::Fate};

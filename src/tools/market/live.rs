@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use andante_api::v1::{self, OutcomeKind};
+use andante_base::feature;
 use andante_campaign::{explain::Losses, proto::Kind, relevance::SourceScale};
 use andante_client::{ClaimOptions, Client, RankRequest};
-use andante_server::feature;
 use anyhow::{Context as _, ensure};
 use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, stream};

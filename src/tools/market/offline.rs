@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use andante_actor::{
+    auction::{Auction, Awarded, Lot},
+    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, SlateTerms, Taken, WaitingClaim},
+};
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
@@ -13,10 +17,6 @@ use andante_campaign::{
     slate::{Contest, Organic},
     token::surface_hash,
     traffic::HOUR_MS,
-};
-use andante_server::{
-    actor::auction::{Auction, Awarded, Lot},
-    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, SlateTerms, Taken, WaitingClaim},
 };
 
 use super::{

@@ -13,7 +13,7 @@ use andante_files::{
     json::{Document, Node},
     value,
 };
-use andante_server::handlers::stored_settings;
+use andante_rules::review::stored_settings;
 
 use super::{
     DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, START_MS,

@@ -10,7 +10,7 @@ mod wording_tests;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
-use andante_server::feature::FEATURE_LEVEL;
+use andante_base::feature::FEATURE_LEVEL;
 pub use andante_ui_shared::exit_code;
 use andante_ui_shared::{failure::Failure, output::Output, version, wording::Wording};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};

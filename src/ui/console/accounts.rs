@@ -41,7 +41,7 @@ fn errors_of(
     let mut errors = Errors::default();
     for (field, why) in problem.failure.violations() {
         let (name, label) = input(field).unwrap_or(("", field));
-        errors.add(name, &format!("{label}: {}", andante_server::words::without_micros(why)));
+        errors.add(name, &format!("{label}: {}", andante_base::words::without_micros(why)));
     }
     if errors.is_empty() {
         errors.add("", problem.failure.message());

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use andante_server::access::{Person, SignOnError, TOKEN_PREFIX};
+use andante_base::access::{Person, SignOnError, TOKEN_PREFIX};
 use axum::http::{
     HeaderMap, StatusCode,
     header::{AUTHORIZATION, COOKIE, FORWARDED, ORIGIN},

@@ -1,7 +1,7 @@
 //! What surrounds every page, and the JSON that can replace it.
 
 use andante_api::v1::{GetServerInfoResponse, Role};
-use andante_server::access::PERSON_PREFIX;
+use andante_base::access::PERSON_PREFIX;
 use askama::Template;
 use axum::{
     http::header::CONTENT_TYPE,

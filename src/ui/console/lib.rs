@@ -36,12 +36,12 @@ mod visit;
 
 use std::sync::Arc;
 
-use andante_cluster::env::{Clock, Env, Rng};
-use andante_server::{
+use andante_base::{
     access::SignOn,
-    handlers::{Inside, Pages},
+    pages::{Inside, Pages},
     work::Workload,
 };
+use andante_cluster::env::{Clock, Env, Rng};
 use andante_ui_shared::threads::Threads;
 use anyhow::Context as _;
 use axum::{

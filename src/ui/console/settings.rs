@@ -4,7 +4,7 @@ use andante_api::{
     settings::{self, Group, Kind, Presence, SETTINGS, Setting},
     v1::CampaignSpec,
 };
-use andante_server::{calendar, words};
+use andante_base::{calendar, words};
 use andante_ui_shared::{campaign::sheet::setting_text, look::first_of, time, wording::field_of};
 use jiff::{Timestamp, tz::TimeZone};
 

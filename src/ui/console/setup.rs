@@ -69,7 +69,7 @@ struct Page<'a> {
 
 /// A text that changes with what the recommended values would do. The currency is typed after that has been shown.
 fn version(setup: &Setup) -> String {
-    let others = setup.items().iter().filter(|item| item.name != andante_server::status::setup::CURRENCY);
+    let others = setup.items().iter().filter(|item| item.name != andante_status::setup::CURRENCY);
     format!("{:016x}", campaign_key(&format!("{:?} {}", Vec::from_iter(others), setup.misfit_count)))
 }
 
@@ -82,8 +82,7 @@ async fn page(visit: &Visit, form: &Fields, errors: Errors) -> Answer {
     let setup = Setup::read(&visit.client, "").await?;
     let is_operator = visit.may(Role::Operator);
     let asks = is_operator && setup.lacks_currency();
-    let is_recommended =
-        |item: &SetupItem| item.is_included || asks && item.name == andante_server::status::setup::CURRENCY;
+    let is_recommended = |item: &SetupItem| item.is_included || asks && item.name == andante_status::setup::CURRENCY;
     let words = ["Currency", "A code of three letters, such as EUR. It is fixed once money has been billed."];
     let page = Page {
         is_operator,

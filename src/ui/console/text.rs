@@ -19,7 +19,7 @@ pub(super) fn money(micros: u64, currency: &str) -> String {
 
 /// A time such as `2027-03-14 09:30 CET`. An empty or unknown time zone means UTC.
 pub(super) fn time(ms: u64, time_zone: &str) -> String {
-    let zone = andante_server::calendar::zone(time_zone).unwrap_or(TimeZone::UTC);
+    let zone = andante_base::calendar::zone(time_zone).unwrap_or(TimeZone::UTC);
     let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
     at.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M %Z").to_string()
 }

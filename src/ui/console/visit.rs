@@ -6,14 +6,14 @@ use std::{
 };
 
 use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
-use andante_client::{CallError, Client, ClientConfig, Deadlines};
-use andante_cluster::env::CallerEnv;
-use andante_files::value;
-use andante_server::{
+use andante_base::{
     access,
     rpc::Pool,
     work::{Place, Tenant, Workload},
 };
+use andante_client::{CallError, Client, ClientConfig, Deadlines};
+use andante_cluster::env::CallerEnv;
+use andante_files::value;
 use askama::Template;
 use axum::{
     BoxError,
@@ -151,7 +151,7 @@ pub(super) async fn connect(
         Credential::Person(person) => (None, Some(person)),
     };
     let (clock, rng) = (Arc::clone(&console.clock), Arc::clone(&console.rng));
-    let env = CallerEnv { clock, network: console.network.for_visitor(person), rng };
+    let env = CallerEnv { clock, network: (console.network)(person), rng };
     let deadlines = Deadlines::each(CALL_MAX);
     let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new([OWN_URL]) };
     let client = Client::connect(env, config)

@@ -44,7 +44,7 @@ impl Setup {
     /// Whether the cluster has no currency, and the operator has neither named one nor declined that.
     pub fn lacks_currency(&self) -> bool {
         let is_open = |item: &SetupItem| !item.declined && !item.is_included;
-        self.items().iter().any(|item| item.name == andante_server::status::setup::CURRENCY && is_open(item))
+        self.items().iter().any(|item| item.name == andante_status::setup::CURRENCY && is_open(item))
     }
 
     /// Whether applying would change anything.

@@ -5,7 +5,7 @@ use super::{
     time,
 };
 use andante_api::v1::{Cordon, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
-use andante_server::{operation::because, status::by};
+use andante_status::{by, operation::because};
 
 /// How one node reaches another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use andante_api::v1::{CampaignOrder, CampaignSpec, GetReportRequest, ListCampaignsRequest, ReportDimension};
-use andante_server::rpc::Method;
+use andante_base::rpc::Method;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 

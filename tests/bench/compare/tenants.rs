@@ -5,8 +5,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use andante_api::v1::{
     CampaignSpec, CreateTokenRequest, CreateTokenResponse, ImportCampaignsRequest, ImportCampaignsResponse, Role,
 };
+use andante_base::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_cluster::env::{Clock as _, SystemClock};
-use andante_server::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_tools::{
     bench::Mix,
     load::{CancellationToken, Flow, at_rate, closed_loop, open_loop},

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use andante_base::settings::Settings;
 use andante_campaign::day::DAY_MS;
-use andante_server::settings::Settings;
 use andante_testkit::trio::{NODES, Trio};
 
 use super::fixture::{Fixture, MovedClock};

@@ -10,6 +10,7 @@ use std::{
 };
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
+use andante_base::settings::Settings;
 use andante_campaign::{
     proto::{self, State},
     version::Version,
@@ -18,11 +19,8 @@ use andante_cluster::{
     env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
     storage::memory::MemoryStores,
 };
-use andante_server::{
-    campaigns::{CampaignView, WriteError},
-    node::{Node, NodeConfig},
-    settings::Settings,
-};
+use andante_management::{CampaignView, WriteError};
+use andante_server::node::{Node, NodeConfig};
 use andante_testkit::campaign;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! The journals of owners, through the API.
 
 use andante_api::v1::{self, CampaignSpec, FeedRowKind, OwnerTerms, Role};
+use andante_base::{owners::has_accounts, rpc::Method};
 use andante_client::{Client, ClientConfig};
-use andante_server::{owners::has_accounts, rpc::Method};
 use andante_testkit::{
     served::{Served, spec},
     trio::Trio,

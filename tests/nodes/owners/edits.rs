@@ -1,7 +1,7 @@
 //! A write, an import, a review and a forecast give the same verdict on the same settings.
 
 use andante_api::v1::{self, CampaignSpec, OwnerTerms, Role};
-use andante_server::rpc::Method;
+use andante_base::rpc::Method;
 use prost_types::FieldMask;
 
 use super::{

@@ -4,7 +4,7 @@ use andante_api::{
     reason,
     v1::{self, CampaignSpec, OwnerTerms, Role, SelectionAction, SelectionChange, SelectionDifference},
 };
-use andante_server::rpc::Method;
+use andante_base::rpc::Method;
 use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
 use prost_types::FieldMask;
 use tokio::time::Instant;

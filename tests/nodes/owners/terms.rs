@@ -4,8 +4,9 @@ use andante_api::{
     reason,
     v1::{self, CampaignSpec, DecisionReason, OwnerTerms, Role},
 };
+use andante_base::rpc::Method;
 use andante_client::{Client, ClientConfig};
-use andante_server::{handlers::stored_settings, rpc::Method};
+use andante_rules::review::stored_settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{Trio, streamed},

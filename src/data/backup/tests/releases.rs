@@ -15,8 +15,8 @@ use andante_api::{
     },
 };
 use andante_backup::{self as backup, BackupError, LaterSpend};
+use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
-use andante_server::feature::FEATURE_LEVEL;
 use andante_testkit::served::{Served, why};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{

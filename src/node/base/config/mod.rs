@@ -603,7 +603,7 @@ mod tests {
             "",
             "info,",
             "info, andante=debug",
-            "warn,andante_server::router=trace",
+            "warn,andante_router=trace",
             "andante",
             "openraft::core",
             "[rpc{method=\"Score\"}]=debug",

@@ -2,7 +2,7 @@
 
 use andante_base::{
     feature,
-    owners::{self, RecordError, account::Edit},
+    owners::{self, RecordError},
     records::{OwnerRecord, Suspension},
 };
 use andante_campaign::{
@@ -10,6 +10,7 @@ use andante_campaign::{
     proto::{Account, AccountChange, Refusal, command::Kind},
 };
 use andante_cluster::host::SettingError;
+use andante_rules::account::Edit;
 use prost::Message as _;
 use tokio::time::Instant;
 

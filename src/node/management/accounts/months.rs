@@ -5,11 +5,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use andante_api::v1::{GetReportResponse, ReportDimension, ReportRow, ReportSummary};
-use andante_base::{
-    calendar,
-    owners::{self, account::Edit},
-    work::checkpoint,
-};
+use andante_base::{calendar, owners, work::checkpoint};
 use andante_campaign::{
     proto::StatementPart,
     request::admits,
@@ -17,8 +13,8 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ShardId;
-use andante_reports::report::Report;
 use andante_router::peer::v1::{Days, ReadReport, ReadStatements, read_accounts::Query};
+use andante_rules::{account::Edit, credit::Credit as _};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -26,6 +22,7 @@ use super::Target;
 use crate::{
     Management, ReportError,
     counts::{FIRST_DAY, names_of, owed_micros},
+    reports::report::Report,
     requests::error::ApiError,
     shard_client::part_of,
 };

@@ -10,10 +10,7 @@ use andante_api::v1::BlockedTrack;
 use andante_base::{
     blocked::{BlockError, SUSPENSION},
     calendar,
-    owners::{
-        self, DEFAULTS,
-        account::{Edit, MONTHS_KEY},
-    },
+    owners::{self, DEFAULTS},
     records::{OwnerRecord, Suspension},
     work::{Job, Tenant, checkpoint},
 };
@@ -23,6 +20,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_router::peer::v1::{Days, ReadReport};
+use andante_rules::account::{Edit, MONTHS_KEY};
 use futures::StreamExt as _;
 use tokio::time::{Duration, Instant, sleep};
 

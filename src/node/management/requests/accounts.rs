@@ -10,10 +10,11 @@ use andante_campaign::{
 };
 use andante_files::value::money_text;
 use andante_router::peer::v1::{Days, ReadReport};
+use andante_rules::{credit::Credit as _, validate::Violations};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{admission, error::ApiError, validate::Violations};
+use super::{admission, error::ApiError};
 use crate::{Management, WriteError};
 
 /// Books an adjustment on an owner's account.

@@ -8,22 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{CampaignSpec, OwnerTerms};
 use andante_base::{
-    owners::{
-        self, DEFAULTS, RecordError,
-        account::Edit as AccountEdit,
-        credit::{Booking, Shortage, Usage},
-        terms,
-    },
+    owners::{self, DEFAULTS, RecordError},
     records::{OwnerCount, OwnerRecord},
-    register::Allowed,
 };
 use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
 use andante_cluster::{ShardId, host::SettingError};
+use andante_rules::{
+    account::Edit as AccountEdit,
+    credit::{Booking, Credit as _, Shortage, Usage},
+    register::Allowed,
+    spec::to_wire,
+    terms,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::edit::{Draft, Edit, Verdict, check_editable};
-use super::{error::ApiError, spec::to_wire};
+use super::error::ApiError;
 use crate::{Management, ReadError, WriteError, accounts::Target};
 
 /// The attempts to reserve for one write. A count or a fence takes one each.

@@ -11,6 +11,7 @@ use andante_campaign::{
     request::Asked,
     version::Version,
 };
+use andante_rules::{mask, spec, validate};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ use super::{
     admission::{Admission, Draft, Edit, Verdict},
     changes,
     error::ApiError,
-    mask, opt_in, page, spec, validate,
+    opt_in, page, shown,
 };
 use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
 
@@ -242,7 +243,7 @@ pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(
 
 /// A campaign as it stands now.
 fn shown(management: &Management, view: &CampaignView) -> v1::Campaign {
-    spec::campaign(view, management.agreed_ms())
+    shown::campaign(view, management.agreed_ms())
 }
 
 /// The error where there is no campaign of this name, but maybe one that was `deleted`.
@@ -269,7 +270,7 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
     ListFilter {
         owner: Some(owner).filter(|owner| !owner.is_empty()),
         label,
-        state: spec::state_from_wire(request.state()),
+        state: shown::state_from_wire(request.state()),
         owners,
         any_spelling: false,
         with_opt_ins: request.with_opt_ins,
@@ -395,7 +396,7 @@ mod tests {
     #[test]
     fn new_settings_are_complete_or_every_bad_field_is_named() {
         let wire = v1::CampaignSpec { name: "A".into(), end_ms: 5, budget_micros: 1, ..Default::default() };
-        let bad = crate::requests::review::review_new(&wire, 10).unwrap_err();
+        let bad = andante_rules::review::review_new(&wire, 10).unwrap_err();
         let fields: Vec<&str> = bad.iter().map(|v| v.field.as_str()).collect();
         for field in ["spec.name", "spec.owner", "spec.track_ids", "spec.end_ms", "spec.price_micros"] {
             assert!(fields.contains(&field), "{field} in {fields:?}");

@@ -7,10 +7,11 @@ use andante_campaign::{
     proto::{self, Author, Caller, Change},
     version::Version,
 };
+use andante_rules::{mask, spec, validate};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{error::ApiError, mask, spec, validate};
+use super::error::ApiError;
 use crate::{Management, Named};
 
 /// Reads the change log of a campaign.

@@ -7,16 +7,14 @@ mod reply;
 
 use std::collections::BTreeSet;
 
-use andante_base::{
-    register::{Allowed, Lookup},
-    work::checkpoint,
-};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     forecast::Campaign,
     proto::{self, Caller, Spec},
     spec::wrong_track,
     token::track_key,
 };
+use andante_rules::register::{Allowed, Lookup};
 use tokio::time::Instant;
 
 use super::{admission::allowed_tracks, error::ApiError};

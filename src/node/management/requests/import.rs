@@ -18,6 +18,7 @@ use andante_campaign::{
     spec::is_name,
     version::Version,
 };
+use andante_rules::{mask, review, spec, warnings};
 use async_recursion::async_recursion as boxed;
 use futures::{
     StreamExt as _,
@@ -33,7 +34,6 @@ use super::{
     admission::{Admission, Draft, Edit, Verdict, check_editable},
     changes,
     error::{ApiError, budget_too_low},
-    mask, review, spec, warnings,
 };
 use crate::{CampaignView, Management, Named, ReadError, WriteError};
 
@@ -55,15 +55,6 @@ const REMEMBERED_MAX: usize = 1 << 20;
 /// Tries per campaign while it can't be read or written, or the outcome is unknown, and the longest wait between them.
 const TRIES: u32 = 8;
 const WAIT_MAX: Duration = Duration::from_millis(500);
-
-/// What is valid but probably meant otherwise in the settings of a campaign, as its creation would tell: the answer to
-/// an import has no place for it. Of a few settings, as they change a campaign, only what each tells by itself.
-pub fn doubts(settings: &v1::CampaignSpec, now_ms: u64) -> Vec<String> {
-    match review::review_new(settings, now_ms) {
-        Ok(review) => review.warnings,
-        Err(_) => spec::from_wire(settings, now_ms).map_or(Vec::new(), |spec| warnings::wrong_units(&spec)),
-    }
-}
 
 /// Result for one campaign.
 #[derive(Debug, Clone, PartialEq)]

@@ -11,11 +11,7 @@ use andante_api::v1::{self, OwnerTerms};
 use andante_base::{
     blocked::SUSPENSION,
     calendar, feature,
-    owners::{
-        self, DEFAULTS, RecordError,
-        account::{Edit, Invalid, payment_key},
-        terms,
-    },
+    owners::{self, DEFAULTS, RecordError},
     records::{OwnerRecord, Suspension},
     words,
 };
@@ -23,6 +19,11 @@ use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX},
     proto::Caller,
     spec::is_text,
+};
+use andante_rules::{
+    account::{Edit, Invalid, payment_key},
+    credit::Credit as _,
+    terms,
 };
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;

@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use andante_api::v1::{self, TrackFailure};
-use andante_base::{
-    feature,
-    register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter},
-    work::checkpoint,
-};
+use andante_base::{feature, work::checkpoint};
 use andante_campaign::{
     proto::{Caller, Track, TrackChange, TrackResult},
     spec::wrong_track,
 };
+use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 

@@ -16,9 +16,8 @@ use andante_base::{
     work,
 };
 use andante_campaign::proto::{self, Caller};
-use andante_management::requests::{
-    accounts, blocked, campaign, changes, error::ApiError, import, lift, report, validate,
-};
+use andante_management::requests::{accounts, blocked, campaign, changes, error::ApiError, import, lift, report};
+use andante_rules::validate;
 use futures::{
     Stream, StreamExt as _,
     stream::{self, BoxStream},

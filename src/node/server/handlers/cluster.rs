@@ -7,9 +7,8 @@ use andante_base::{
     rpc::Method,
     settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
-use andante_management::requests::{
-    accounts,
-    error::ApiError,
+use andante_management::requests::{accounts, error::ApiError};
+use andante_rules::{
     mask,
     validate::{self, Violations},
 };

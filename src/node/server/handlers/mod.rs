@@ -47,7 +47,4 @@ mod watch;
 
 pub mod http;
 
-pub use andante_management::requests::import::doubts;
-pub use andante_management::requests::review::{Review, review_new, review_update, setting_changes, stored_settings};
-pub use pages::{Inside, Pages};
 pub use serve::{Listeners, ServeConfig, serve};

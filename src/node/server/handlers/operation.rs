@@ -5,7 +5,7 @@ use andante_campaign::limits::REQUEST_ID_BYTES_MAX;
 use andante_cluster::directory::{
     BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, REPLICATION_FACTORS, STEP_TIMEOUT_MS,
 };
-use andante_management::requests::validate::Violations;
+use andante_rules::validate::Violations;
 use tonic_types::FieldViolation;
 
 /// Checks the specification of an operation.
@@ -102,7 +102,7 @@ pub(super) fn start(request: &v1::StartOperationRequest) -> Result<(), Vec<Field
 pub(super) fn update(request: &v1::UpdateOperationRequest) -> Result<u64, Vec<FieldViolation>> {
     use v1::OperationState::{Cancelling, Paused, Running, Unspecified};
     let mut bad = Violations::default();
-    let revision = andante_management::requests::validate::check_etag(&mut bad, &request.etag);
+    let revision = andante_rules::validate::check_etag(&mut bad, &request.etag);
     bad.check(
         matches!(request.state(), Running | Paused | Cancelling | Unspecified),
         || "state".into(),

@@ -9,7 +9,11 @@ use std::{
     task::{Context, Poll},
 };
 
-use andante_base::{access::Person, work::Workload};
+use andante_base::{
+    access::Person,
+    pages::{Inside, Pages},
+    work::Workload,
+};
 use andante_cluster::env::{Incoming, Io, Network};
 use futures::{
     FutureExt as _, Stream,
@@ -31,34 +35,25 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Connections inside the process that wait to be served.
 const WAITING_MAX: usize = 64;
 
-/// Builds the pages. Each page must take a place in the node's workload.
-pub type Pages = Box<dyn FnOnce(Inside, Arc<Workload>) -> axum::Router + Send + Sync>;
-
 /// Returns the layer that serves the pages, and the connections that they open to the API.
 pub(super) fn start(
     pages: Option<Pages>,
     workload: &Arc<Workload>,
 ) -> (PagesLayer, impl Stream<Item = Connection> + use<>) {
     let (opened, connections) = mpsc::channel(WAITING_MAX);
-    let router = pages.map(|pages| pages(Inside { opened, person: None }, Arc::clone(workload)));
+    let inside: Inside = Box::new(move |person| Arc::new(VisitorNetwork { opened: opened.clone(), person }));
+    let router = pages.map(|pages| pages(inside, Arc::clone(workload)));
     (PagesLayer(router), ReceiverStream::new(connections))
 }
 
 /// A network in which every address leads to this node's API, without TLS.
-pub struct Inside {
+struct VisitorNetwork {
     opened: mpsc::Sender<Connection>,
     person: Option<Arc<Person>>,
 }
 
-impl Inside {
-    /// The network for one visitor. The calls of a person need no token.
-    pub fn for_visitor(&self, person: Option<Arc<Person>>) -> Arc<dyn Network> {
-        Arc::new(Self { opened: self.opened.clone(), person })
-    }
-}
-
 #[tonic::async_trait]
-impl Network for Inside {
+impl Network for VisitorNetwork {
     async fn connect(&self, _: &str) -> io::Result<Box<dyn Io>> {
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
         let connection = Connection::of_page(Box::new(server), self.person.clone());

@@ -12,7 +12,7 @@ use andante_api::{
         server_service_server::ServerServiceServer, track_service_server::TrackServiceServer,
     },
 };
-use andante_base::access::ServerTls;
+use andante_base::{access::ServerTls, pages::Pages};
 use andante_cluster::env::{Env, Incoming};
 use anyhow::Context as _;
 use async_recursion::async_recursion as boxed;
@@ -43,7 +43,7 @@ use super::{
     opt_in::OptInHandler,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
-    pages::{self, Pages},
+    pages,
     score::ScoreLayer,
     server::ServerHandler,
     track::TrackHandler,

@@ -6,8 +6,8 @@ use andante_campaign::{
     limits::{HOLD_MAX_MS, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
     spec::{is_market_code, is_surface},
 };
-use andante_management::requests::validate::Violations;
 use andante_router::ScoreCall;
+use andante_rules::validate::Violations;
 use tonic_types::FieldViolation;
 
 /// Bytes of a listener's id.
@@ -147,7 +147,7 @@ pub(crate) fn report(request: &v1::ReportRequest) -> Result<(), Vec<FieldViolati
 
 #[cfg(test)]
 mod tests {
-    use andante_management::requests::validate::VIOLATIONS_MAX;
+    use andante_rules::validate::VIOLATIONS_MAX;
 
     use super::*;
 

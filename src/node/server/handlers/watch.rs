@@ -6,8 +6,9 @@ use andante_api::v1;
 use andante_campaign::proto;
 use andante_management::{
     PacingView,
-    requests::{campaign, error::ApiError, spec, validate},
+    requests::{campaign, error::ApiError, shown},
 };
+use andante_rules::validate;
 use futures::{Stream, stream};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tonic::{Status, metadata::MetadataMap};
@@ -102,7 +103,7 @@ fn message(pacing: &PacingView) -> v1::WatchPacingResponse {
         billable_share: pacing.billable_share,
         claimed_share: pacing.claimed_share,
         stranded_micros: pacing.stranded_micros,
-        state: spec::state_to_wire(campaign.state()) as i32,
+        state: shown::state_to_wire(campaign.state()) as i32,
         explanation: pacing.view.explanation.clone(),
         phase: pacing.view.phase(pacing.now_ms) as i32,
         counts_plays: campaign.spec.as_ref().is_some_and(|spec| spec.counts_plays),

@@ -14,7 +14,10 @@ use andante_base::{
     feature::{self, CLUSTER_SETTINGS},
     metrics::Metrics,
     records,
-    settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
+    settings::{
+        ClusterSettings, SettingsError, SettingsInForce, VersionedSettings,
+        stored::{SETTING, find},
+    },
 };
 use andante_cluster::{
     directory::Directory,
@@ -28,8 +31,6 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-/// Name of the directory's setting.
-const SETTING: &str = "cluster_settings";
 /// Time for the directory's leader to confirm that this node's copy is current; then the node tries again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the next try.
@@ -68,28 +69,6 @@ pub enum SettingsChangeError {
 
 fn encode(settings: ClusterSettings) -> Vec<u8> {
     records::ClusterSettings::from(settings).encode_to_vec()
-}
-
-/// The cluster's settings in a directory, and without any the defaults.
-///
-/// # Errors
-/// They can't be read.
-pub fn cluster_settings_of(directory: &Directory) -> anyhow::Result<ClusterSettings> {
-    Ok(find(directory, ClusterSettings::default())?.map_or_else(ClusterSettings::default, |found| found.settings))
-}
-
-/// The directory's settings, or `None` if there are none yet. `own` stands in for those that the directory lacks.
-fn find(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<VersionedSettings>> {
-    let Some(setting) = directory.settings.get(SETTING) else { return Ok(None) };
-    let decoded = records::ClusterSettings::decode(setting.value.clone())?;
-    let mut settings = own;
-    for row in ClusterSettings::TABLE {
-        if let Some(value) = row.in_record(&decoded).map_err(|why| anyhow::anyhow!("the {} {why}", row.name))? {
-            row.set(&mut settings, value);
-        }
-    }
-    settings.validate()?;
-    Ok(Some(VersionedSettings { settings, revision: setting.revision }))
 }
 
 fn found(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<VersionedSettings>> {
@@ -295,6 +274,7 @@ fn changed(
 
 #[cfg(test)]
 mod tests {
+    use andante_base::settings::stored::cluster_settings_of;
     use andante_cluster::directory::{NodeInfo, Setting};
 
     use super::*;

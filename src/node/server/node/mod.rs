@@ -61,7 +61,7 @@ use tokio::{
 
 use self::{activity::Recorder, condition::OwnCondition, keys::KeyLives, market_weeks::WeekRecorder};
 pub use backup_schedules::BackupReport;
-pub use cluster_settings::{SettingsChangeError, cluster_settings_of};
+pub use cluster_settings::SettingsChangeError;
 pub use config::{NodeConfig, PeerConfig};
 pub use keys::{KeyRotation, RotateError};
 pub use restore::{BackedUp, RestoreError};

@@ -2,13 +2,14 @@
 //!
 //! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
 
-use andante_base::{access::Access, blocked, feature, owners, register, surface_list};
+use andante_base::{access::Access, blocked, feature, owners, surface_list};
 use andante_campaign::{
     book::Book,
     limits::{ACCOUNTS_PER_SHARD_MAX, ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
 };
 use andante_cluster::directory::MAX_NODES;
 use andante_router::{Router, topology::Topology};
+use andante_rules::register;
 
 /// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
 /// on this node counts.

@@ -2,9 +2,9 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
+use andante_base::feature;
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::value;
-use andante_server::feature;
 use andante_tools::{
     bench::{self, Mix, Options, Progress},
     load::{Flow, Lists},

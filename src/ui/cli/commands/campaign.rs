@@ -17,7 +17,7 @@ use andante_api::{
     settings::{Kind, SETTINGS, Setting},
     v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState},
 };
-use andante_server::words;
+use andante_base::words;
 use andante_ui_shared::{
     campaign::{
         file,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use andante_api::v1;
-use andante_server::settings::{BySurface, ClusterSetting, ClusterSettings, Currency, Kind, Value};
+use andante_base::settings::{BySurface, ClusterSetting, ClusterSettings, Currency, Kind, Value};
 use andante_ui_shared::{connect::Common, failure::Failure, look, output::Output, typed};
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use andante_api::v1::SetupItem;
-use andante_server::settings::SETUP_ITEMS;
+use andante_base::settings::SETUP_ITEMS;
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, REFUSED},

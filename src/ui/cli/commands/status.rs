@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
 use andante_client::{CallError, Client};
-use andante_server::status::RECOVER;
+use andante_status::RECOVER;
 use andante_ui_shared::{
     connect::Common,
     failure::{DEGRADED, SHARDS_UNAVAILABLE},

@@ -6,8 +6,8 @@ mod list;
 use std::process::ExitCode;
 
 use andante_api::v1::{self, BlockedTrack};
+use andante_base::feature::{FINISH_UPGRADE, OWNER_TERMS};
 use andante_client::{CallError, Client};
-use andante_server::feature::{FINISH_UPGRADE, OWNER_TERMS};
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, NOT_FOUND, REFUSED},

@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use andante_server::status::why_not_stop;
+use andante_status::why_not_stop;
 use andante_ui_shared::{
     connect::Common,
     failure::{DEGRADED, Failure, NOT_FOUND},

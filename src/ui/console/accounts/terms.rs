@@ -1,7 +1,7 @@
 //! The form of an owner's terms, or of the default terms.
 
 use andante_api::v1::{self, Owner, OwnerTerms, Role};
-use andante_server::owners::terms::in_force;
+use andante_rules::terms::in_force;
 use andante_ui_shared::{failure::Failure, terms};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};

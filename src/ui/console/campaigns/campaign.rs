@@ -5,7 +5,7 @@ use andante_api::v1::{
     ExplainCampaignRequest, ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest,
     ListCampaignChangesRequest, ListCampaignChangesResponse, ReportDimension, ReportRow, ReportRowKind, Role,
 };
-use andante_server::calendar;
+use andante_base::calendar;
 use andante_ui_shared::{
     campaign::{condition, floor, lock},
     lift,

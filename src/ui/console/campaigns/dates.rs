@@ -1,7 +1,7 @@
 //! Days as people say them. A flight that ends at midnight has the day before as its last day.
 
 use andante_api::v1::{CampaignSpec, ReportSummary};
-use andante_server::calendar;
+use andante_base::calendar;
 use jiff::{civil::Date, tz::TimeZone};
 
 use crate::text;

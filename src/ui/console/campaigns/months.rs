@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_api::v1::{GetReportRequest, JournalEntry};
-use andante_server::calendar;
+use andante_base::calendar;
 use andante_ui_shared::{report::due_micros, terms};
 use askama::Template;
 use futures::future::try_join_all;

@@ -4,7 +4,7 @@
 use andante_api::v1::{
     CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
 };
-use andante_server::calendar;
+use andante_base::calendar;
 use andante_ui_shared::report::{self, Report, due_micros};
 use askama::Template;
 use axum::http::StatusCode;

@@ -1,6 +1,6 @@
 //! The choice of a period.
 
-use andante_server::calendar;
+use andante_base::calendar;
 use askama::Template;
 use axum::{http::StatusCode, response::Response};
 use jiff::{civil::Date, tz::TimeZone};

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use andante_api::v1::{Campaign, ReportFigures, ReportRow};
+use andante_base::calendar;
 use andante_campaign::{limits::HISTORY_HOURS, traffic::HOUR_MS};
-use andante_server::calendar;
 use andante_ui_shared::{campaign::list::progress, look::of_plan, report::Report};
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 

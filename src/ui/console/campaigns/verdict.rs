@@ -4,7 +4,7 @@ use andante_api::v1::{
     AttentionKind, Campaign, CampaignPhase, CampaignSpec, CheckResult, DeliveryCondition, ExplainCampaignResponse,
 };
 use andante_campaign::explain::{Pace, attention};
-use andante_reports::advice::{self, Advice, WIDEN};
+use andante_rules::advice::{self, Advice, WIDEN};
 use andante_ui_shared::campaign::list::{counts_plays, pace, progress};
 
 use super::{

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use andante_base::calendar;
 use andante_campaign::{day::DAY_MS, traffic::HOUR_MS};
-use andante_server::calendar;
 use jiff::Timestamp;
 
 use super::{Frame, Unit};

@@ -6,7 +6,7 @@ use andante_api::v1::{
     BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark,
     Role, ShardStatus,
 };
-use andante_server::status::REBALANCE;
+use andante_status::REBALANCE;
 use andante_ui_shared::{look::mb, status, time};
 use askama::Template;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The preview of a rebalance, a drain or a maintenance. It changes nothing.
 
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, OperationKind, OperationSpec};
-use andante_server::operation::title;
+use andante_status::operation::title;
 use andante_ui_shared::{
     operation::{self, plan::PlannedStep, shard_name},
     typed,

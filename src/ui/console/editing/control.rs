@@ -1,6 +1,6 @@
 //! The inputs of a form, each with its label, hint and error.
 
-use andante_server::words;
+use andante_base::words;
 use andante_ui_shared::{failure::Failure, look::shortened};
 use askama::Template;
 

@@ -6,7 +6,8 @@ use andante_api::{
     settings::{Group, SETTINGS},
     v1::{CampaignSpec, CampaignState, Role},
 };
-use andante_server::{calendar, handlers::review_new};
+use andante_base::calendar;
+use andante_rules::review::review_new;
 use andante_ui_shared::campaign::sheet::id_of;
 
 use super::{

@@ -4,7 +4,7 @@ use andante_api::v1::{
     OptInTrack, PlannedOptIn, Selection, SelectionAction, SelectionChange, SelectionDifference, TrackChange,
     TrackDifference,
 };
-use andante_server::calendar;
+use andante_base::calendar;
 use andante_ui_shared::opt_in;
 use askama::Template;
 

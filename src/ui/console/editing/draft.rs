@@ -8,12 +8,12 @@ use andante_api::{
     settings::{Group, Kind, Presence, SETTINGS, Setting},
     v1::{Campaign, CampaignSpec, ForecastCampaignsRequest, OwnerTerms},
 };
+use andante_base::calendar;
 use andante_campaign::limits::TRACKS_MAX;
 use andante_files::value::money_text;
-use andante_server::{
-    calendar,
-    handlers::{Review, review_new, review_update, setting_changes},
-    owners::terms::complete,
+use andante_rules::{
+    review::{Review, review_new, review_update, setting_changes},
+    terms::complete,
 };
 use andante_ui_shared::{
     campaign::{

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use andante_server::calendar;
+use andante_base::calendar;
 
 /// The code and the English name of each market, sorted by name. Most names are those of the time zone database, which
 /// is in the public domain.

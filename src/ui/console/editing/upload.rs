@@ -8,9 +8,9 @@ pub(super) mod sent;
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use andante_api::v1::{BaseVersion, CampaignSpec, ForecastCampaignsRequest, ImportCampaignsRequest, Role};
+use andante_base::work::Place;
 use andante_client::Deadlines;
 use andante_files::sheet;
-use andante_server::work::Place;
 use andante_ui_shared::{
     campaign::{
         bulk, file,

@@ -5,7 +5,7 @@ use andante_api::{
     settings::{Kind, SETTINGS, Setting},
     v1::CampaignSpec,
 };
-use andante_server::calendar;
+use andante_base::calendar;
 use andante_ui_shared::{look::first_of, wording::Wording};
 use jiff::{civil::Date, tz::TimeZone};
 

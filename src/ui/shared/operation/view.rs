@@ -1,7 +1,7 @@
 //! Operations and their events, as they are shown.
 
 use andante_api::v1::{self, OperationState, OperationStep, StepState};
-use andante_server::operation::{because, title};
+use andante_status::operation::{because, title};
 use serde::Serialize;
 
 use super::shard_name;

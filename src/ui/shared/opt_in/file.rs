@@ -178,7 +178,7 @@ impl Columns {
             return Err(format!("{track:?} is not an ISRC like SE-ABC-27-00001"));
         }
         let mut artist = self.artist.and_then(|at| described(row, at, traits).ok()).unwrap_or_default();
-        artist.truncate(artist.floor_char_boundary(andante_base::register::NAME_BYTES_MAX));
+        artist.truncate(artist.floor_char_boundary(andante_rules::register::NAME_BYTES_MAX));
         Ok(OptInTrack { track, artist })
     }
 }

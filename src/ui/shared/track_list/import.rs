@@ -5,7 +5,7 @@ use andante_api::{
     v1::{PutTracksRequest, TrackUpdate},
 };
 use andante_client::Client;
-use andante_server::register;
+use andante_rules::register;
 use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use prost::Message as _;

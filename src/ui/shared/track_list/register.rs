@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, path::Path};
 
 use andante_api::v1::TrackUpdate;
-use andante_base::register::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use andante_files::{
     json::{Document, Node},
     name::is_same,
@@ -11,6 +10,7 @@ use andante_files::{
     table::{Row, TITLE_LINES_MAX, blank_title},
     value::{self, clean},
 };
+use andante_rules::register::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 
 use super::{ARTIST, COLUMNS, Columns, ID, ISRC, Reading, TITLE, described, each_row, exact, open};
 use crate::{failure::Failure, input::unread};

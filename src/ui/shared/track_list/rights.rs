@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{GetTracksRequest, Track, TrackUpdate};
 use andante_client::{CallError, Client};
-use andante_server::register::{self, READ_MAX};
+use andante_rules::register::{self, READ_MAX};
 use serde::{Serialize, Serializer};
 
 use crate::look::{counted, in_line};

@@ -4,16 +4,17 @@
 use std::sync::Arc;
 
 use andante_api::v1::{BaseVersion, CampaignSpec};
-use andante_base::{blocked, register::Lookup};
+use andante_base::blocked;
 use andante_campaign::{
     book::carriers::NOT_ONE_BY_ONE,
     goal::Goal,
     proto::{Campaign, Spec},
 };
+use andante_rules::{register::Lookup, review, spec};
 use tokio::time::Instant;
 
 use super::{Admission, tracks::Tracks};
-use crate::requests::{campaign::check_owner, changes, error::ApiError, review, spec};
+use crate::requests::{campaign::check_owner, changes, error::ApiError};
 
 /// What a caller asks for.
 #[derive(Clone, Copy)]

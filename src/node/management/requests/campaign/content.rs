@@ -2,10 +2,10 @@
 
 use std::mem;
 
+use andante_rules::mask;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::super::mask;
 use andante_api::{
     settings::{Kind, SETTINGS},
     v1,

@@ -6,13 +6,14 @@ use andante_api::{
     settings,
     v1::{self, CampaignSpec, ForecastCampaignsRequest},
 };
-use andante_base::{register::Lookup, work::checkpoint};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     forecast::{Campaign, Prediction, Question},
     limits::MICROS_MAX,
     proto::{self, Caller, Spec},
     spec::is_name,
 };
+use andante_rules::register::Lookup;
 use async_recursion::async_recursion as boxed;
 use tokio::time::{Duration, Instant};
 

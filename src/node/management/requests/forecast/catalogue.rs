@@ -3,11 +3,7 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1;
-use andante_base::{
-    owners,
-    register::{Lookup, READ_MAX, TrackFilter},
-    work::checkpoint,
-};
+use andante_base::{owners, work::checkpoint};
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Limit, Question},
@@ -16,6 +12,10 @@ use andante_campaign::{
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
+use andante_rules::{
+    register::{Lookup, READ_MAX, TrackFilter},
+    validate::Violations,
+};
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ use super::{Asker, TRACKS_MAX, reply};
 use crate::{
     Forecast, Inquiry, ListFilter, ListQuery, Management,
     artists::ArtistSearch,
-    requests::{campaign::check_owner, error::ApiError, opt_in::follow::carrier_terms, owner, validate::Violations},
+    requests::{campaign::check_owner, error::ApiError, opt_in::follow::carrier_terms, owner},
 };
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;

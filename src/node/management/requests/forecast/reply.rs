@@ -1,16 +1,14 @@
 //! The parts that all replies with forecasts share, and their sentences. A label reads these, so they name no field.
 
 use andante_api::v1::{self, ForecastLimit};
-use andante_base::{
-    register::{self, Lookup},
-    work::checkpoint,
-};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Campaign, Limit, Prediction, REQUESTS_MIN, TrackPrediction, market_code},
     proto::{Spec, Track},
     token::track_key,
 };
+use andante_rules::register::{self, Lookup};
 
 use super::{Asker, without_traffic};
 use crate::Basis;

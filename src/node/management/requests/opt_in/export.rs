@@ -1,17 +1,14 @@
 //! `ExportOptIns`: turns the logs of carriers into records, one shard after the other.
 
 use andante_api::v1::{self, OptInRecord};
-use andante_base::{
-    calendar, feature,
-    register::{self, NAME_BYTES_MAX},
-    work::checkpoint,
-};
+use andante_base::{calendar, feature, work::checkpoint};
 use andante_campaign::{
     day::DAY_MS,
     limits::CARRIER_KEPT_MS,
     proto::{Caller, OptInTargets},
 };
 use andante_router::peer::v1::{CarrierView, ReadCarriers};
+use andante_rules::register::{self, NAME_BYTES_MAX};
 use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;

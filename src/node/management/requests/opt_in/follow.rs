@@ -7,9 +7,7 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc};
 use andante_actor::shard::Role;
 use andante_api::v1::{CampaignSpec, SelectionAction};
 use andante_base::{
-    feature,
-    owners::terms,
-    wire_spec,
+    feature, wire_spec,
     work::{Job, Tenant},
 };
 use andante_campaign::{
@@ -18,6 +16,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCarriers};
+use andante_rules::terms;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, sleep};

@@ -3,26 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, OptInTrack, RefusedTrack, SelectionAction, SelectionChange};
-use andante_base::{
-    register::{self, Allowed, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
-    work::checkpoint,
-};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     limits::{MARKETS_MAX, OPT_IN_TRACKS_MAX, SURFACES_MAX},
     proto::{Caller, Track},
     spec::{is_text, wrong_market, wrong_surface, wrong_track},
 };
 use andante_files::value::{self, clean};
+use andante_rules::{
+    register::{self, Allowed, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
+    validate::Violations,
+};
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::{
-    Management,
-    artists::ArtistSearch,
-    requests::{error::ApiError, validate::Violations},
-    selection::Change,
-};
+use crate::{Management, artists::ArtistSearch, requests::error::ApiError, selection::Change};
 
 /// The artists that a change can name.
 const ARTISTS_MAX: usize = 1_000;

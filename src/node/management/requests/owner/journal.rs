@@ -3,12 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
-use andante_base::{
-    feature,
-    owners::{DEFAULTS, account::entry_of},
-    work::checkpoint,
-};
+use andante_base::{feature, owners::DEFAULTS, work::checkpoint};
 use andante_campaign::proto::{AccountEntry, Caller, FieldChange, LostTime};
+use andante_rules::account::entry_of;
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 

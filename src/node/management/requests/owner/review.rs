@@ -4,19 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, CampaignPhase};
 use andante_base::{
-    owners::{self, DEFAULTS, terms},
+    owners::{self, DEFAULTS},
     records::OwnerRecord,
-    register::{Allowed, Lookup},
     work::checkpoint,
 };
 use andante_campaign::proto::Spec;
+use andante_rules::{
+    register::{Allowed, Lookup},
+    spec::to_wire,
+    terms,
+};
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
 use super::described;
 use crate::{
     ListFilter, ListQuery, Management,
-    requests::{admission::record, error::ApiError, spec::to_wire},
+    requests::{admission::record, error::ApiError},
 };
 
 /// The campaigns that a response lists as not fitting. The others are only counted.

@@ -1,12 +1,9 @@
 //! `SetTerms`: merges new terms into the present ones, has them reviewed, and writes them.
 
 use andante_api::v1::{self, OwnerTerms};
-use andante_base::{
-    feature,
-    owners::{DEFAULTS, account::Edit, terms},
-    records::OwnerRecord,
-};
+use andante_base::{feature, owners::DEFAULTS, records::OwnerRecord};
 use andante_campaign::proto::Caller;
+use andante_rules::{account::Edit, terms};
 use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;

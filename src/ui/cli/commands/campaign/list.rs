@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use andante_api::v1::{Campaign, CampaignOrder};
-use andante_server::feature;
+use andante_base::feature;
 use andante_ui_shared::{
     campaign::{
         list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},

@@ -13,8 +13,8 @@ use std::{
 };
 
 use andante_api::v1::{GetActivityResponse, GetClusterStatusResponse, GetServerInfoResponse, Role};
+use andante_base::{feature::FEATURE_LEVEL, settings::ClusterSettings};
 use andante_client::Client;
-use andante_server::{feature::FEATURE_LEVEL, settings::ClusterSettings};
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, REFUSED},

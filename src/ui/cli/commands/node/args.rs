@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use andante_server::{
+use andante_base::{
     config::{Flag, LogFormat, Switch},
     feature::FEATURE_LEVEL,
 };
@@ -177,7 +177,7 @@ impl Args {
 mod tests {
     use std::collections::HashMap;
 
-    use andante_server::config;
+    use andante_base::config;
     use clap::Parser as _;
 
     use super::*;

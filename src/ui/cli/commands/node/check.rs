@@ -2,11 +2,11 @@
 
 use std::io;
 
-use andante_files::FileError;
-use andante_server::{
+use andante_base::{
     access::SignOn,
     config::{Config, ConfigError, Explained, Loaded},
 };
+use andante_files::FileError;
 use andante_ui_shared::look;
 use comfy_table::{ColumnConstraint, Table};
 use serde::Serialize;
@@ -91,7 +91,7 @@ fn table(values: &[Explained]) -> Table {
 mod tests {
     use std::collections::HashMap;
 
-    use andante_server::config;
+    use andante_base::config;
 
     use super::*;
 

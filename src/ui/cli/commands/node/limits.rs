@@ -2,7 +2,7 @@
 
 use std::{process, thread, time::Duration};
 
-use andante_server::telemetry;
+use andante_base::telemetry;
 use andante_ui_shared::failure::FATAL;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

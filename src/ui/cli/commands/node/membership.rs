@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use andante_api::v1::CreateJoinTokenRequest;
+use andante_base::config::Config;
 use andante_client::{Client, ClientConfig};
 use andante_cluster::{
     env::Env,
@@ -14,10 +15,7 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use andante_server::{
-    config::Config,
-    node::{Node, NodeConfig, PeerConfig},
-};
+use andante_server::node::{Node, NodeConfig, PeerConfig};
 
 /// Life of a join token that a node gets for itself: it uses it at once.
 const JOIN_TOKEN_MS: u64 = 120_000;

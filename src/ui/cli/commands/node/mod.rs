@@ -16,6 +16,11 @@ use std::{
     time::Duration,
 };
 
+use andante_base::{
+    access::{CertificateSource, ServerTls, SignOn},
+    config::{self, Config, Explained, Loaded, LogFormat},
+    telemetry,
+};
 use andante_cluster::{
     env::{Env, enable_crash_points},
     host::offline,
@@ -23,11 +28,8 @@ use andante_cluster::{
 };
 use andante_console::{self as console, Protection, Root};
 use andante_server::{
-    access::{CertificateSource, ServerTls, SignOn},
-    config::{self, Config, Explained, Loaded, LogFormat},
     handlers::{self, Listeners, ServeConfig},
     node::{Node, NodeConfig},
-    telemetry,
 };
 use andante_ui_shared::{failure::Failure, output::Output, threads::Threads};
 use anyhow::Context as _;
@@ -167,7 +169,7 @@ async fn serve(
         settings: config.settings.clone(),
         set_keys,
         described,
-        ports: andante_server::status::setup::Ports {
+        ports: andante_status::setup::Ports {
             is_insecure: config.insecure,
             has_local_metrics: http.ip().is_loopback(),
             has_direct_console: config.console && config.console_url.is_none(),

@@ -8,7 +8,7 @@ use std::{
 
 use andante_api::v1::{GetTracksRequest, ListTracksRequest, Track};
 use andante_client::Client;
-use andante_server::register::READ_MAX;
+use andante_rules::register::READ_MAX;
 use andante_ui_shared::{
     campaign::sheet::cell::{self, MARK},
     connect::Common,

@@ -10,7 +10,7 @@ use andante_api::v1::{
     Track,
 };
 use andante_files::value::fold;
-use andante_server::register::READ_MAX;
+use andante_rules::register::READ_MAX;
 use andante_ui_shared::look::first_of;
 use serde_json::{Value, json};
 

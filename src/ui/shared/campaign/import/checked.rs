@@ -14,7 +14,7 @@ use andante_api::{
     },
 };
 use andante_client::{CallError, Client};
-use andante_server::handlers;
+use andante_rules::review;
 use indicatif::ProgressBar;
 use prost::Message as _;
 use tonic::Code;
@@ -131,7 +131,7 @@ impl Checked {
         if let room @ 1.. = WARNINGS_MAX - self.doubts.len() {
             // The owner may be left to the access token, and no doubt depends on it.
             let spec = CampaignSpec { owner: "owner".into(), ..campaign.spec.clone() };
-            let doubts = handlers::doubts(&spec, now_ms).into_iter().take(room);
+            let doubts = review::doubts(&spec, now_ms).into_iter().take(room);
             self.doubts.extend(doubts.map(|why| format!("line {line}, {name}: {why}")));
         }
         let mut request = request(campaign, options);

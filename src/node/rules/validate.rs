@@ -48,7 +48,7 @@ impl Violations {
 }
 
 /// Checks a campaign's name.
-pub(crate) fn name(name: &str) -> Result<(), Vec<FieldViolation>> {
+pub fn name(name: &str) -> Result<(), Vec<FieldViolation>> {
     let mut bad = Violations::default();
     check_name(&mut bad, name);
     bad.finish()
@@ -77,7 +77,7 @@ pub fn state_change(name: &str, etag: &str, request_id: &str) -> Result<Version,
 }
 
 /// Checks the id of a create request. Returns the settings.
-pub(crate) fn create(request: &v1::CreateCampaignRequest) -> Result<&v1::CampaignSpec, Vec<FieldViolation>> {
+pub fn create(request: &v1::CreateCampaignRequest) -> Result<&v1::CampaignSpec, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     bad.bytes("request_id", &request.request_id, 1, REQUEST_ID_BYTES_MAX);
     bad.check(request.spec.is_some(), || "spec".into(), || "is missing".into());
@@ -86,7 +86,7 @@ pub(crate) fn create(request: &v1::CreateCampaignRequest) -> Result<&v1::Campaig
 }
 
 /// Checks an update except for its values. Returns the new values and the version that it is based on.
-pub(crate) fn update(request: &v1::UpdateCampaignRequest) -> Result<(&v1::CampaignSpec, Version), Vec<FieldViolation>> {
+pub fn update(request: &v1::UpdateCampaignRequest) -> Result<(&v1::CampaignSpec, Version), Vec<FieldViolation>> {
     let mut bad = Violations::default();
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     let expected = check_campaign_etag(&mut bad, &request.etag);
@@ -120,7 +120,7 @@ pub fn check_etag(bad: &mut Violations, etag: &str) -> u64 {
 }
 
 /// Checks the field `label` of a list or a report.
-pub(super) fn label_filter(bad: &mut Violations, label: &str) {
+pub fn label_filter(bad: &mut Violations, label: &str) {
     let (key, value) = label.split_once('=').unwrap_or((label, ""));
     bad.check(
         key.len() <= LABEL_BYTES_MAX && value.len() <= LABEL_BYTES_MAX && (!key.is_empty() || label.is_empty()),
@@ -130,7 +130,7 @@ pub(super) fn label_filter(bad: &mut Violations, label: &str) {
 }
 
 /// Checks the filter of a list, but not its page token. Returns the page size.
-pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<FieldViolation>> {
+pub fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     let size = request.page_size;
     bad.check(

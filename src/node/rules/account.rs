@@ -5,6 +5,12 @@
 //! parts of both sums that its credit ignores. The journal's balance ignores nothing.
 
 use andante_api::v1::OwnerTerms;
+use andante_base::{
+    calendar,
+    owners::DEFAULTS,
+    records::{OwnerRecord, Payment, Suspension},
+    words,
+};
 use andante_campaign::{
     limits::MICROS_MAX,
     proto::{AccountEntry, Adjustment, FieldChange, StatementPart},
@@ -12,11 +18,10 @@ use andante_campaign::{
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::terms::{self, NO_LIMIT};
-use crate::{
-    calendar,
-    records::{OwnerRecord, Payment, Suspension},
-    words,
+use super::{
+    credit::Credit as _,
+    level_5::Level5Credit as _,
+    terms::{self, NO_LIMIT},
 };
 
 /// The key of all entries that close or reopen a month.
@@ -101,7 +106,7 @@ impl Edit {
     pub fn set_terms(&mut self, new: Option<OwnerTerms>) {
         let before = self.record.clone();
         self.record.terms = new.map(|terms| OwnerTerms { credit_limit_micros: None, ..terms }.encode_to_vec());
-        if new.is_some() || before.name == super::DEFAULTS {
+        if new.is_some() || before.name == DEFAULTS {
             self.record.limit_micros = new.and_then(|terms| terms.credit_limit_micros);
         }
         self.note("terms", &before);

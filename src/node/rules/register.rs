@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, TrackFailure, TrackUpdate};
+use andante_base::{feature, owners};
 use andante_campaign::{
     book::TrackRef,
     limits::OWNER_BYTES_MAX,
@@ -11,8 +12,6 @@ use andante_campaign::{
     spec::wrong_track,
 };
 use andante_files::value::{self, clean, fold};
-
-use crate::{feature, owners};
 
 /// The tracks that a register holds, which take some 3 GB on a node that has all shards.
 pub const TRACKS_MAX: u64 = 20_000_000;

@@ -8,31 +8,41 @@ pub const WIDEN: &str = "Add tracks, set a later last day, or lower the budget."
 const TELL: &str = "You cannot change this yourself. Tell the music service if it lasts.";
 
 // In these special cases, the checklist replaces the technical advice.
-pub(crate) const LOCKED: &str = "Resume the campaign. An owner under terms must ask the service, which has paused it.";
-pub(crate) const ENDED: &str = "Create a new campaign.";
-pub(crate) const DELETING: &str = "Create a new campaign when this one is gone.";
-pub(crate) const FINISHED: &str = "Set a later end to spend the rest.";
-pub(crate) const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
-pub(crate) const BARRED: &str = "Promote other tracks, or ask the operator to correct the track register.";
-pub(crate) const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less often, or lower the budget.";
-pub(crate) const NO_IMPRESSIONS: &str =
+/// The advice for a campaign whose pause is locked.
+pub const LOCKED: &str = "Resume the campaign. An owner under terms must ask the service, which has paused it.";
+/// The advice for a campaign that was ended.
+pub const ENDED: &str = "Create a new campaign.";
+/// The advice for a campaign that is being deleted.
+pub const DELETING: &str = "Create a new campaign when this one is gone.";
+/// The advice for a campaign whose flight is over.
+pub const FINISHED: &str = "Set a later end to spend the rest.";
+/// The advice for a campaign whose owner is suspended.
+pub const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
+/// The advice for tracks that the owner's terms forbid.
+pub const BARRED: &str = "Promote other tracks, or ask the operator to correct the track register.";
+/// The advice for tracks that listeners would hear without promotion.
+pub const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less often, or lower the budget.";
+/// The advice for a campaign whose impressions are not reported.
+pub const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and claim only what it will show.";
 
 /// The advice for a finished campaign whose daily cap has left a part of its budget unspent.
 pub const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
 
 /// The advice for a daily cap that keeps a campaign from reaching its `limit`, which is its goal or its budget.
-pub(crate) fn of_low_cap(needed: &str, limit: &str) -> String {
+pub fn of_low_cap(needed: &str, limit: &str) -> String {
     format!("Raise the daily cap to at least {needed}, extend the flight, or lower the {limit}.")
 }
 
 // An opt-in has no budget, price or guardrails, so it needs other advice.
-pub(crate) const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
-pub(crate) const OPT_IN_NO_LIMIT: &str =
+/// The advice for an opt-in whose requests have no slate length.
+pub const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
+/// The advice for an opt-in without a limit on listener cost.
+pub const OPT_IN_NO_LIMIT: &str =
     "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
 
 /// The technical advice for the carrier of an opt-in, if it differs from that for a campaign.
-pub(crate) fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
+pub fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
     use DeliveryCondition::*;
     Some(match condition {
         InFlight => "Wait until the next month's selection takes effect.",

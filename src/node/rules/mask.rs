@@ -59,7 +59,7 @@ pub fn paths<'a>(
 ///
 /// # Errors
 /// See [`paths`].
-pub(super) fn campaign_paths(mask: Option<&FieldMask>) -> Result<&[String], Vec<FieldViolation>> {
+pub fn campaign_paths(mask: Option<&FieldMask>) -> Result<&[String], Vec<FieldViolation>> {
     let mut bad = Violations::default();
     let fields = |is_fixed: bool| -> Vec<&str> {
         let settings = SETTINGS.iter().filter(|setting| (setting.presence == Presence::Fixed) == is_fixed);
@@ -73,7 +73,7 @@ pub(super) fn campaign_paths(mask: Option<&FieldMask>) -> Result<&[String], Vec<
 ///
 /// # Errors
 /// One of them is unknown.
-pub(super) fn given(mask: Option<&FieldMask>) -> Result<Option<&[String]>, Vec<FieldViolation>> {
+pub fn given(mask: Option<&FieldMask>) -> Result<Option<&[String]>, Vec<FieldViolation>> {
     let paths = mask.map(|mask| &*mask.paths).filter(|paths| !paths.is_empty());
     match paths.unwrap_or_default().iter().find(|path| settings::named(path).is_none()) {
         Some(unknown) => Err(vec![FieldViolation::new("given", format!("{unknown:?} is not a campaign setting"))]),
@@ -82,13 +82,13 @@ pub(super) fn given(mask: Option<&FieldMask>) -> Result<Option<&[String]>, Vec<F
 }
 
 /// The settings that an older client cannot send, and for which this message has no value.
-pub(super) fn absent_newer(spec: &CampaignSpec) -> Vec<String> {
+pub fn absent_newer(spec: &CampaignSpec) -> Vec<String> {
     let absent = SETTINGS.iter().filter(|setting| setting.level > LEVEL_OF_ALL_CLIENTS && !setting.is_given(spec));
     absent.map(|setting| setting.field.to_owned()).collect()
 }
 
 /// `current` with the fields of a checked mask from `new`.
-pub(super) fn merge(mut current: CampaignSpec, new: &CampaignSpec, paths: &[String]) -> CampaignSpec {
+pub fn merge(mut current: CampaignSpec, new: &CampaignSpec, paths: &[String]) -> CampaignSpec {
     for setting in paths.iter().filter_map(|path| settings::named(path)) {
         (setting.copy)(new, &mut current);
     }
@@ -96,7 +96,7 @@ pub(super) fn merge(mut current: CampaignSpec, new: &CampaignSpec, paths: &[Stri
 }
 
 /// In which settings two campaigns differ. Of a list, a change has the entries that only one of them has.
-pub(super) fn changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldChange> {
+pub fn changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldChange> {
     let change = |setting: &Setting| {
         let (before, after) = match [before, after].map(|spec| setting.entries(spec).map(BTreeSet::from_iter)) {
             [Some(old), Some(new)] => (old != new)
@@ -109,7 +109,7 @@ pub(super) fn changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldC
 }
 
 /// The same differences as the change log stores them.
-pub(super) fn logged(before: &CampaignSpec, after: &CampaignSpec) -> Vec<proto::FieldChange> {
+pub fn logged(before: &CampaignSpec, after: &CampaignSpec) -> Vec<proto::FieldChange> {
     let entry = |change: FieldChange| {
         let before_hash = hash(before, &change.field);
         proto::FieldChange { field: change.field, before: change.before, after: change.after, before_hash }
@@ -118,12 +118,12 @@ pub(super) fn logged(before: &CampaignSpec, after: &CampaignSpec) -> Vec<proto::
 }
 
 /// The hash of a setting's whole value. Change logs store it, so it never changes.
-pub(super) fn hash(spec: &CampaignSpec, field: &str) -> u64 {
+pub fn hash(spec: &CampaignSpec, field: &str) -> u64 {
     xxh3_64(settings::named(field).map(|setting| setting.text(spec)).unwrap_or_default().as_bytes())
 }
 
 /// Describes how a campaign in the cluster differs from the record of an import.
-pub(super) fn differences(changes: &[FieldChange]) -> String {
+pub fn differences(changes: &[FieldChange]) -> String {
     let told = changes.iter().filter_map(|FieldChange { field, before, after }| {
         let setting = settings::named(field)?;
         let is_quoted = setting.kind.is_list() || matches!(setting.kind, Kind::Text(_));

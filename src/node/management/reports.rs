@@ -2,10 +2,9 @@
 //!
 //! - [`report`] turns histories into the rows of reports and statements.
 //! - [`explanation`] gives a campaign's phase, and says in one line why it lags.
-//! - [`checks`] words every condition for a delivery, and [`advice`] has the remedies.
+//! - [`checks`] words every condition for a delivery.
 //! - [`daily_cap`] finds a cap that is too low for its budget.
 
-pub mod advice;
 pub mod checks;
 pub mod daily_cap;
 pub mod explanation;

@@ -14,6 +14,7 @@
 //! limit in one place, which is the decision that a flight and its late window are over. The caller must therefore
 //! pass a time that has not jumped ahead.
 
+use andante_base::records::{OwnerCount, OwnerRecord};
 use andante_campaign::{
     limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS},
     proto::{Campaign, Spec, State},
@@ -22,7 +23,6 @@ use andante_files::value::money_text;
 use andante_machine::mutant;
 
 use super::terms::NO_LIMIT;
-use crate::records::{OwnerCount, OwnerRecord};
 
 /// A count is repeated after this time, so that it includes what was booked without a reservation. The operator's
 /// campaigns for an owner without a credit limit are booked in that way.
@@ -138,37 +138,53 @@ impl Usage {
     }
 }
 
-impl OwnerCount {
-    /// Counts one of the owner's campaigns.
-    pub fn add(&mut self, campaign: &Campaign) {
-        let unspent_micros = match &campaign.spec {
-            Some(spec) if spec.counts_plays => 0,
-            Some(spec) if !is_over(campaign, spec, self.at_ms) => {
-                spec.budget_micros.saturating_sub(campaign.settled_micros)
-            }
-            _ => campaign.open_micros,
-        };
-        self.campaigns += 1;
-        self.unspent_micros = self.unspent_micros.saturating_add(unspent_micros);
-    }
+/// Counts one of the owner's campaigns.
+pub fn count_campaign(count: &mut OwnerCount, campaign: &Campaign) {
+    let unspent_micros = match &campaign.spec {
+        Some(spec) if spec.counts_plays => 0,
+        Some(spec) if !is_over(campaign, spec, count.at_ms) => {
+            spec.budget_micros.saturating_sub(campaign.settled_micros)
+        }
+        _ => campaign.open_micros,
+    };
+    count.campaigns += 1;
+    count.unspent_micros = count.unspent_micros.saturating_add(unspent_micros);
 }
 
-impl OwnerRecord {
+/// The credit that an owner's record holds.
+pub trait Credit {
     /// The most that the owner may have booked, which is its credit limit plus its payments. `None` means no limit.
-    pub fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64> {
+    fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64>;
+
+    /// What a count has found.
+    fn usage(&self, count: &OwnerCount) -> Usage;
+
+    /// An upper bound on what the owner has booked.
+    fn booked(&self) -> Usage;
+
+    /// Begins a count, and returns it with its fence but without campaigns.
+    fn begin_count(&mut self, now_ms: u64) -> OwnerCount;
+
+    /// Stores a count, unless a later one was faster. `shard_fence` is the highest fence that a shard has reported.
+    fn finish_count(&mut self, count: OwnerCount, shard_fence: u64);
+
+    /// Remembers another form of the name, so that its spend still counts after its campaigns are deleted.
+    fn add_spelling(&mut self, name: &str);
+}
+
+impl Credit for OwnerRecord {
+    fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64> {
         let limit_micros = self.limit_micros.or(default_limit_micros).filter(|limit| *limit != NO_LIMIT);
         let with_payments = limit_micros.map(|limit| limit.saturating_add(self.paid_micros - self.ignored_paid_micros));
         self.credit_limit_micros.map(u64::cast_signed).or(with_payments)
     }
 
-    /// What a count has found.
-    pub fn usage(&self, count: &OwnerCount) -> Usage {
+    fn usage(&self, count: &OwnerCount) -> Usage {
         let owed_micros = count.spend.map_or(0, |spend| spend.micros.saturating_sub(self.ignored_owed_micros));
         Usage { micros: owed_micros.saturating_add_unsigned(count.unspent_micros), campaigns: count.campaigns }
     }
 
-    /// An upper bound on what the owner has booked.
-    pub(super) fn booked(&self) -> Usage {
+    fn booked(&self) -> Usage {
         let count = self.count.unwrap_or_default();
         let reserved_micros = self.reserved_micros.wrapping_sub(count.reserved_micros);
         self.usage(&count).plus(Usage {
@@ -177,24 +193,21 @@ impl OwnerRecord {
         })
     }
 
-    /// Begins a count, and returns it with its fence but without campaigns.
-    pub fn begin_count(&mut self, now_ms: u64) -> OwnerCount {
+    fn begin_count(&mut self, now_ms: u64) -> OwnerCount {
         let fence = self.stamp.max(now_ms);
         self.stamp = fence + 1;
         let (reserved_micros, reserved_campaigns) = (self.reserved_micros, self.reserved_campaigns);
         OwnerCount { fence, at_ms: now_ms, reserved_micros, reserved_campaigns, ..OwnerCount::default() }
     }
 
-    /// Stores a count, unless a later one was faster. `shard_fence` is the highest fence that a shard has reported.
-    pub fn finish_count(&mut self, count: OwnerCount, shard_fence: u64) {
+    fn finish_count(&mut self, count: OwnerCount, shard_fence: u64) {
         self.stamp = self.stamp.max(shard_fence + 1);
         if self.count.is_none_or(|stored| stored.fence < count.fence) {
             self.count = Some(count);
         }
     }
 
-    /// Remembers another form of the name, so that its spend still counts after its campaigns are deleted.
-    pub fn add_spelling(&mut self, name: &str) {
+    fn add_spelling(&mut self, name: &str) {
         let is_new = name != self.name && self.spellings.iter().all(|known| known != name);
         if is_new && self.spellings.len() < SPELLINGS_MAX {
             self.spellings.push(name.to_owned());
@@ -219,7 +232,7 @@ mod tests {
     use andante_campaign::day::DAY_MS;
 
     use super::*;
-    use crate::records::OwnerSpend;
+    use andante_base::records::OwnerSpend;
 
     const NOW_MS: u64 = 20_000 * DAY_MS;
 
@@ -276,7 +289,7 @@ mod tests {
             (late, State::Ended, NOW_MS + 2 * DAY_MS, 5),
         ] {
             let mut count = OwnerCount { at_ms, ..OwnerCount::default() };
-            count.add(&campaign(spec, state));
+            count_campaign(&mut count, &campaign(spec, state));
             assert_eq!(count.unspent_micros, unspent_micros, "{state:?} at {at_ms}");
         }
         let (old, new) = (campaign(spec(100, NOW_MS + 1), State::Active), spec(110, NOW_MS + DAY_MS));

@@ -23,12 +23,7 @@ pub struct Review {
 
 /// Validates new or changed settings, and returns their warnings.
 /// `has_run` says whether the campaign may already have made placements.
-pub(super) fn check(
-    old: Option<&Spec>,
-    new: &Spec,
-    has_run: bool,
-    now_ms: u64,
-) -> Result<Vec<String>, Vec<FieldViolation>> {
+pub fn check(old: Option<&Spec>, new: &Spec, has_run: bool, now_ms: u64) -> Result<Vec<String>, Vec<FieldViolation>> {
     let Some(old) = old else {
         validate_new(new, now_ms).map_err(spec::violations)?;
         return Ok(warnings::warnings(new));
@@ -83,4 +78,13 @@ pub fn review_update(
 /// The settings in which two campaigns differ. The order of a list does not count.
 pub fn setting_changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldChange> {
     mask::changes(before, after)
+}
+
+/// The warnings that creating a campaign with these settings would give. An import's answer has no place for them.
+/// Incomplete settings, such as those of a change, are checked only for wrong units.
+pub fn doubts(settings: &CampaignSpec, now_ms: u64) -> Vec<String> {
+    match review_new(settings, now_ms) {
+        Ok(review) => review.warnings,
+        Err(_) => spec::from_wire(settings, now_ms).map_or(Vec::new(), |spec| warnings::wrong_units(&spec)),
+    }
 }

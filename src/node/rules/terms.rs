@@ -4,11 +4,10 @@ use andante_api::{
     settings::{self, SETTINGS},
     v1::{BillableKind, CampaignSpec, OwnerTerms},
 };
+use andante_base::words;
 use andante_campaign::limits::*;
 use andante_files::value::length_text;
 use tonic_types::FieldViolation;
-
-use crate::words;
 
 /// The value of the term `credit_limit_micros` that means no limit.
 pub const NO_LIMIT: i64 = -1;

@@ -12,8 +12,9 @@ use andante_campaign::{
     proto::{Bar, Counters, Kind, State},
 };
 use andante_files::value::{money_text, percent};
+use andante_rules::advice;
 
-use crate::{PacingView, advice, daily_cap::LowCap};
+use super::{PacingView, daily_cap::LowCap};
 
 /// The barred tracks that a finding names.
 const BARS_NAMED: usize = 3;

@@ -4,12 +4,10 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{ReportDimension, ReportRowKind};
-use andante_base::{
-    register::{self, Lookup},
-    work::checkpoint,
-};
+use andante_base::work::checkpoint;
 use andante_campaign::history::{Dimension, OwnerPart, Tally};
 use andante_router::peer::v1::ReadReport;
+use andante_rules::register::{self, Lookup};
 
 use super::{Heading, Report, Rows, Sum, audiences::Listeners, detail, has_listeners, key_of};
 

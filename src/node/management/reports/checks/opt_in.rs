@@ -4,9 +4,9 @@ use andante_actor::cell::OffTarget;
 use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
 use andante_campaign::explain::LostReason;
 use andante_files::value::percent;
+use andante_rules::advice;
 
 use super::{Facts, advised};
-use crate::advice;
 
 /// Turns the checks of an ordinary campaign into those of an opt-in. `has_limit` says whether any of its surfaces has a
 /// limit on listener cost.

@@ -1,8 +1,8 @@
+use andante_base::records::{OwnerCount, OwnerSpend};
 use andante_campaign::day::DAY_MS;
 use proptest::prelude::*;
 
 use super::*;
-use crate::records::{OwnerCount, OwnerSpend};
 
 /// An account as a shard would keep it.
 #[derive(Default)]

@@ -1,30 +1,24 @@
-//! Campaigns as the API receives and shows them.
+//! A campaign's settings as the API receives them.
 
 use std::collections::HashSet;
 
 use andante_api::{settings::SETTINGS, v1};
-use andante_base::{
-    calendar,
-    wire_spec::{self, plays},
-    words,
-};
+use andante_base::{calendar, wire_spec, words};
 use andante_campaign::{
     limits::{MARKETS_MAX, MICROS_MAX, SURFACES_MAX, TRACKS_MAX},
     proto,
     spec::{FieldError, Limit},
-    version::Version,
 };
 use tonic_types::FieldViolation;
 
 use super::validate::Violations;
-use crate::CampaignView;
-pub(super) use andante_base::wire_spec::to_wire;
+pub use andante_base::wire_spec::to_wire;
 
 /// Settings for the book, with their defaults.
 ///
 /// # Errors
 /// Mistakes that only the API's form allows: an unknown enum value, a repeated entry, a list that is too long.
-pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::Spec, Vec<FieldViolation>> {
+pub fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::Spec, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     for (field, list, max) in [
         ("spec.track_ids", &spec.track_ids, TRACKS_MAX),
@@ -57,88 +51,8 @@ pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::S
     Ok(proto::Spec { time_zone: time_zone.unwrap_or_default(), ..wire_spec::to_book(spec, now_ms) })
 }
 
-/// A campaign for the API, as it stands now.
-pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
-    let proto::Campaign { spec, incarnation, created_ms, updated_ms, settled_micros, open_micros, .. } =
-        view.campaign.as_ref();
-    let counters = view.campaign.counters.unwrap_or_default();
-    let in_money = |amount: u64| spec.as_ref().map_or(amount, |spec| spec.money(amount));
-    v1::Campaign {
-        spec: spec.as_ref().map(to_wire),
-        etag: Version::of(&view.campaign).to_string(),
-        state: state_to_wire(view.campaign.state()) as i32,
-        incarnation: *incarnation,
-        created_ms: *created_ms,
-        updated_ms: *updated_ms,
-        ledger: Some(v1::Ledger {
-            settled_micros: in_money(*settled_micros),
-            open_micros: in_money(*open_micros),
-            billed: counters.billed,
-            impressions: counters.impressions,
-            streams: counters.streams,
-            short_streams: counters.short_streams,
-            skips: counters.skips,
-            saves: counters.saves,
-            released: counters.released,
-            expired: counters.expired,
-            refused_closed: counters.refused_closed,
-            held_out: counters.held_out,
-            held_out_streams: counters.held_out_streams,
-            billed_late: counters.billed_late,
-            unfunded: counters.unfunded,
-            reversed: counters.reversed,
-            credited_micros: in_money(counters.credited_micros),
-            late_reserve_micros: in_money(late_reserve_micros(&view.campaign)),
-            open_allowances: view.open_allowances,
-        }),
-        explanation: view.explanation_at(now_ms).to_owned(),
-        phase: view.phase(now_ms) as i32,
-        deleted_ms: view.campaign.deleted_ms,
-        pause_locked: view.campaign.pause_locked,
-        opt_in_artist: spec.as_ref().and_then(|spec| Some(spec.opt_in.as_ref()?.artist.clone())),
-        barred_tracks: view.campaign.bars.iter().map(barred).collect(),
-        attention: view.attention.clone().filter(|_| view.phase(now_ms) != v1::CampaignPhase::Finished),
-        planned_micros: view.planned_micros.map(in_money),
-        planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
-    }
-}
-
-fn barred(bar: &proto::Bar) -> v1::BarredTrack {
-    v1::BarredTrack { track_id: bar.track.clone(), reason: bar.why(), since_ms: bar.since_ms }
-}
-
-/// The part of a budget that grants leave, for the usual late plays or for those from before a cut.
-fn late_reserve_micros(campaign: &proto::Campaign) -> u64 {
-    let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
-    let free_micros = budget_micros.saturating_sub(campaign.settled_micros + campaign.open_micros);
-    let of_budget = campaign.cut_reserves.iter().filter(|reserve| reserve.day.is_none());
-    of_budget.map(|reserve| reserve.micros.min(free_micros)).fold(campaign.late_reserve_micros, u64::max)
-}
-
-/// A campaign's state as the API shows it.
-pub fn state_to_wire(state: proto::State) -> v1::CampaignState {
-    match state {
-        proto::State::Unspecified => v1::CampaignState::Unspecified,
-        proto::State::Active => v1::CampaignState::Active,
-        proto::State::Paused => v1::CampaignState::Paused,
-        proto::State::Ended => v1::CampaignState::Ended,
-        proto::State::Deleting => v1::CampaignState::Deleting,
-    }
-}
-
-/// `None`: all states.
-pub(crate) fn state_from_wire(state: v1::CampaignState) -> Option<proto::State> {
-    match state {
-        v1::CampaignState::Unspecified => None,
-        v1::CampaignState::Active => Some(proto::State::Active),
-        v1::CampaignState::Paused => Some(proto::State::Paused),
-        v1::CampaignState::Ended => Some(proto::State::Ended),
-        v1::CampaignState::Deleting => Some(proto::State::Deleting),
-    }
-}
-
 /// Errors of the core, with the API's names of the fields.
-pub(crate) fn violations(errors: Vec<FieldError>) -> Vec<FieldViolation> {
+pub fn violations(errors: Vec<FieldError>) -> Vec<FieldViolation> {
     let wire_name = |field| if field == "tracks" { "track_ids" } else { field };
     let violation = |FieldError { field, reason, limit }| {
         let why = match limit {
@@ -159,8 +73,6 @@ fn repeated(list: &[String]) -> Option<(usize, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use andante_campaign::spec::validate_new;
 
@@ -232,32 +144,5 @@ mod tests {
         let wire = v1::CampaignSpec { boost_cap: f64::NAN, expected_billable_share: f64::NAN, ..wire() };
         let spec = from_wire(&wire, 5_000).unwrap();
         assert_eq!(validate_new(&spec, 5_000).unwrap_err().len(), 2);
-    }
-
-    #[test]
-    fn a_campaign_shows_its_ledger() {
-        let campaign = proto::Campaign {
-            spec: Some(from_wire(&wire(), 1).unwrap()),
-            incarnation: 2,
-            revision: 4,
-            state: proto::State::Paused as i32,
-            settled_micros: 30,
-            open_micros: 20,
-            counters: Some(proto::Counters { billed: 3, skips: 1, ..Default::default() }),
-            ..Default::default()
-        };
-        let view = CampaignView {
-            attention: None,
-            campaign: Arc::new(campaign),
-            open_allowances: 2,
-            explanation: "paused".into(),
-            planned_micros: None,
-        };
-        let shown = super::campaign(&view, 5_000);
-        assert_eq!((shown.etag.as_str(), shown.state()), ("2-4", v1::CampaignState::Paused));
-        assert_eq!(shown.phase(), v1::CampaignPhase::Paused);
-        let ledger = shown.ledger.unwrap();
-        assert_eq!((ledger.settled_micros, ledger.open_micros, ledger.billed, ledger.skips), (30, 20, 3, 1));
-        assert_eq!((ledger.open_allowances, shown.explanation.as_str()), (2, "paused"));
     }
 }

@@ -1,30 +1,40 @@
 //! Credit as feature level 5 keeps it. A cluster needs these rules while older programs share its directory, and once more
 //! to move each owner into its account.
 
+use andante_base::{
+    records::{OwnerRecord, OwnerSpend, Payment},
+    words,
+};
 use andante_campaign::{
     day::DAY_MS,
     limits::{HISTORY_KEPT_MS, LATE_WINDOW_MAX_MS, MICROS_MAX},
 };
 
-use super::account::Invalid;
-use crate::{
-    records::{OwnerRecord, OwnerSpend, Payment},
-    words,
-};
+use super::{account::Invalid, credit::Credit as _};
 
 /// The money of a day can change for less than this number of days.
 const RECENT_DAYS: u32 = (LATE_WINDOW_MAX_MS / DAY_MS) as u32 + 25;
 /// The payments of an owner that are recognised when they are repeated.
 const PAYMENTS_REMEMBERED: usize = 16;
 
-impl OwnerRecord {
-    /// The first day for which [`OwnerRecord::spend`] needs what is owed.
-    pub fn first_recent_day(&self, today: u32) -> u32 {
+/// The spend and the payments that an owner's record holds at feature level 5.
+pub trait Level5Credit {
+    /// The first day for which [`Self::spend`] needs what is owed.
+    fn first_recent_day(&self, today: u32) -> u32;
+
+    /// What the owner has spent since it got a credit limit. `owed` has the money of each recent day, in order.
+    fn spend(&self, owed: &[(u32, i64)], today: u32) -> OwnerSpend;
+
+    /// Raises the credit limit by a payment. Returns whether the payment had been recorded before.
+    fn pay_at_level_5(&mut self, payment: Payment) -> Result<bool, Invalid>;
+}
+
+impl Level5Credit for OwnerRecord {
+    fn first_recent_day(&self, today: u32) -> u32 {
         self.count.and_then(|count| count.spend).map_or(today.saturating_sub(RECENT_DAYS), |spend| spend.from_day)
     }
 
-    /// What the owner has spent since it got a credit limit. `owed` has the money of each recent day, in order.
-    pub fn spend(&self, owed: &[(u32, i64)], today: u32) -> OwnerSpend {
+    fn spend(&self, owed: &[(u32, i64)], today: u32) -> OwnerSpend {
         let since = |from_day: u32| {
             owed.iter().filter(|(day, _)| *day >= from_day).fold(0_i64, |sum, (_, micros)| sum.saturating_add(*micros))
         };
@@ -39,8 +49,7 @@ impl OwnerRecord {
         OwnerSpend { micros, from_day, recent_micros: since(from_day) }
     }
 
-    /// Raises the credit limit by a payment. Returns whether the payment had been recorded before.
-    pub(super) fn pay_at_level_5(&mut self, payment: Payment) -> Result<bool, Invalid> {
+    fn pay_at_level_5(&mut self, payment: Payment) -> Result<bool, Invalid> {
         match self.payments.iter().find(|earlier| earlier.reference == payment.reference) {
             Some(earlier) if *earlier == payment => return Ok(true),
             Some(earlier) => return Err(Invalid::reference_taken(earlier.micros)),
@@ -63,7 +72,7 @@ impl OwnerRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::OwnerCount;
+    use andante_base::records::OwnerCount;
 
     #[test]
     fn spend_counts_from_the_first_count_and_outlives_the_histories() {

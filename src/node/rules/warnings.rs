@@ -24,14 +24,14 @@ const SMALL_BUDGET_MICROS: u64 = 10_000;
 const SMALL_PRICE_MICROS: u64 = 10;
 
 /// The warnings, as text for the campaign's owner.
-pub(crate) fn warnings(spec: &Spec) -> Vec<String> {
+pub fn warnings(spec: &Spec) -> Vec<String> {
     let mut warnings = wrong_units(spec);
     warnings.extend([unspent(spec), low_cap(spec), short_hold(spec), short_flight(spec)].into_iter().flatten());
     warnings
 }
 
 /// The warnings about new settings. `has_run` says whether the campaign may have made placements.
-pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<String> {
+pub fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<String> {
     let mut warnings = warnings(new);
     if has_run && old.frequency_cap == 0 && new.frequency_cap > 0 {
         warnings.push("the frequency cap does not count the placements that were made while there was no cap".into());
@@ -55,7 +55,7 @@ pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<Stri
 }
 
 /// The warning about a change that stops a flight which is under way.
-pub(super) fn postponed(old: &Spec, new: &Spec, now_ms: u64) -> Option<String> {
+pub fn postponed(old: &Spec, new: &Spec, now_ms: u64) -> Option<String> {
     ((old.start_ms..old.end_ms).contains(&now_ms) && new.start_ms > now_ms).then(|| {
         "this moves the start of a running campaign into the future. Delivery stops until then, and what was spent so \
          far counts against the new budget. For a new flight, create a campaign with another name"
@@ -64,7 +64,7 @@ pub(super) fn postponed(old: &Spec, new: &Spec, now_ms: u64) -> Option<String> {
 }
 
 /// The warnings about settings in seconds or units of money, also of an incomplete campaign: each is told by itself.
-pub(super) fn wrong_units(spec: &Spec) -> Vec<String> {
+pub fn wrong_units(spec: &Spec) -> Vec<String> {
     [seconds_of_stream(spec), seconds_of_window(spec), small_amount(spec), odd_track(spec)]
         .into_iter()
         .flatten()
