@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use andante_env::CallerEnv;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, STANDARD_NO_PAD},

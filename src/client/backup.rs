@@ -1,6 +1,6 @@
 //! Backup and restore. These calls handle all campaigns and have an import's deadline.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tonic::{Request, Streaming};
 
 use super::{Client, channel::Service, error::CallError, retry::Kind};

@@ -3,7 +3,7 @@
 //! A batch is a patient report, unless its wait could hold up the caller. That is the case if it is full, if a flush waits
 //! for it, or if half of the room for pending events is in use.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{
     pin::Pin,
     sync::Arc,

@@ -1,6 +1,6 @@
 //! Calls about campaigns, the server, the cluster and access tokens.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{sync::Arc, time::Duration};
 
 use tokio_stream::StreamExt as _;

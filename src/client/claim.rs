@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tonic::Status;
 
 use super::{Client, error::CallError, retry::Kind, unsupported};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use andante_env::Backoff;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Request, Status, Streaming};
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{self, SelectionDifference, opt_in_service_client::OptInServiceClient as OptIns};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tonic::Request;
 
 use super::{Client, attempts::Attempts, error::CallError, retry::Kind, unsupported};

@@ -11,7 +11,7 @@ use andante_api::{
     EVENTS_MAX,
     v1::{self, OutcomeEvent, OutcomeStatus, outcome_service_client::OutcomeServiceClient},
 };
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 

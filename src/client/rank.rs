@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 
 use super::{ClaimOptions, Client, HoldOut, ListenerHistory, Ranking, Slate, candidates, error::CallError};
 use andante_api::{CANDIDATES_MAX, v1};

@@ -1,6 +1,6 @@
 //! Reverse.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 
 use super::{Client, error::CallError, itemized::ItemResult, retry::Kind, unsupported};
 use andante_api::{

@@ -1,6 +1,6 @@
 //! Score.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use andante_env::Backoff;

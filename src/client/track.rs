@@ -1,6 +1,6 @@
 //! Calls about the track register.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::time::Duration;
 
 use super::{Client, error::CallError, retry::Kind, unsupported};

@@ -1,6 +1,6 @@
 //! Requests of the layer above to its counterpart on another node, over the link that the groups share.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! What backups need of a node: a consistent read of a shard's machine, and a new incarnation after a restore.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::{

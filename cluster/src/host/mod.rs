@@ -50,7 +50,7 @@ mod table;
 mod upgrade;
 mod vitals;
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The operations API for the layer above: begin, change, read. The directory's leader executes them.
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

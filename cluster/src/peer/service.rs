@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
+use andante_macros::grpc_service;
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap};
@@ -41,7 +42,7 @@ fn deadline(metadata: &MetadataMap) -> Instant {
     Instant::now() + timeout.unwrap_or(MAX_CALL).min(MAX_CALL)
 }
 
-#[tonic::async_trait]
+#[grpc_service]
 impl PeerService for PeerCalls {
     type FramesStream = Pin<Box<dyn Stream<Item = Result<FramesResponse, Status>> + Send>>;
 

@@ -1,7 +1,7 @@
 //! Makes a backup of a running cluster.
 
 use andante_base::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{
     fs, io,
     path::{Path, PathBuf},

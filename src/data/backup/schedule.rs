@@ -24,7 +24,7 @@ use std::{
 };
 
 use andante_cluster::env::Backoff;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::{fs, time::sleep};
 
 use crate::{

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::{Instant, sleep};
 
 use crate::{BackupError, Manifest, create};

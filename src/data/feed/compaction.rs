@@ -15,7 +15,7 @@ use std::{
 };
 
 use andante_file_store::{StoreError, Target};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use futures::{StreamExt as _, stream};
 use jiff::civil::Date;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, mem::take, pin::pin, sync::atomic::Ordering::Re
 
 use andante_api::v1::{ClaimRecord, WatchDecisionsRequest, WatchDecisionsResponse};
 use andante_env::{Rng as _, SystemRng};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use jiff::civil::Date;
 use tokio::{

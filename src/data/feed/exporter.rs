@@ -11,7 +11,7 @@ use andante_api::v1::{FeedReader, GetFeedStatusResponse};
 use andante_client::Client;
 use andante_env::{Backoff, Clock as _, SystemClock};
 use andante_file_store::Target;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use jiff::civil::Date;

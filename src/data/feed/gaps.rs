@@ -5,7 +5,7 @@
 use std::{fmt, ops::Range};
 
 use andante_file_store::Target;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use jiff::civil::Date;
 

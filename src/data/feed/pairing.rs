@@ -6,7 +6,7 @@
 use andante_api::v1::{CreateFeedReaderRequest, FeedReader};
 use andante_client::Client;
 use andante_file_store::Target;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 
 use crate::{
     ExportError, ExportOptions,

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use andante_api::v1::{FeedCursor, FeedRow, FeedRowKind, ReadFeedRequest, ReserveFeedBatchRequest};
 use andante_client::FeedStream;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 
 use crate::{
     ExportError, ExportEvent, Exporter, Gap,

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::ready, stream};
 use object_store::{Error, GetOptions, GetRange, ObjectMeta, ObjectStoreExt as _};

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::ready};
 use object_store::{Error, ObjectStoreExt as _, PutMode, path::Path as Key};

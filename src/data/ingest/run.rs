@@ -13,7 +13,7 @@ use andante_api::EVENTS_MAX;
 use andante_client::Client;
 use andante_file_store::{StoreError, Target, normalize};
 use andante_files::text::Input;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use futures::{StreamExt as _, stream::FuturesOrdered};
 use tokio::{
     runtime::Handle,

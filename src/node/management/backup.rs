@@ -14,11 +14,11 @@ use andante_campaign::{
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
+use andante_macros::boxed;
 use andante_router::{
     peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary},
     topology::Topology,
 };
-use async_recursion::async_recursion as boxed;
 use futures::{
     StreamExt as _,
     future::join_all,

@@ -11,12 +11,12 @@ use andante_campaign::{
     proto::{self, FeedCommand, Refusal},
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
+use andante_macros::boxed;
 use andante_router::{
     decision_log::DecisionLog,
     peer::v1::{FeedPart, ReadCampaignsResponse, ReadFeed, TakeDecisions},
     topology::Topology,
 };
-use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 

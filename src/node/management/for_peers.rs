@@ -1,8 +1,8 @@
 //! Answers the reads of other nodes.
 
 use andante_cluster::ShardId;
+use andante_macros::boxed;
 use andante_router::peer::v1;
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use prost::Message as _;
 use tokio::time::Instant;

@@ -25,7 +25,7 @@ mod showcase;
 mod traffic;
 mod verdict;
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{
     fmt,
     path::Path,

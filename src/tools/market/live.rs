@@ -7,7 +7,6 @@ use andante_base::feature;
 use andante_campaign::{explain::Losses, proto::Kind, relevance::SourceScale};
 use andante_client::{ClaimOptions, Client, RankRequest};
 use anyhow::{Context as _, ensure};
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, sleep, sleep_until};
@@ -30,7 +29,6 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// A call has failed. The figures would then not describe the pacing.
-#[boxed(?Send)]
 pub async fn run_live(options: &Options, client: &Client) -> anyhow::Result<Report> {
     ensure!(options.recording.is_none(), "a recording can only be played offline");
     let v1::GetServerInfoResponse { now_ms, feature_level, .. } = client.server_info().await?;

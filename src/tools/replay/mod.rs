@@ -9,7 +9,7 @@ mod player;
 mod record;
 mod summary;
 
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use std::{
     fmt,
     path::PathBuf,

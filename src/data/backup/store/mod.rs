@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_file_store::{Bucket, StoreError, Target};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::{fs, task::spawn_blocking};
 
 use self::{
@@ -69,7 +69,7 @@ pub async fn list(target: &Target) -> Result<Vec<StoredBackup>, TargetError> {
 /// # Errors
 /// See [`TargetError`].
 #[boxed]
-pub async fn fetch(target: &Target, name: Option<&str>, to: &Path) -> Result<Manifest, TargetError> {
+pub async fn fetch<'a>(target: &Target, name: Option<&'a str>, to: &Path) -> Result<Manifest, TargetError> {
     let stored = list(target).await?;
     let chosen = choose(&stored, name, SystemClock::default().now_ms())
         .map_err(|why| StoreError::Invalid(format!("{target} {why}")))?;

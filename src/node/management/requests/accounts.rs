@@ -9,9 +9,9 @@ use andante_campaign::{
     statement,
 };
 use andante_files::value::money_text;
+use andante_macros::boxed;
 use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::{credit::Credit as _, validate::Violations};
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{admission, error::ApiError};

@@ -13,7 +13,7 @@ use andante_campaign::{
     proto::Caller,
     spec::{is_text, wrong_track},
 };
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::{campaign::check_owner, error::ApiError, owner};

@@ -11,8 +11,8 @@ use andante_campaign::{
     request::Asked,
     version::Version,
 };
+use andante_macros::boxed;
 use andante_rules::{mask, spec, validate};
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{

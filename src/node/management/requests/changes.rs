@@ -7,8 +7,8 @@ use andante_campaign::{
     proto::{self, Author, Caller, Change},
     version::Version,
 };
+use andante_macros::boxed;
 use andante_rules::{mask, spec, validate};
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::error::ApiError;

@@ -12,8 +12,8 @@ use andante_campaign::{
     proto::{self, FeedBatch, FeedCommand, Refusal, feed_command::Action},
     spec::is_name,
 };
+use andante_macros::boxed;
 use andante_router::peer::v1::ReadFeed;
-use async_recursion::async_recursion as boxed;
 use futures::{TryFutureExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 

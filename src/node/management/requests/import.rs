@@ -18,8 +18,8 @@ use andante_campaign::{
     spec::is_name,
     version::Version,
 };
+use andante_macros::boxed;
 use andante_rules::{mask, review, spec, warnings};
-use async_recursion::async_recursion as boxed;
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},

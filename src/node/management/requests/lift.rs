@@ -6,7 +6,7 @@ use andante_campaign::{
     lift::{Estimate, Group, Lift},
     proto::Caller,
 };
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::{error::ApiError, report};

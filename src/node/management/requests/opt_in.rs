@@ -8,7 +8,7 @@ mod request;
 
 use andante_base::{feature, owners};
 use andante_campaign::proto::Caller;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};

@@ -20,12 +20,12 @@ use andante_campaign::{
     proto::Caller,
     spec::is_text,
 };
+use andante_macros::boxed;
 use andante_rules::{
     account::{Edit, Invalid, payment_key},
     credit::Credit as _,
     terms,
 };
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use self::set_terms::terms_etag;

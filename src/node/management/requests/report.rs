@@ -6,9 +6,9 @@ use andante_api::{
 };
 use andante_base::{calendar, feature, owners, rpc::Pool, work::checkpoint};
 use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
+use andante_macros::boxed;
 use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::validate::{self, Violations};
-use async_recursion::async_recursion as boxed;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;

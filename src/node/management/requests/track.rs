@@ -8,8 +8,8 @@ use andante_campaign::{
     proto::{Caller, Track, TrackChange, TrackResult},
     spec::wrong_track,
 };
+use andante_macros::boxed;
 use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter};
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{admission::Admission, campaign::check_owner, error::ApiError, owner};

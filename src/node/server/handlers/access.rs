@@ -10,6 +10,7 @@ use andante_base::{
 };
 use andante_campaign::proto;
 use andante_cluster::security::ReplacementStep;
+use andante_macros::grpc_service;
 use andante_management::requests::{error::ApiError, tokens};
 use tonic::{Request, Response, Status};
 
@@ -18,7 +19,7 @@ use crate::node::RotateError;
 
 pub(crate) struct AccessHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::access_service_server::AccessService for AccessHandler {
     async fn create_token(
         &self,

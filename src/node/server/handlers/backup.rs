@@ -9,6 +9,7 @@ use andante_base::{
 };
 use andante_campaign::backup::LedgersDigest;
 use andante_cluster::{ShardId, directory::Directory};
+use andante_macros::grpc_service;
 use andante_management::{WriteError, requests::error::ApiError};
 use andante_router::peer;
 use futures::{
@@ -23,7 +24,7 @@ use crate::node::{BackedUp, BackupReport, RestoreError};
 
 pub(crate) struct BackupHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::backup_service_server::BackupService for BackupHandler {
     type ReadShardStream = BoxStream<'static, Result<v1::ReadShardResponse, Status>>;
 

@@ -16,6 +16,7 @@ use andante_base::{
     work,
 };
 use andante_campaign::proto::{self, Caller};
+use andante_macros::grpc_service;
 use andante_management::requests::{accounts, blocked, campaign, changes, error::ApiError, import, lift, report};
 use andante_rules::validate;
 use futures::{
@@ -34,7 +35,7 @@ use super::{
 
 pub(crate) struct CampaignHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::campaign_service_server::CampaignService for CampaignHandler {
     type WatchPacingStream = Pin<Box<dyn Stream<Item = Result<v1::WatchPacingResponse, Status>> + Send>>;
     type GetReportStream = Pin<Box<dyn Stream<Item = Result<v1::GetReportResponse, Status>> + Send>>;

@@ -7,6 +7,7 @@ use andante_base::{
     rpc::Method,
     settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
+use andante_macros::grpc_service;
 use andante_management::requests::{accounts, error::ApiError};
 use andante_rules::{
     mask,
@@ -28,7 +29,7 @@ const OPERATIONS_BYTES_MAX: usize = 3 << 20;
 
 pub(crate) struct ClusterHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::cluster_service_server::ClusterService for ClusterHandler {
     async fn get_cluster_status(
         &self,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::{rpc::Method, work::Job};
+use andante_macros::grpc_service;
 use andante_management::requests::{
     error::ApiError,
     forecast::{TRACKS_MAX, campaigns, catalogue},
@@ -25,7 +26,7 @@ const CALL_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct ForecastHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::forecast_service_server::ForecastService for ForecastHandler {
     async fn forecast_campaigns(
         &self,

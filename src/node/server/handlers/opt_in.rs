@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use andante_api::v1::{self, SelectionAction};
 use andante_base::{rpc::Method, work::Job};
+use andante_macros::grpc_service;
 use andante_management::requests::{
     error::ApiError,
     opt_in::{self, change, export, lists},
@@ -26,7 +27,7 @@ const ENTRIES_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) struct OptInHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::opt_in_service_server::OptInService for OptInHandler {
     async fn change_selection(
         &self,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
 use andante_base::{feature, rpc::Method};
 use andante_campaign::spec::is_text;
+use andante_macros::grpc_service;
 use andante_management::requests::error::ApiError;
 use tonic::{Request, Response, Status};
 
@@ -12,7 +13,7 @@ use super::{access::book_caller, call::Api, validate_scores};
 
 pub(crate) struct OutcomeHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
     async fn report(&self, request: Request<v1::ReportRequest>) -> Result<Response<v1::ReportResponse>, Status> {
         let api = &*self.0;

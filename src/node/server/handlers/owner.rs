@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::rpc::{Method, Pool};
+use andante_macros::grpc_service;
 use andante_management::requests::owner;
 use tonic::{Request, Response, Status};
 
@@ -11,7 +12,7 @@ use super::{access::book_caller, call::Api};
 
 pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::owner_service_server::OwnerService for OwnerHandler {
     async fn get_owner(&self, request: Request<v1::GetOwnerRequest>) -> Result<Response<v1::GetOwnerResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());

@@ -14,8 +14,8 @@ use andante_api::{
 };
 use andante_base::{access::ServerTls, pages::Pages};
 use andante_cluster::env::{Env, Incoming};
+use andante_macros::boxed;
 use anyhow::Context as _;
-use async_recursion::async_recursion as boxed;
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, ready},

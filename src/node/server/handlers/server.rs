@@ -10,6 +10,7 @@ use andante_base::{
     surface_list,
 };
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
+use andante_macros::grpc_service;
 use andante_management::{WriteError, requests::error::ApiError};
 use tonic::{Request, Response, Status};
 
@@ -18,7 +19,7 @@ use crate::node::ConfirmClockError;
 
 pub(crate) struct ServerHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::server_service_server::ServerService for ServerHandler {
     async fn get_server_info(
         &self,

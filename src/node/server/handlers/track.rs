@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::rpc::Method;
+use andante_macros::grpc_service;
 use andante_management::requests::track;
 use tonic::{Request, Response, Status};
 
@@ -14,7 +15,7 @@ use super::{
 
 pub(crate) struct TrackHandler(pub(crate) Arc<Api>);
 
-#[tonic::async_trait]
+#[grpc_service]
 impl v1::track_service_server::TrackService for TrackHandler {
     async fn put_tracks(
         &self,

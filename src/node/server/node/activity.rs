@@ -25,9 +25,9 @@ use andante_cluster::{
     env::{Blocking, Clock, Env},
     host::{Host, Leadership},
 };
+use andante_macros::{boxed, grpc_service};
 use andante_router::topology::Topology;
 use andante_status::activity::{self, Activity, PERIOD_MS, Recording, Sample, View};
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -164,7 +164,7 @@ fn load(file: &Path) -> Option<Activity> {
     Activity::decode(bytes.as_slice()).ok()
 }
 
-#[tonic::async_trait]
+#[grpc_service]
 impl ActivityService for Recorder {
     async fn read_activity(&self, _request: Request<ReadActivityRequest>) -> Result<Response<Activity>, Status> {
         self.read().map(Response::new).ok_or_else(|| Status::unavailable("the node is starting"))

@@ -11,6 +11,7 @@ use andante_base::{
     },
 };
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
+use andante_macros::grpc_service;
 use andante_status::{Condition, Difference, differences};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -96,7 +97,7 @@ pub(super) fn note_differences(host: &Host, conditions: &BTreeMap<NodeId, Condit
     found
 }
 
-#[tonic::async_trait]
+#[grpc_service]
 impl ConditionService for OwnCondition {
     async fn read_condition(
         &self,

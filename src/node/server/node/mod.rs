@@ -49,9 +49,9 @@ use andante_cluster::{
     env::{Env, Rng},
     host::{FatalReason, Host, Leadership},
 };
+use andante_macros::boxed;
 use andante_management::{Campaigns, Management};
 use andante_router::{Router, exchange::Exchange, topology::Topology};
-use async_recursion::async_recursion as boxed;
 use prost::Message;
 use ractor::ActorRef;
 use tokio::{

@@ -10,8 +10,8 @@ use andante_cluster::{
     host::{Begin, ChangeOperation, Leadership, OperationError},
     placement::plan::Goal,
 };
+use andante_macros::boxed;
 use andante_status::operation::{self, Absence};
-use async_recursion::async_recursion as boxed;
 use tokio::time::{Duration, Instant};
 
 use super::Node;

@@ -13,6 +13,7 @@ use andante_base::{
     work::{Job, Tenant, Workload},
 };
 use andante_cluster::{ShardId, peer::grpc_timeout};
+use andante_macros::grpc_service;
 use andante_management::{Management, Read, ShardParts};
 use andante_router::{
     Router,
@@ -70,7 +71,7 @@ async fn traced<T>(
     result.map(Response::new)
 }
 
-#[tonic::async_trait]
+#[grpc_service]
 impl RouterService for Handler {
     type WatchCatalogStream = Pin<Box<dyn Stream<Item = Result<v1::WatchCatalogResponse, Status>> + Send>>;
     type BackUpShardStream = ShardParts;

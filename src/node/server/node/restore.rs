@@ -28,9 +28,9 @@ use andante_campaign::{
     token::{campaign_key, track_key},
 };
 use andante_cluster::{ShardId, host::SettingError};
+use andante_macros::boxed;
 use andante_management::{ReadError, SCANS_AT_ONCE, WriteError};
 use andante_router::peer::v1::ShardSummary;
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use prost::Message as _;
 use tokio::time::Instant;

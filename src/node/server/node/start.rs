@@ -23,6 +23,7 @@ use andante_cluster::{
     env::{Blocking, Env},
     host::{Host, StartError},
 };
+use andante_macros::boxed;
 use andante_management::Management;
 use andante_router::{
     Router,
@@ -31,7 +32,6 @@ use andante_router::{
     topology::{self, Catalog, Topology},
 };
 use anyhow::Context;
-use async_recursion::async_recursion as boxed;
 use ractor::{Actor, ActorRef};
 use tokio::{
     runtime::Handle,

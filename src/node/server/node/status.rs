@@ -3,9 +3,9 @@
 use andante_api::v1;
 use andante_base::settings::Currency;
 use andante_cluster::{NodeId, directory::Directory, placement::fitness::is_only_slow};
+use andante_macros::boxed;
 use andante_management::requests::owner;
 use andante_status::{self as status, Condition, Reports, Seen, Stuck};
-use async_recursion::async_recursion as boxed;
 use tokio::{
     sync::Mutex,
     time::{Duration, Instant, sleep},

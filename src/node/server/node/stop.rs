@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use andante_actor::node::NodeMessage;
 use andante_cluster::host::Standing;
+use andante_macros::boxed;
 use anyhow::Context;
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use tokio::{
     task::JoinHandle,

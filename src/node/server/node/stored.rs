@@ -9,9 +9,9 @@ use andante_cluster::{
     env::Env,
     host::{MachineFactory, StartError, recover_stopped, replay_logs},
 };
+use andante_macros::boxed;
 use andante_router::topology::Catalog;
 use anyhow::Context;
-use async_recursion::async_recursion as boxed;
 use serde::Serialize;
 
 /// A hash over a shard's state.

@@ -3,7 +3,7 @@
 use andante_api::v1;
 use andante_base::feature;
 use andante_cluster::host::{OperationError, ProposeError, SettingError};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Node;

@@ -13,8 +13,8 @@ use std::{convert::Infallible, ops::Range, path::Path, sync::Arc, time::Duration
 use andante_api::v1;
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::{Clock as _, Env};
+use andante_macros::boxed;
 use anyhow::ensure;
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 

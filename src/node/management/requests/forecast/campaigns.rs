@@ -13,8 +13,8 @@ use andante_campaign::{
     proto::{self, Caller, Spec},
     spec::is_name,
 };
+use andante_macros::boxed;
 use andante_rules::register::Lookup;
-use async_recursion::async_recursion as boxed;
 use tokio::time::{Duration, Instant};
 
 use super::{Asker, reply};

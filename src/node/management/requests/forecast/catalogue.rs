@@ -12,11 +12,11 @@ use andante_campaign::{
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
+use andante_macros::boxed;
 use andante_rules::{
     register::{Lookup, READ_MAX, TrackFilter},
     validate::Violations,
 };
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{Asker, TRACKS_MAX, reply};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use andante_api::v1::{OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
 use andante_base::{words, work::checkpoint};
 use andante_campaign::{limits::OPT_IN_TRACKS_MAX, proto::Caller};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::{

@@ -7,9 +7,9 @@ use andante_campaign::{
     limits::CARRIER_KEPT_MS,
     proto::{Caller, OptInTargets},
 };
+use andante_macros::boxed;
 use andante_router::peer::v1::{CarrierView, ReadCarriers};
 use andante_rules::register::{self, NAME_BYTES_MAX};
-use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 

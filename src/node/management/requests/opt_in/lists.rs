@@ -6,7 +6,7 @@ use andante_api::v1::{self, SelectedArtist, SelectedTrack};
 use andante_base::work::checkpoint;
 use andante_campaign::{proto::Caller, token::track_key};
 use andante_files::value::{clean, fold};
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 

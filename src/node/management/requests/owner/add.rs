@@ -8,7 +8,7 @@ use andante_base::{
 };
 use andante_campaign::proto::Caller;
 use andante_files::value::slug;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_api::v1;
 use andante_base::{feature, owners::DEFAULTS, work::checkpoint};
 use andante_campaign::proto::{AccountEntry, Caller, FieldChange, LostTime};
+use andante_macros::boxed;
 use andante_rules::account::entry_of;
-use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{PAGE_SIZE_MAX, begin, name, page_size};

@@ -10,7 +10,7 @@ use andante_base::{
 };
 use andante_cluster::ShardId;
 use andante_files::name::may_be_confused;
-use async_recursion::async_recursion as boxed;
+use andante_macros::boxed;
 use tokio::time::Instant;
 
 use super::shown;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_api::v1;
 use andante_base::{owners::DEFAULTS, records::OwnerRecord, work::checkpoint};
 use andante_files::value::fold;
+use andante_macros::boxed;
 use andante_rules::credit::Credit as _;
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 

@@ -3,8 +3,8 @@
 use andante_api::v1::{self, OwnerTerms};
 use andante_base::{feature, owners::DEFAULTS, records::OwnerRecord};
 use andante_campaign::proto::Caller;
+use andante_macros::boxed;
 use andante_rules::{account::Edit, terms};
-use async_recursion::async_recursion as boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
