@@ -1,14 +1,10 @@
 //! The attempts of one call: which node gets the next one, how long it may take, and when the call ends.
 
-use std::{
-    pin::{Pin, pin},
-    sync::Arc,
-    time::Duration,
-};
+use std::{any::Any, pin::Pin, sync::Arc, time::Duration};
 
 use andante_env::Backoff;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired, metadata::MetadataMap};
+use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
 
 use super::{
     Client,
@@ -55,6 +51,31 @@ pub(super) struct Attempts<'a> {
     token_changes: u64,
 }
 
+/// An answer of any type. The code for attempts and retries sees only this, so it is compiled once for all calls.
+type AnyAnswer = Box<dyn Any + Send>;
+
+/// A request that is on its way.
+type Sent<'a> = Pin<Box<dyn Future<Output = Result<Response<AnyAnswer>, Status>> + Send + 'a>>;
+
+/// Adds the message to an empty request, and sends it.
+type SendOnce<'a> = Box<dyn FnOnce(Service, Request<()>) -> Sent<'a> + Send + 'a>;
+
+fn erased<'a, Resp: Send + 'static>(
+    sent: impl Future<Output = Result<Response<Resp>, Status>> + Send + 'a,
+) -> Sent<'a> {
+    Box::pin(async move {
+        let (metadata, message, extensions) = sent.await?.into_parts();
+        Ok(Response::from_parts(metadata, Box::new(message) as AnyAnswer, extensions))
+    })
+}
+
+fn typed<Resp: 'static>(answer: AnyAnswer) -> Resp {
+    match answer.downcast() {
+        Ok(answer) => *answer,
+        Err(_) => unreachable!("a call gets back the answer whose type it has erased"),
+    }
+}
+
 impl Client {
     /// Repeats a call until it is answered, as long as that is safe and the deadline allows it.
     pub(super) async fn call<Req, Resp, Fut>(
@@ -62,16 +83,27 @@ impl Client {
         kind: Kind,
         deadline: Duration,
         request: &Req,
-        send: impl Fn(Service, Request<Req>) -> Fut,
+        send: impl Fn(Service, Request<Req>) -> Fut + Sync,
     ) -> Result<Resp, CallError>
     where
-        Req: Clone,
-        Resp: Send,
+        Req: Clone + Sync,
+        Resp: Send + 'static,
         Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
+        let send = |service, empty: Request<()>| erased(send(service, empty.map(|()| request.clone())));
+        Ok(typed(self.call_until_answered(kind, deadline, &send).await?))
+    }
+
+    async fn call_until_answered<'a>(
+        &self,
+        kind: Kind,
+        deadline: Duration,
+        send: &(dyn Fn(Service, Request<()>) -> Sent<'a> + Sync),
+    ) -> Result<AnyAnswer, CallError> {
         let mut attempts = Attempts::new(self, kind, deadline);
         loop {
-            match attempts.attempt(request.clone(), &send).await {
+            match attempts.attempt_within(attempts.usual_limit(), Box::new(|service, empty| send(service, empty))).await
+            {
                 Ok(answer) => return Ok(answer),
                 Err((failure, status)) => attempts.wait_to_retry(failure, status).await?,
             }
@@ -99,69 +131,49 @@ impl<'a> Attempts<'a> {
     }
 
     /// One attempt, at the next address.
-    pub(super) async fn attempt<Req, Resp, Fut>(
+    pub(super) async fn attempt<Req: Send, Resp: Send + 'static, Fut>(
         &mut self,
         request: Req,
-        send: impl FnOnce(Service, Request<Req>) -> Fut,
+        send: impl FnOnce(Service, Request<Req>) -> Fut + Send,
     ) -> Result<Resp, (Failure, Status)>
     where
-        Resp: Send,
         Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
-        let left = self.time_left();
-        let limit = match self.kind {
-            Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
-            Kind::Read | Kind::Write | Kind::Patient => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
-        };
-        self.attempt_within(limit, request, send).await
+        let send = |service, empty: Request<()>| erased(send(service, empty.map(|()| request)));
+        self.attempt_within(self.usual_limit(), Box::new(send)).await.map(typed)
     }
 
-    /// One attempt that may take all the remaining time.
-    pub(super) async fn long_attempt<Req, Resp, Fut>(
+    /// One attempt that may take all the remaining time. `send` gets a request without a message.
+    pub(super) async fn long_attempt<Resp: Send + 'static, Fut>(
         &mut self,
-        request: Req,
-        send: impl FnOnce(Service, Request<Req>) -> Fut,
+        send: impl FnOnce(Service, Request<()>) -> Fut + Send,
     ) -> Result<Resp, (Failure, Status)>
     where
-        Resp: Send,
         Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
-        self.attempt_within(self.time_left(), request, send).await
+        let send = |service, empty| erased(send(service, empty));
+        self.attempt_within(self.time_left(), Box::new(send)).await.map(typed)
     }
 
     fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
 
-    async fn attempt_within<Req, Resp, Fut>(
-        &mut self,
-        limit: Duration,
-        request: Req,
-        send: impl FnOnce(Service, Request<Req>) -> Fut,
-    ) -> Result<Resp, (Failure, Status)>
-    where
-        Resp: Send,
-        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
-    {
-        // Everything else about an attempt is in functions that are compiled only once.
+    fn usual_limit(&self) -> Duration {
+        let left = self.time_left();
+        match self.kind {
+            Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
+            Kind::Read | Kind::Write | Kind::Patient => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
+        }
+    }
+
+    async fn attempt_within(&mut self, limit: Duration, send: SendOnce<'_>) -> Result<AnyAnswer, (Failure, Status)> {
         let (endpoint, limit) = self.begin(limit).await?;
-        let mut request = Request::new(request);
+        let mut request = Request::new(());
         request.set_timeout(limit);
-        let mut answer = None;
         let call = endpoint.begin(self.kind != Kind::Patient);
         let sent = send(endpoint.service.clone(), request);
-        self.finish(
-            &endpoint,
-            call,
-            limit,
-            pin!(async {
-                let (metadata, message, _) = sent.await?.into_parts();
-                answer = Some(message);
-                Ok(metadata)
-            }),
-        )
-        .await?;
-        Ok(answer.expect("the attempt has succeeded"))
+        self.finish(&endpoint, call, limit, sent).await
     }
 
     /// Picks the node of the next attempt, and returns it with the attempt's time limit.
@@ -190,15 +202,15 @@ impl<'a> Attempts<'a> {
         endpoint: &Endpoint,
         call: InFlight<'_>,
         limit: Duration,
-        sent: Pin<&mut (dyn Future<Output = Result<MetadataMap, Status>> + Send + '_)>,
-    ) -> Result<(), (Failure, Status)> {
+        sent: Sent<'_>,
+    ) -> Result<AnyAnswer, (Failure, Status)> {
         let answered = async {
             let answer = sent.await;
-            endpoint.check_cluster(answer.as_ref().unwrap_or_else(Status::metadata))?;
+            endpoint.check_cluster(answer.as_ref().map_or_else(Status::metadata, Response::metadata))?;
             answer
         };
         match timeout_at(Instant::now() + limit, answered).await {
-            Ok(Ok(_)) => {
+            Ok(Ok(answer)) => {
                 // The time that a claim waits for an allowance, or a report for others, says nothing about the node's load.
                 if matches!(self.kind, Kind::Claiming | Kind::Patient) {
                     call.end_unmeasured();
@@ -206,7 +218,7 @@ impl<'a> Attempts<'a> {
                     call.end(None, false);
                 }
                 self.reached = true;
-                Ok(())
+                Ok(answer.into_inner())
             }
             Ok(Err(status)) if !is_timeout(&status) => Err(self.failed(endpoint, call, status)),
             Ok(Err(_)) | Err(_) => Err(self.timed_out(endpoint, call, limit)),

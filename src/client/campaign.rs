@@ -192,7 +192,7 @@ impl Client {
                 // Without the request's deadline: the server has one for each campaign.
                 Campaigns::new(service).import_campaigns(requests).await
             };
-            match attempts.long_attempt((), send).await {
+            match attempts.long_attempt(send).await {
                 Ok(answer) => return Ok(answer),
                 Err((failure, status)) => attempts.wait_to_retry(failure, status).await?,
             }

@@ -35,7 +35,7 @@ impl Client {
                 let mut forecasts = Forecasts::new(service).max_decoding_message_size(ANSWER_BYTES_MAX);
                 forecasts.forecast_campaigns(tokio_stream::iter(messages)).await
             };
-            let (failure, status) = match attempts.long_attempt((), send).await {
+            let (failure, status) = match attempts.long_attempt(send).await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };
@@ -64,7 +64,7 @@ impl Client {
                 };
                 Forecasts::new(service).forecast_opt_in(tokio_stream::iter((0..messages).map(message))).await
             };
-            let (failure, status) = match attempts.long_attempt((), send).await {
+            let (failure, status) = match attempts.long_attempt(send).await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };

@@ -33,16 +33,16 @@ pub(super) trait ItemResult: Clone {
 impl Client {
     /// Sends items until each has a final result or the deadline of reports has passed. `request` builds the request
     /// for the items that are still open.
-    pub(super) async fn call_itemized<Item: Clone, Res: ItemResult, Req, Fut>(
+    pub(super) async fn call_itemized<Item: Clone, Res: ItemResult, Req: Send, Fut>(
         &self,
         kind: Kind,
         items: &[Item],
         request: impl Fn(Vec<Item>) -> Req,
-        send: impl Fn(Service, Request<Req>) -> Fut,
+        send: impl Fn(Service, Request<Req>) -> Fut + Sync,
     ) -> Result<Vec<Res>, CallError>
     where
         Fut: Future<Output = Result<Response<Vec<Res::Answer>>, Status>> + Send,
-        Res::Answer: Send,
+        Res::Answer: Send + 'static,
     {
         let mut results = vec![Res::unsent(); items.len()];
         let mut open: Vec<usize> = (0..items.len()).collect();

@@ -56,7 +56,7 @@ impl Client {
                 };
                 OptIns::new(service).change_selection(tokio_stream::iter((0..messages).map(message))).await
             };
-            let (failure, status) = match attempts.long_attempt((), send).await {
+            let (failure, status) = match attempts.long_attempt(send).await {
                 Ok(v1::ChangeSelectionResponse { difference }) => return Ok(difference.unwrap_or_default()),
                 Err(failed) => failed,
             };
