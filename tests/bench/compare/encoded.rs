@@ -18,7 +18,6 @@ use super::scores::DEADLINE;
 
 pub(crate) const SCORE: &str = "/andante.v1.ScoreService/Score";
 pub(crate) const CLAIM: &str = "/andante.v1.ScoreService/Claim";
-pub(crate) const REPORT: &str = "/andante.v1.OutcomeService/Report";
 
 /// Sends an encoded request and returns the encoded reply.
 pub(crate) async fn call(channel: &Channel, method: &'static str, message: Bytes) -> anyhow::Result<Bytes> {

@@ -4,8 +4,7 @@
 use std::{path::Path, time::Instant};
 
 use andante_api::v1::{
-    CampaignSpec, GetReportRequest, ImportCampaignsRequest, ScoreRequest,
-    campaign_service_client::CampaignServiceClient,
+    CampaignSpec, ImportCampaignsRequest, ScoreRequest, campaign_service_client::CampaignServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{bench::Mix, load::Flow};
@@ -23,9 +22,6 @@ const FLIGHT_MS: u64 = 30 * 24 * 3_600_000;
 /// The campaigns that all have the same ten tracks.
 const CROWDS: [usize; 2] = [500, 5_000];
 const CROWDED_TRACKS: usize = 10;
-/// The campaigns of the small and of the large node, and those of the small owner beside them.
-const SIZES: [usize; 2] = [2_000, 200_000];
-const SMALL_OWNER: usize = 20;
 
 struct Node {
     scored: Scored,
@@ -95,32 +91,6 @@ pub(crate) async fn crowded(args: &Args) -> anyhow::Result<Vec<Row>> {
         for node in &nodes {
             ensure!(!node.scored.reply(&request).await?.offers.is_empty(), "no campaign made an offer");
         }
-    }
-    Ok(rows)
-}
-
-/// The report of a small owner beside a hundred times as many other campaigns.
-pub(crate) async fn small_owner(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for program in &args.programs {
-        let mut nodes = Vec::new();
-        for others in SIZES {
-            let own = specs(SMALL_OWNER, "own").into_iter().map(|spec| CampaignSpec { owner: "small".into(), ..spec });
-            nodes.push(Node::start(program, own.chain(specs(others, "other")).collect()).await?);
-        }
-        let report = async |node: &Scored| {
-            let request = GetReportRequest { owner: "small".into(), ..GetReportRequest::default() };
-            let mut parts =
-                CampaignServiceClient::new(node.channels[0].clone()).get_report(request).await?.into_inner();
-            let mut rows = 0;
-            while let Some(part) = parts.message().await? {
-                rows += part.rows.len();
-            }
-            ensure!(rows > 0, "the report has no rows");
-            Ok(())
-        };
-        let what = format!("a small owner's report beside 200,000 campaigns, beside 2,000: {}", program.display());
-        rows.push(compare(args, what, &nodes, report).await?);
     }
     Ok(rows)
 }

@@ -12,7 +12,6 @@
 //! ```
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
-mod budgets;
 mod echo;
 mod encoded;
 mod etcd;
@@ -20,7 +19,6 @@ mod feed;
 mod figures;
 mod flows;
 mod growth;
-mod nodes;
 mod noisy;
 mod overload;
 mod process;
@@ -54,8 +52,6 @@ enum With {
     Redis,
     /// Settles with puts in etcd, three nodes each.
     Etcd,
-    /// Three and five nodes with one.
-    Nodes,
     /// Offers and claims on the second of `--programs` with those on the first.
     Offers,
     /// Requests with slots on each of `--programs` with the same requests on the first.
@@ -69,11 +65,6 @@ enum With {
     Flows,
     /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
     Crowded,
-    /// On each of `--programs`, a small owner's report beside 200,000 other campaigns with that beside 2,000.
-    SmallOwner,
-    /// The recommended flow with small, large and mixed budgets on three nodes, and with mixed ones on one node, for each of
-    /// `--programs`. It prints CPU time and peer bytes in tables of its own.
-    Budgets,
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
     /// prints the reader's lag.
     Feed,
@@ -90,16 +81,7 @@ impl With {
     }
 
     fn must_be_named(self) -> bool {
-        matches!(
-            self,
-            Self::Histories
-                | Self::Flows
-                | Self::Crowded
-                | Self::SmallOwner
-                | Self::Budgets
-                | Self::Noisy
-                | Self::Overload
-        )
+        matches!(self, Self::Histories | Self::Flows | Self::Crowded | Self::Noisy | Self::Overload)
     }
 }
 
@@ -131,9 +113,6 @@ struct Args {
     /// The part of one core that a node gets in `overload`.
     #[arg(long, default_value_t = 0.1)]
     core_share: f64,
-    /// The requests a second that each cluster of `budgets` gets.
-    #[arg(long, default_value_t = 250, value_parser = clap::value_parser!(u32).range(1..))]
-    rate: u32,
     /// Serve the replies in this file, instead.
     #[arg(long, hide = true, requires = "addr")]
     reply: Option<PathBuf>,
@@ -179,7 +158,6 @@ fn main() -> anyhow::Result<()> {
             With::Echo => echo::compare(&args, &runtime)?,
             With::Redis => redis::compare(&args, &runtime)?,
             With::Etcd => etcd::compare(&args, &runtime)?,
-            With::Nodes => runtime.block_on(nodes::compare(&args))?,
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
@@ -189,8 +167,6 @@ fn main() -> anyhow::Result<()> {
                 continue;
             }
             With::Crowded => one_thread.block_on(growth::crowded(&args))?,
-            With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
-            With::Budgets => one_thread.block_on(budgets::compare(&args)).map(|()| Vec::new())?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
             With::Noisy => {
                 summaries.extend(runtime.block_on(noisy::compare(&args))?);

@@ -4,15 +4,11 @@
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
 mod archive;
-mod away;
-mod block;
-mod console;
 #[path = "../compare/figures.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
 mod figures;
 mod late;
 mod live;
-mod midnight;
 mod owners;
 mod rest;
 #[path = "../compare/scores.rs"]
@@ -40,18 +36,10 @@ enum Part {
     Rest,
     /// The recommended flow, with requests that ask for all campaigns.
     Live,
-    /// One of three nodes has missed a shard of campaigns of 33 KB each: 30,000 make 1 GB, and need 20 GB of memory.
-    Away,
     /// Campaigns with a history of `--days` days: a statement, the start, the disk, and a second node that catches up.
     Archive,
-    /// Campaigns with a daily cap pass midnight under load. This needs libfaketime.
-    Midnight,
-    /// A track is blocked on one of three nodes, while all of them make offers for it.
-    Block,
     /// The memory in which a book remembers tokens for a late window of 35 days.
     Late,
-    /// The console's pages, with campaigns that have a history of `--days` days.
-    Console,
     /// Bookings and the list of owners. The size is the number of owners with a credit limit.
     Owners,
 }
@@ -80,7 +68,7 @@ struct Args {
     /// Run the part `live` with the values that `andante cluster setup` recommends.
     #[arg(long)]
     set_up: bool,
-    /// The days on which each campaign of the parts `archive`, `console` and `late` has delivered.
+    /// The days on which each campaign of the parts `archive` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,
 }
@@ -95,11 +83,7 @@ fn main() -> anyhow::Result<()> {
             let figures = match part {
                 Part::Rest => rest::measure(size)?,
                 Part::Live => runtime.block_on(live::measure(size, &args))?,
-                Part::Away => runtime.block_on(away::measure(size, &args))?,
                 Part::Archive => runtime.block_on(archive::measure(size, args.days))?,
-                Part::Midnight => runtime.block_on(midnight::measure(size, &args))?,
-                Part::Block => runtime.block_on(block::measure(size))?,
-                Part::Console => runtime.block_on(console::measure(size, &args))?,
                 Part::Owners => runtime.block_on(owners::measure(size))?,
                 Part::Late => late::measure(size, args.days)?,
             };
