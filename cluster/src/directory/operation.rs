@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use andante_machine::sort::CollectMap as _;
+
 use super::state::{Directory, same_nodes};
 pub use crate::proto::{Cordon, OperationKind, OperationRecord as Operation, OperationState, OperationStep, StepState};
 use crate::{NodeId, ShardId};
@@ -60,7 +62,7 @@ impl Operation {
 
     /// Whether the last step of each shard is done: failed ones before it were planned anew.
     pub fn is_made(&self) -> bool {
-        let last: BTreeMap<u32, StepState> = self.steps.iter().map(|step| (step.shard, step.state())).collect();
+        let last: BTreeMap<u32, StepState> = self.steps.iter().map(|step| (step.shard, step.state())).collect_map();
         last.values().all(|state| *state == StepState::Done)
     }
 
@@ -148,7 +150,7 @@ impl Directory {
             let steps = operation.steps.iter().filter(|step| step.is_under_way() && !step.is_about_directory());
             steps.map(|step| (ShardId(step.shard), operation.bytes_per_second))
         });
-        shards.collect()
+        shards.collect_map()
     }
 
     /// The nodes that are being removed from the cluster, and give their votes for the directory away. One that answers

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use andante_machine::sort::SharedSort as _;
 use futures::future::join_all;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::{sleep, timeout};
@@ -82,7 +83,7 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     // Groups start with different voters, so that the leaderships are spread.
     let first = group.id().0 as usize % fit.len().max(1);
     fit.rotate_left(first);
-    fit.sort_by_key(|voter| shared.unfit(*voter).is_some());
+    fit.shared_sort_by_key(|voter| shared.unfit(*voter).is_some());
     fit
 }
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use futures::future::join_all;
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -92,7 +93,7 @@ pub(super) async fn reports(
         };
         (node, answer)
     });
-    join_all(asked).await.into_iter().collect()
+    join_all(asked).await.into_iter().collect_map()
 }
 
 /// The loads of all shards, reported by their leaders. The load of a shard whose leader does not answer in time is
@@ -121,7 +122,7 @@ pub(super) fn load_of(report: LoadReport) -> Load {
 }
 
 fn measured(said: BTreeMap<ShardId, Option<Load>>) -> Loads {
-    said.into_iter().filter_map(|(shard, load)| Some((shard, load?))).collect()
+    said.into_iter().filter_map(|(shard, load)| Some((shard, load?))).collect_map()
 }
 
 /// The loads of the shards whose leaders answer; `None`: not measured yet.
@@ -129,9 +130,9 @@ async fn leaders_say(shared: &Arc<Shared>, deadline: Instant) -> BTreeMap<ShardI
     let reports = reports(shared, false, deadline).await.into_values().flatten();
     let mut led: Vec<GroupReport> = reports.flat_map(|report| report.groups).collect();
     // The leader of the latest term counts.
-    led.sort_by_key(|group| group.term);
+    led.shared_sort_by_key(|group| group.term);
     let says = |group: GroupReport| Some((GroupId(group.group).shard()?, group.leader?.load.map(load_of)));
-    led.into_iter().filter_map(says).collect()
+    led.into_iter().filter_map(says).collect_map()
 }
 
 async fn report_at(shared: &Shared, node: NodeId, probes: bool, deadline: Instant) -> Result<NodeReport, String> {

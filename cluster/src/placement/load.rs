@@ -5,6 +5,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use andante_machine::sort::CollectMap as _;
+
 use super::draft::{Draft, neighbours};
 pub use super::observed::{Load, Loads};
 use crate::{NodeId, ShardId};
@@ -36,7 +38,7 @@ impl Draft<'_> {
 
     /// The bytes of each node, and its number of replicas.
     pub(super) fn bytes_of_nodes(&self, loads: &Loads) -> BTreeMap<NodeId, (u64, usize)> {
-        let mut has: BTreeMap<NodeId, (u64, usize)> = self.nodes.keys().map(|node| (*node, (0, 0))).collect();
+        let mut has: BTreeMap<NodeId, (u64, usize)> = self.nodes.keys().map(|node| (*node, (0, 0))).collect_map();
         for (shard, target) in &self.targets {
             for node in target {
                 let (sum, count) = has.entry(*node).or_default();

@@ -23,6 +23,7 @@ use andante_campaign::{
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory};
+use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use andante_router::peer::v1::ReadRegister;
 use andante_rules::register::{Allowed, Lookup};
 use futures::future::join_all;
@@ -112,7 +113,7 @@ impl Management {
             accounts: self.accounts.clone(),
             stops: StopKeeper::new(self.clone()),
             basis: None,
-            roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
+            roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect_map(),
             restricted: Restricted::default(),
             led: BTreeSet::new(),
             stamps: BTreeMap::new(),
@@ -333,7 +334,7 @@ impl Enforcer {
                 Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
             };
             let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();
-            bars.sort_by(|one, other| one.track.cmp(&other.track));
+            bars.shared_sort_by(|one, other| one.track.cmp(&other.track));
             if *bars != *campaign.bars {
                 let asked = CampaignBars { campaign: key, incarnation, revision, bars };
                 commands.entry(self.register.topology.host.shard_of(key)).or_default().push(asked);

@@ -10,6 +10,7 @@ use andante_actor::{cell::HolderState, shard::Shard};
 use andante_base::{rpc::Pool, work::checkpoint};
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::ShardId;
+use andante_machine::sort::CollectMap as _;
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message as _;
@@ -143,7 +144,7 @@ impl Campaigns {
         // One confirmation serves all of a shard.
         let confirmed =
             here.map(|shard| async move { (shard, self.shards.confirmed(shard, part_of(deadline)).await.is_ok()) });
-        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
+        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect_map();
         let read = |name: &&str| {
             let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shards.shard_of(name)) == Some(&true));
             async move {

@@ -1,5 +1,7 @@
 //! Compares the acknowledged events with the ledgers, and makes the verdict.
 
+use andante_machine::sort::SharedSort as _;
+
 use crate::{
     demo::{
         DEFAULT_REQUESTS_PER_S, Options, Plan,
@@ -45,7 +47,7 @@ pub(super) async fn judge(
     let delivered_share = delivered_micros as f64 / planned_micros.max(1) as f64;
     let possible_share = delivered_micros as f64 / planned_micros.saturating_sub(stranded_micros).max(1) as f64;
     let mut shares: Vec<f64> = deliveries.iter().map(Delivery::share).collect();
-    shares.sort_by(f64::total_cmp);
+    shares.shared_sort_by(f64::total_cmp);
     let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
     let Played { scores, claims, .. } = played;
     let (billed, net_gain) = (sum(|t| t.billed.acked), played.plays_gained as i64 - played.plays_lost as i64);

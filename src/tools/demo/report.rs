@@ -1,6 +1,7 @@
 //! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
 use andante_files::value::percent;
+use andante_machine::sort::SharedSort as _;
 use askama::Template;
 
 use crate::demo::{
@@ -36,7 +37,7 @@ pub(super) fn render(
     samples: &[Sample],
 ) -> anyhow::Result<String> {
     let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
-    lowest.sort_by(|a, b| a.share().total_cmp(&b.share()));
+    lowest.shared_sort_by(|a, b| a.share().total_cmp(&b.share()));
     let row = |d: &Delivery| {
         [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent::<1>(d.share())]
     };

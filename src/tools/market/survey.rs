@@ -1,6 +1,7 @@
 //! Ranks tracks by popularity, and draws campaigns whose budgets the traffic can deliver.
 
 use andante_campaign::limits::BOOST_CAP_DEFAULT;
+use andante_machine::sort::SharedSort as _;
 use serde::Serialize;
 
 use super::{Options, visit::Request};
@@ -62,7 +63,7 @@ pub(super) fn draw(
         }
     }
     let mut tracks: Vec<usize> = (0..reach.len()).filter(|track| REACH_SHARE * reach[*track] >= FEWEST_PLAYS).collect();
-    tracks.sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
+    tracks.shared_sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
     let mut free = Popularity::ALL.map(|class| tracks.iter().copied().filter(move |track| classes[*track] == class));
     let campaign = |at: usize| {
         let own: Vec<usize> = free[at % 3].by_ref().take(1 + at / 3 % 2).collect();

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use andante_machine::sort::CollectMap as _;
 use parking_lot::{Mutex, RwLock};
 use tokio::{sync::watch, time::Instant};
 
@@ -142,7 +143,7 @@ impl LeaderTable {
 
     /// A node reports that it leads exactly these groups.
     pub(crate) fn set_reported(&self, from: NodeId, groups: &[(GroupId, u64)]) {
-        let led: BTreeMap<GroupId, u64> = groups.iter().copied().collect();
+        let led: BTreeMap<GroupId, u64> = groups.iter().copied().collect_map();
         for (group, entry) in (0..).map(GroupId).zip(&self.entries) {
             self.update(entry, |known| match (led.get(&group), known.reported) {
                 (Some(term), reported) if reported.is_none_or(|(before, _)| before <= *term) => {
@@ -181,7 +182,7 @@ impl LeaderTable {
     /// The directory lists these nodes.
     pub(crate) fn set_listed(&self, nodes: impl Iterator<Item = NodeId>) {
         let (mut listed_at, now) = (self.listed_at.write(), Instant::now());
-        *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect();
+        *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect_map();
     }
 
     /// Drops what is known about the nodes that were removed from the cluster.

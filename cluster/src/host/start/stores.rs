@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io, iter, sync::Arc, time::Duration};
 
+use andante_machine::sort::SharedSort as _;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -136,7 +137,7 @@ pub(super) async fn restore_records(
         })
     }));
     let mut restored: Vec<_> = restored.await.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
-    restored.sort_by_key(|(position, _)| *position);
+    restored.shared_sort_by_key(|(position, _)| *position);
     Some(restored.into_iter().map(|(_, restored)| restored).collect())
 }
 

@@ -11,6 +11,7 @@ use andante_base::{
     },
 };
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
+use andante_machine::sort::CollectMap as _;
 use andante_macros::grpc_service;
 use andante_status::{Condition, Difference, differences};
 use futures::future::join_all;
@@ -76,7 +77,7 @@ impl OwnCondition {
             let answer = timeout_at(deadline, client.read_condition(request)).await.ok()?.ok()?;
             Some((node, answer.into_inner()))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(asked).await.into_iter().flatten().collect_map()
     }
 }
 
