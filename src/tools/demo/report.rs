@@ -8,7 +8,7 @@ use crate::demo::{
     load::Sample,
     plan::Reading,
     plot,
-    verdict::{Delivery, Verdict, money, ms},
+    verdict::{Delivery, IS_UNOPTIMISED, Verdict, money, ms},
 };
 
 /// The report lists this many of the campaigns with the lowest delivery.
@@ -41,6 +41,8 @@ pub(super) fn render(
     let row = |d: &Delivery| {
         [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent::<1>(d.share())]
     };
+    let latency_caption =
+        if IS_UNOPTIMISED { "median score latency, unoptimised build" } else { "median score latency" };
     let page = Page {
         verdict,
         seconds,
@@ -50,7 +52,7 @@ pub(super) fn render(
             (percent::<1>(verdict.net_gain_share), "of the billed plays were a net gain"),
             (format!("{} of {}", verdict.answered(), verdict.planned_requests()), "planned requests sent and answered"),
             (verdict.incomplete.to_string(), "replies lacked shards"),
-            (ms(verdict.score_p50_us), "median score latency"),
+            (ms(verdict.score_p50_us), latency_caption),
         ],
         spend: plot::spend(verdict, spend_micros, plan)?,
         latency: plot::latency(verdict, samples)?,

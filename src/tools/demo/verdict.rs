@@ -8,6 +8,9 @@ use serde::Serialize;
 
 use crate::verify::Findings;
 
+/// Every profile with debug assertions leaves at least a part of a score's code unoptimised.
+pub(super) const IS_UNOPTIMISED: bool = cfg!(debug_assertions);
+
 /// The largest deviation from the plan that still counts as on plan.
 pub const ON_PLAN_SHARE: f64 = 0.05;
 
@@ -198,6 +201,10 @@ impl Verdict {
         let Self { placements, billed, released, campaigns, crashed_campaign, billed_after_crash, .. } = self;
         let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
         let (median, p99) = (ms(self.score_p50_us), ms(self.score_p99_us));
+        let mut latency = format!("The median score took {median}, and 99 % took at most {p99}.");
+        if IS_UNOPTIMISED {
+            latency += " This build is unoptimised. One made with --release is several times faster.";
+        }
         let (claim_median, claim_p99) = (ms(self.claim_p50_us), ms(self.claim_p99_us));
         let placed = percent::<1>(self.requests_placed as f64 / self.answered().max(1) as f64);
         let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
@@ -226,7 +233,7 @@ impl Verdict {
             ("load", self.load()),
             ("requests", self.requests()),
             ("replies", format!("{placed} of the replies led to a placement. {}", self.coverage())),
-            ("latency", format!("The median score took {median}, and 99 % took at most {p99}.")),
+            ("latency", latency),
             ("offers", self.offers()),
             ("claims", format!("The median claim took {claim_median}, and 99 % took at most {claim_p99}.")),
             ("placements", settled),

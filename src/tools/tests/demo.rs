@@ -35,6 +35,8 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert!(outcome.html.contains("The listener cost was") && outcome.html.contains("were a net gain"));
     assert!(verdict.released > 0 && verdict.placements >= verdict.billed + verdict.released, "{verdict}");
     assert!(outcome.html.contains("every promise kept"));
+    assert_eq!(verdict.to_string().contains("This build is unoptimised"), cfg!(debug_assertions), "{verdict}");
+    assert_eq!(outcome.html.contains("latency, unoptimised build"), cfg!(debug_assertions));
     assert!(outcome.html.find("<svg") < outcome.html.find("<table") && !outcome.html.contains("_STATUS_"));
 }
 
