@@ -2,9 +2,9 @@
 
 It needs Linux, and 2 GB of temporary space for `memory`. `rate` also needs the program `batches` beside PROGRAM.
 
-    cargo build --profile dist -p andante -p andante-bench --bins
+    cargo build --release -p andante -p andante-bench --bins
     pip install './src/client/python[kafka]' pyarrow
-    python tests/bench/ingest.py target/dist/andante kills kafka rate memory latency
+    python tests/bench/ingest.py target/release/andante kills kafka rate memory latency
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ pub fn shared_file(name: &str) -> Result<PathBuf, String> {
 /// # Panics
 /// If the variable is not set or does not name a file. A relative path starts at the root of the repository.
 pub fn optimised_program() -> PathBuf {
-    let hint = "run `cargo build --profile dist` and set ANDANTE_PROGRAM=target/dist/andante";
+    let hint = "run `cargo build --release` and set ANDANTE_PROGRAM=target/release/andante";
     let given = std::env::var_os("ANDANTE_PROGRAM").unwrap_or_else(|| panic!("no program to measure: {hint}"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(given);
     assert!(path.is_file(), "{} does not exist: {hint}", path.display());

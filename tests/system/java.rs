@@ -59,7 +59,7 @@ impl Classes {
         let mut path = vec![folder.clone()];
         path.extend(LIBRARIES.map(|name| PathBuf::from(format!("/usr/share/java/{name}.jar"))));
         if let Some(missing) = path.iter().find(|library| !library.exists()) {
-            return Err(format!("{} is missing: see have_packages in .ci/run", missing.display()));
+            return Err(format!("{} is missing: see .ci/install.sh", missing.display()));
         }
         // Debian's netty knows HTTP/2 over TLS only with OpenSSL, and looks for this library by another name.
         let native = format!("/usr/lib/{}-linux-gnu/jni/libnetty-tcnative.so", std::env::consts::ARCH);

@@ -1,7 +1,7 @@
-//! The second step of the tests, for Linux: `cargo test --workspace --test system`.
+//! The second step of the tests, for Linux: `cargo test --workspace --profile checked --test system`.
 //!
 //! It has the tests that need other programs, root, released programs or outside data, the long scenarios with faults,
-//! and the timed tests. A test that lacks something calls [`andante_testkit::skip`].
+//! the large markets and the timed tests. A test that lacks something calls [`andante_testkit::skip`].
 
 mod backtest;
 mod browser;
@@ -15,6 +15,7 @@ mod feed;
 mod ingest;
 mod java;
 mod joining;
+mod large_markets;
 mod market;
 mod python;
 mod stops;

@@ -79,7 +79,9 @@ fn command(verb: &str, plan: &Path, mutant: Option<&str>) -> String {
     let plan = quoted(plan);
     match mutant {
         Some(id) => format!("chaos/build-mutants && target/mutants/andante-chaos {verb} --plan {plan} --mutant {id}"),
-        None => format!("cargo build --workspace && target/debug/andante-chaos {verb} --plan {plan}"),
+        None => format!(
+            "cargo build --profile checked -p andante-chaos && target/checked/andante-chaos {verb} --plan {plan}"
+        ),
     }
 }
 
@@ -117,7 +119,7 @@ mod tests {
     fn the_command_builds_the_simulation_that_the_run_needs() {
         assert_eq!(
             command("replay", Path::new("chaos-failures/seed-7/plan.json"), None),
-            "cargo build --workspace && target/debug/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
+            "cargo build --profile checked -p andante-chaos && target/checked/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
         );
         assert_eq!(
             command("shrink", Path::new("my plans/plan.json"), Some("SealIgnored")),

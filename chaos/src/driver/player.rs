@@ -131,7 +131,7 @@ pub(super) fn program_beside_this_one() -> Result<PathBuf, Failure> {
         return Ok(program);
     }
     let missing = program.display();
-    Err(Failure::usage(format!("{missing} is missing; build it with: cargo build --workspace")))
+    Err(Failure::usage(format!("{missing} is missing; build it with: cargo build --profile checked -p andante-chaos")))
 }
 
 impl Player {

@@ -345,5 +345,5 @@ fn a_missing_simulation_is_reported_with_the_command_that_builds_it() {
     let ended = Command::new(&driver).args(["replay", "--seed", "1"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(stderr.contains("cargo build --workspace"), "{stderr}");
+    assert!(stderr.contains("cargo build --profile checked -p andante-chaos"), "{stderr}");
 }

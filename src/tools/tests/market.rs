@@ -1,75 +1,9 @@
-//! What must hold with many campaigns at once, on the cluster's own pacing code.
+//! Small markets on the cluster's own pacing code. The repository's `tests/system/large_markets.rs` has the large ones.
 
 use std::{fmt::Write as _, sync::Arc};
 
 use andante_api::v1::CampaignSpec;
-use andante_tools::{
-    backtest::KnownWeek,
-    market::{Allocation, CampaignResult, DAY_MS, Options, Recording, Report, Reports, START_MS, Situation, run},
-};
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-
-/// A fraction of the default market: enough to tell, and done in seconds.
-fn market(options: Options) -> Report {
-    let report = run(&Options { campaigns: 100, requests: 20_000, optimum_slates: 0, ..options }).unwrap();
-    assert_eq!(report.overspend_micros, 0);
-    report
-}
-
-/// The figures that hold whatever happens.
-fn holds(report: &Report) {
-    holds_on_average(std::slice::from_ref(report));
-}
-
-fn holds_on_average(reports: &[Report]) {
-    let mean = |figure: &dyn Fn(&Report) -> f64| reports.iter().map(figure).sum::<f64>() / reports.len() as f64;
-    let lowest = mean(&|report| report.utilisation[0]);
-    assert!(lowest >= 0.95, "{lowest}");
-    // The smallest ones are not worse off.
-    for class in 0..reports[0].sizes.len() {
-        let utilisation = mean(&|report| report.sizes[class].utilisation[2]);
-        assert!(utilisation >= 0.98, "class {class}: {utilisation}");
-    }
-    let hour_gap = mean(&|report| report.hour_gap);
-    assert!(hour_gap <= 0.05, "{hour_gap}");
-    let equal_share = mean(&|report| report.equal_share);
-    assert!(equal_share >= 0.48, "{equal_share}");
-}
-
-#[test]
-fn budgets_of_all_sizes_last_the_day_and_equals_get_equal_shares() {
-    holds(&market(Options::default()));
-}
-
-#[test]
-fn callers_that_ask_for_slots_get_the_same_delivery() {
-    // One missed play is a large share of a small budget, so only many markets together show the delivery.
-    let play = |seed| market(Options { slots: true, nodes: 3, seed, ..Options::default() });
-    let reports: Vec<Report> = std::thread::scope(|scope| {
-        let threads = [1, 9, 17, 25].map(|first| scope.spawn(move || Vec::from_iter((first..first + 8).map(play))));
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    holds_on_average(&reports);
-}
-
-#[test]
-fn five_nodes_use_the_budgets_as_well_as_one() {
-    let [one, five] = [1, 5].map(|nodes| market(Options { nodes, ..Options::default() }));
-    holds(&five);
-    for (five, one) in five.sizes.iter().zip(&one.sizes) {
-        assert!(five.utilisation[2] >= 0.995 * one.utilisation[2], "{five:?} {one:?}");
-    }
-}
-
-#[test]
-fn the_first_campaigns_of_a_cluster_do_nearly_as_well() {
-    holds(&market(Options { known_week: KnownWeek::Typical, ..Options::default() }));
-}
-
-#[test]
-fn a_new_scale_of_relevance_changes_nothing() {
-    holds(&market(Options { rescale: 10.0, ..Options::default() }));
-}
+use andante_tools::market::{DAY_MS, Options, Recording, Report, Reports, START_MS, run};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -89,67 +23,6 @@ fn small_budgets_stay_on_plan_for_two_hours_and_buy_good_opportunities() {
     }
     let value = report.sizes.iter().map(|class| class.value_ratio).sum::<f64>() / report.sizes.len() as f64;
     assert!(value >= 0.65, "{:?}", report.sizes);
-}
-
-#[test]
-fn small_budgets_are_delivered_on_fifty_nodes_that_seldom_see_them() {
-    for slots in [false, true] {
-        let report = small_market([10, 100], Options { nodes: 50, slots, ..Options::default() });
-        assert!(report.utilisation[2] >= 0.97, "{:?}", report.utilisation);
-        // Small budgets aim to finish a tenth of the flight early.
-        assert!(report.progress.iter().all(|at| (at.billed - at.planned).abs() <= 0.15), "{:?}", report.progress);
-    }
-}
-
-#[test]
-#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
-fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_budgets() {
-    const PLAYS: [u64; 4] = [30, 100, 300, 1_000];
-    const REQUESTS: u64 = 40_000;
-    const FLIGHT_MS: u64 = 60 * MINUTE_MS;
-    // Each request has four tracks of each campaign, so a cell gets about one opportunity a second.
-    let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-    let (all, mut rng, mut text) = (format!("{:?}", tracks(0..16)), StdRng::seed_from_u64(1), String::new());
-    for at_ms in (0..=REQUESTS).map(|request| request * FLIGHT_MS / REQUESTS) {
-        let relevances: [u8; 16] = rng.random();
-        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all}, "relevances": {relevances:?}}}"#)
-            .unwrap();
-    }
-    let sheet = (0..).zip(PLAYS).map(|(line, plays)| {
-        (line, campaign(&format!("c{line}"), tracks(4 * line..4 * line + 4), plays, [START_MS, START_MS + FLIGHT_MS]))
-    });
-    let mut recording = Recording::read(&text).unwrap();
-    assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
-    let options = Options { nodes: 50, reports: Reports::Complete, optimum_slates: 0, ..Options::default() };
-    let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let (exchange, results) = (report.exchange.unwrap(), &report.allocation.campaigns);
-    let billed: Vec<u64> = results.iter().map(|campaign| campaign.billed).collect();
-    println!("{exchange:?}, {} placements, {billed:?} plays", report.placements);
-    assert!(exchange.opportunities >= 20 * exchange.reports, "{exchange:?}");
-    assert!(billed.iter().zip(PLAYS).all(|(billed, plays)| 100 * billed >= 97 * plays), "{billed:?}");
-    assert_eq!(report.overspend_micros, 0);
-}
-
-#[test]
-#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
-fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
-    // The traffic lasts for six allowances of each node. One late request extends the flight, because only the leader has
-    // tokens in a flight's last hours.
-    const REQUESTS: u64 = 40_000;
-    const TRAFFIC_MS: u64 = 6 * 60 * MINUTE_MS;
-    let mut text = String::new();
-    for at_ms in (0..REQUESTS).map(|request| request * TRAFFIC_MS / REQUESTS).chain([2 * TRAFFIC_MS]) {
-        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": ["t"], "relevances": [1]}}"#).unwrap();
-    }
-    let mut recording = Recording::read(&text).unwrap();
-    let large = campaign("c", vec!["t".into()], 10 * REQUESTS, [START_MS, START_MS + 2 * TRAFFIC_MS]);
-    assert_eq!(recording.add_campaigns(vec![(1, large)], START_MS), Ok(Vec::new()));
-    // Reports that come just in time keep each allowance open for nearly its whole hold time.
-    let options = Options { nodes: 40, report_after_ms: Some(44 * MINUTE_MS), optimum_slates: 0, ..Options::default() };
-    let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let calls = report.exchange.unwrap().calls_for_tokens;
-    println!("{calls} of {} placements needed the leader", report.placements);
-    assert!(report.placements >= REQUESTS / 2 && 50 * calls <= report.placements, "{calls} of {}", report.placements);
 }
 
 #[test]
@@ -176,19 +49,21 @@ fn the_stranded_money_of_callers_who_never_release_tokens_is_reported_truly() {
 }
 
 #[test]
-fn disliked_tracks_get_few_placements_and_the_other_budgets_are_delivered() {
-    let report = market(Options { disliked: 0.2, ..Options::default() });
-    // Placing all tracks alike gives 23 % skips, and placing only the liked ones would give 10 %.
-    assert!(report.skips as f64 <= 0.14 * report.placements as f64, "{} of {}", report.skips, report.placements);
-    assert!(report.liked_utilisation[2] >= 0.97, "{:?}", report.liked_utilisation);
-}
-
-#[test]
 fn odd_input_leaves_the_spend_as_it_was() {
     let [usual, odd] =
         [false, true].map(|odd_input| small_market([100, 300], Options { odd_input, ..Options::default() }));
     for (usual, odd) in usual.progress.iter().zip(&odd.progress) {
         assert!((usual.billed - odd.billed).abs() <= 0.02, "{usual:?} {odd:?}");
+    }
+}
+
+#[test]
+fn small_budgets_are_delivered_on_fifty_nodes_that_seldom_see_them() {
+    for slots in [false, true] {
+        let report = small_market([10, 100], Options { nodes: 50, slots, ..Options::default() });
+        assert!(report.utilisation[2] >= 0.97, "{:?}", report.utilisation);
+        // Small budgets aim to finish a tenth of the flight early.
+        assert!(report.progress.iter().all(|at| (at.billed - at.planned).abs() <= 0.15), "{:?}", report.progress);
     }
 }
 
@@ -201,258 +76,9 @@ fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
     assert!(report.utilisation[2] >= 0.97 && report.overspend_micros == 0, "{:?}", report.utilisation);
 }
 
-/// Slates of ten tracks, with a recommender that prefers popular tracks.
-fn slates(options: Options) -> Allocation {
-    let options = Options { slate_length: Some(10), reports: Reports::Complete, ..options };
-    let report = run(&options).unwrap();
-    assert_eq!(report.overspend_micros, 0);
-    report.allocation
-}
-
-#[test]
-fn opt_ins_get_the_listener_cost_that_paid_campaigns_leave() {
-    let [paid, both] = [0.0, 0.25].map(|opt_ins| {
-        let options = Options { slate_length: Some(10), cost_limit: Some(0.01), opt_ins, ..few_requests() };
-        run(&Options { campaigns: 10, requests: 8_000, nodes: 3, reports: Reports::Complete, ..options }).unwrap()
-    });
-    assert!(paid.opt_ins.is_none() && paid.allocation.listener_cost < 0.005, "{}", brief(&paid.allocation));
-    assert!((0.008..0.011).contains(&both.allocation.listener_cost), "{}", brief(&both.allocation));
-    assert!(both.utilisation[2] >= 0.98 * paid.utilisation[2], "{:?} {:?}", both.utilisation, paid.utilisation);
-    let opt_ins = both.opt_ins.unwrap();
-    assert!(opt_ins.plays > 1_000 && opt_ins.listener_cost > 0.005, "{opt_ins:?}");
-}
-
-fn few_requests() -> Options {
-    Options { requests: 2_000, optimum_slates: 0, ..Options::default() }
-}
-
-/// The figures without the long list of campaigns.
-fn brief(allocation: &Allocation) -> String {
-    format!(
-        "{} campaigns: {:?}",
-        allocation.campaigns.len(),
-        Allocation { campaigns: Vec::new(), ..allocation.clone() }
-    )
-}
-
-#[test]
-fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length() {
-    let options = Options { requests: 5_000, nodes: 3, ..Options::default() };
-    let [without, with] = [true, false].map(|withholds_length| slates(Options { withholds_length, ..options.clone() }));
-    let losing = |of: &Allocation| of.losing_campaigns as f64 / of.campaigns.len() as f64;
-    assert!(without.cost_ratio.unwrap() > 1.3, "{}", brief(&without));
-    assert!(without.net_gain_share < 0.9 && losing(&without) > 0.02, "{}", brief(&without));
-    assert!(with.net_gain_share >= 0.9 && losing(&with) <= 0.02, "{}", brief(&with));
-    assert!(with.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&with));
-    assert!((1.0..=1.3).contains(&with.cost_ratio.unwrap()), "{}", brief(&with));
-}
-
-#[test]
-fn small_budgets_cost_listeners_little_more_than_the_optimum() {
-    let options = Options { campaigns: 50, nodes: 3, plays: Some([10, 30]), requests: 100_000, ..Options::default() };
-    let found = run(&Options { slate_length: Some(10), ..options }).unwrap().allocation;
-    assert!(found.cost_ratio.unwrap() <= 1.35, "{}", brief(&found));
-    assert!(found.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&found));
-}
-
-#[test]
-fn slots_gain_their_billed_plays_and_rivals_lose_plays_without_protection() {
-    let [protected, unprotected] =
-        [true, false].map(|protects_rivals| slates(Options { slots: true, protects_rivals, ..few_requests() }));
-    // A campaign can lose a play before it has earned protection.
-    assert!(protected.net_gain_share >= 0.995 && protected.losing_campaigns == 0, "{}", brief(&protected));
-    assert!(unprotected.net_gain_share < 0.9, "{}", brief(&unprotected));
-}
-
-#[test]
-fn the_limit_holds_at_tenfold_demand_and_a_higher_price_gets_more() {
-    const LIMIT: f64 = 0.005;
-    let found = slates(Options { requests: 5_000, demand: 10.0, cost_limit: Some(LIMIT), ..few_requests() });
-    assert!(found.surfaces.iter().all(|of| (of.listener_cost / LIMIT - 1.0).abs() <= 0.1), "{}", brief(&found));
-    let delivered = [1_000, 2_000, 4_000].map(|price_micros| {
-        let at_price = found.campaigns.iter().filter(|campaign| campaign.price_micros == price_micros);
-        sum(at_price.clone(), |campaign| campaign.billed) / sum(at_price, |campaign| campaign.plays)
-    });
-    assert!(delivered.is_sorted_by(|cheaper, dearer| 1.3 * cheaper < *dearer), "{delivered:?}");
-}
-
-fn sum<'a>(campaigns: impl IntoIterator<Item = &'a CampaignResult>, of: fn(&CampaignResult) -> u64) -> f64 {
-    campaigns.into_iter().map(of).sum::<u64>() as f64
-}
-
-#[test]
-fn the_scale_of_a_listeners_relevances_decides_their_placements_only_without_the_length() {
-    // Without the length, a node judges an outlier on its own scale. Ten times would be one among these listeners.
-    let [without, with] = [(true, 2.5), (false, 10.0)].map(|(withholds_length, listener_scale)| {
-        let scaled = slates(Options { listener_scale, withholds_length, ..few_requests() }).scaled;
-        scaled.placements / scaled.requests
-    });
-    // These listeners get about 300 placements, so chance alone moves the ratio by about 0.06.
-    assert!(without >= 1.3 && (with - 1.0).abs() <= 0.12, "{without} {with}");
-}
-
-#[test]
-fn an_organic_depth_spares_the_tracks_that_a_visit_would_reach_anyway() {
-    let [shallow, deep] = [0, 30].map(|organic_depth| slates(Options { slates: 3.0, organic_depth, ..few_requests() }));
-    assert!(shallow.anyway_share >= 0.4, "{}", brief(&shallow));
-    assert!(deep.anyway_share <= 0.25 && deep.net_gain_share >= shallow.net_gain_share + 0.2, "{}", brief(&deep));
-}
-
-/// A market with ordinary demand under a limit of 1 %.
-fn limited(situation: Option<Situation>, options: Options) -> Report {
-    // Each model has a ceiling of its own, which needs some hundred slates to settle.
-    let requests = if situation == Some(Situation::MixedModels) { 12_000 } else { 6_000 };
-    let options =
-        Options { slate_length: Some(10), cost_limit: Some(0.01), reports: Reports::Complete, situation, ..options };
-    let report = run(&Options { requests, optimum_slates: 0, ..options }).unwrap();
-    assert_eq!(report.overspend_micros, 0);
-    report
-}
-
-#[test]
-fn a_thrifty_label_takes_no_plays_from_the_others() {
-    let [usual, thrifty, split] = [None, Some(Situation::Thrifty), Some(Situation::ThriftySplit)]
-        .map(|situation| limited(situation, Options { nodes: 3, ..Options::default() }));
-    assert!(usual.billed > 1_000, "{}", usual.billed);
-    for found in [thrifty, split] {
-        assert!(100 * found.billed >= 95 * usual.billed, "{} of {}", found.billed, usual.billed);
-        assert!(found.allocation.net_gain_share >= 0.95, "{}", brief(&found.allocation));
-    }
-}
-
-#[test]
-fn a_thrifty_label_cannot_stop_a_market_without_a_limit() {
-    let [usual, thrifty] = [None, Some(Situation::Thrifty)].map(|situation| {
-        let options = Options { slate_length: Some(10), reports: Reports::Complete, situation, ..Options::default() };
-        run(&Options { requests: 6_000, optimum_slates: 0, ..options }).unwrap().billed
-    });
-    assert!(usual > 1_000 && 100 * thrifty >= 95 * usual, "{thrifty} of {usual}");
-}
-
-#[test]
-fn campaigns_keep_their_gain_although_listeners_leave_in_the_middle_of_long_slates() {
-    let [usual, leaving] = [None, Some(Situation::LeavingListeners)].map(|situation| {
-        let options = Options { slate_length: Some(30), reports: Reports::Complete, situation, ..Options::default() };
-        run(&Options { requests: 6_000, optimum_slates: 0, cost_limit: Some(0.01), ..options }).unwrap()
-    });
-    assert!(leaving.billed > 500 && 10 * leaving.billed < 9 * usual.billed, "{} of {}", leaving.billed, usual.billed);
-    assert!(leaving.allocation.net_gain_share >= 0.95, "{}", brief(&leaving.allocation));
-}
-
-#[test]
-fn artists_who_do_not_opt_in_keep_most_of_their_streams() {
-    for (opt_ins, situation) in [(0.8, None), (0.95, None), (0.5, Some(Situation::FlatScale))] {
-        let found = limited(situation, Options { campaigns: 2, opt_ins, ..Options::default() }).allocation;
-        assert!((0.1..=0.3).contains(&found.outsiders_loss), "{opt_ins}: {}", brief(&found));
-    }
-}
-
-#[test]
-fn the_limit_holds_for_each_model_for_requests_without_a_length_and_for_selective_rankers() {
-    let scarce = |situation| limited(Some(situation), Options { campaigns: 60, demand: 20.0, ..Options::default() });
-    let found = scarce(Situation::MixedModels).allocation;
-    assert!(found.models.len() == 2 && found.models.iter().all(|cost| *cost <= 0.0115), "{}", brief(&found));
-    assert!(found.models[0] >= 0.0085, "{}", brief(&found));
-    let found = scarce(Situation::SomeWithoutLength).allocation;
-    assert!((0.0085..=0.0115).contains(&found.listener_cost), "{}", brief(&found));
-    let Report { allocation: found, measured_cost, .. } = scarce(Situation::SelectiveRankers);
-    let error = measured_cost.unwrap() / found.listener_cost;
-    assert!((0.85..=1.15).contains(&error), "{error}: {}", brief(&found));
-}
-
-#[test]
-#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
-fn a_budget_bounds_the_plays_although_all_reports_come_two_days_late() {
-    for (days, daily_cap) in [(1, None), (3, None), (3, Some(1.2)), (28, None), (28, Some(1.2))] {
-        for reports in [Reports::Complete, Reports::NeverReleased] {
-            let options = Options {
-                flight_ms: days * DAY_MS,
-                report_after_ms: Some(2 * DAY_MS),
-                daily_cap,
-                reports,
-                ..few_requests()
-            };
-            let found = run(&Options { campaigns: 6, plays: Some([200, 400]), ..options }).unwrap();
-            let campaigns = &found.allocation.campaigns;
-            let (billed, unfunded) = (sum(campaigns, |of| of.billed), sum(campaigns, |of| of.unfunded));
-            let (delivered, unfunded) = (found.utilisation[2], unfunded / (billed + unfunded));
-            println!("{days} days, cap {daily_cap:?}, {reports:?}: delivered {delivered:.3}, unfunded {unfunded:.3}");
-            assert!(delivered >= 0.85 && unfunded <= 0.15 && found.overspend_micros == 0);
-        }
-    }
-}
-
-#[test]
-fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
-    let replay = |heard: usize| {
-        let (mut rng, mut text) = (StdRng::seed_from_u64(1), String::new());
-        for visit in 0..300 {
-            let tracks: Vec<_> = rand::seq::index::sample(&mut rng, 60, 12).iter().map(|at| format!("t{at}")).collect();
-            for played in 0..heard {
-                let (at_ms, tracks) = (200_000 * visit + 180_000 * played, &tracks[played..]);
-                let relevances: Vec<f64> = (played..12).map(|rank| 0.97f64.powi(rank as i32)).collect();
-                let lists = format!(r#""track_ids": {tracks:?}, "relevances": {relevances:?}"#);
-                writeln!(text, r#"{{"at_ms": {at_ms}, "listener": {visit}, {lists}}}"#).unwrap();
-            }
-        }
-        let recording = Some(Arc::new(Recording::read(&text).unwrap()));
-        run(&Options { recording, slate_length: Some(1), campaigns: 12, ..few_requests() }).unwrap()
-    };
-    let (short, long) = (replay(1), replay(12));
-    assert!(
-        short.allocation.anyway_share == 0.0 && short.allocation.net_gain_share > 0.9,
-        "{}",
-        brief(&short.allocation)
-    );
-    assert!(long.billed > 100 && long.requests == 3_600, "{}", long.billed);
-    assert!(long.allocation.anyway_share == 1.0 && long.allocation.net_gain <= 0, "{}", brief(&long.allocation));
-}
-
 fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
     let (name, owner, budget_micros) = (name.into(), "label".into(), plays * 10);
     CampaignSpec { name, owner, track_ids, budget_micros, price_micros: 10, start_ms, end_ms, ..Default::default() }
-}
-
-#[test]
-#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
-fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
-    const WEEK_MS: u64 = 7 * DAY_MS;
-    /// The requests of a week.
-    const REQUESTS: u64 = 2_000;
-    for (plays, campaigns) in [(1_000, 20), (10_000, 2)] {
-        // Each request has all tracks, which gives a campaign four times the candidates that it needs.
-        let each = 6 * plays / REQUESTS;
-        let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-        let (all, mut rng, mut text) = (tracks(0..campaigns * each), StdRng::seed_from_u64(plays), String::new());
-        for at_ms in (0..=2 * REQUESTS).map(|request| request * WEEK_MS / REQUESTS) {
-            let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
-            writeln!(
-                text,
-                r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all:?}, "relevances": {relevances:?}}}"#
-            )
-            .unwrap();
-        }
-        // The shard has seen no late play before the first week.
-        let sheet = (0..2 * campaigns).map(|line| {
-            let (start_ms, first) = (START_MS + line / campaigns * WEEK_MS, line % campaigns * each);
-            (line, campaign(&format!("c{line}"), tracks(first..first + each), plays, [start_ms, start_ms + WEEK_MS]))
-        });
-        let mut recording = Recording::read(&text).unwrap();
-        assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
-        let options =
-            Options { recording: Some(Arc::new(recording)), late: 0.05, optimum_slates: 0, ..Options::default() };
-        let report = run(&options).unwrap();
-        assert_eq!(report.overspend_micros, 0);
-        for (week, results) in (1..).zip(report.allocation.campaigns.chunks(campaigns as usize)) {
-            let (billed, unfunded) = (sum(results, |of| of.billed), sum(results, |of| of.unfunded));
-            let (delivered, late) = (billed / (plays * campaigns) as f64, sum(results, |of| of.billed_late) / billed);
-            let unfunded = unfunded / (billed + unfunded);
-            println!(
-                "{plays} plays, week {week}: delivered {delivered:.4}, billed late {late:.4}, unfunded {unfunded:.4}"
-            );
-            assert!(delivered >= 0.99 && unfunded <= 0.003 && late > 0.04, "{plays} plays in week {week}");
-        }
-    }
 }
 
 /// An hour of equal requests, in the form of the decision log and out of order. Track `c` needs a boost of a quarter to
@@ -489,7 +115,7 @@ fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_
     let costs: Vec<_> =
         found.surfaces.iter().map(|of| (&*of.surface, (of.listener_cost * 1e6).round() / 1e6)).collect();
     assert_eq!(costs, [("radio", 0.01), ("mix", 0.0)]);
-    assert!((found.cost_ratio.unwrap() - 1.0).abs() < 1e-3, "{}", brief(&found));
+    assert!((found.cost_ratio.unwrap() - 1.0).abs() < 1e-3, "{found:?}");
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! program and a quiet machine:
 //!
 //! ```sh
-//! ANDANTE_PROGRAM=target/dist/andante cargo test --test system -- --ignored --test-threads 1
+//! ANDANTE_PROGRAM=target/release/andante cargo test --test system -- --ignored --test-threads 1
 //! ```
 
 mod backup;
