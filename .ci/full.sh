@@ -1,0 +1,37 @@
+# The steps that `full` adds. They repeat a check with more seeds, have time limits, or need another build.
+
+step_all_seeds() {
+    "$target/checked/andante-chaos" ci --out "$target/chaos-failures"
+    "$target/checked/andante-chaos" gate --seeds 1..5
+}
+
+step_fresh_seeds() { "$target/checked/andante-chaos" fresh --count 20 --out "$target/chaos-failures"; }
+step_fresh_properties() { PROPTEST_RNG_SEED=$SRANDOM cargo test --locked -p andante-campaign; }
+
+# The mutants are seeded bugs in these crates and the ones below them. The changed setting gives this pass its own output
+# of the build scripts, so that the tests' build stays valid.
+step_clippy_mutants() {
+    ANDANTE_MUTANTS=1 cargo clippy --locked --config profile.dev.build-override.strip=true \
+        -p andante-node-tests -p andante-chaos --lib --bins --test nodes -- -D warnings
+}
+
+step_build_mutants() { chaos/build-mutants; }
+step_mutants() { "$target/mutants/andante-chaos" mutants; }
+
+step_book_mutants() {
+    ANDANTE_MUTANTS=1 cargo test --locked --profile checked --config .cargo/mutants.toml -p andante-node-tests \
+        --test nodes mutants::
+}
+
+step_build_release() { cargo build --locked --release -p andante; }
+
+step_all_real_faults() {
+    "$target/checked/andante-chaos" real --program "$target/release/andante" --out "$target/chaos-real" --seeds 1..7 --jobs 3
+}
+
+# These are the timed tests, the build without syncs, and the repetitions of other tests.
+step_ignored_tests() {
+    ANDANTE_PROGRAM=$target/release/andante cargo test --locked --profile checked --test system -- --ignored --test-threads 1
+}
+
+step_static_build() { deploy/check-containers; }
