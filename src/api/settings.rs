@@ -1,7 +1,7 @@
 //! The settings of a campaign, each declared once.
 //!
 //! Update masks, change logs, level checks, sheets, forms and listings read [`SETTINGS`] and match on a setting's
-//! [`Kind`]. `src/README.md` lists what else a new setting needs.
+//! [`Kind`]. `src/extending.md` lists what else a new setting needs.
 
 use std::collections::BTreeMap;
 
