@@ -99,7 +99,8 @@ impl Plan {
     /// A short plan of a seed with only one fault, usually a mistake. Returns `None` if there is no such fault.
     pub fn with_only(seed: u64, name: &str) -> Option<Self> {
         let fault = faults::by_name(name)?;
-        let (mut plan, dice) = (Self::draw(seed), Dice::new(seed, "mistake"));
+        let mut plan = Self::draw(seed);
+        let dice = Dice::new(seed, "mistake");
         // The largest cluster that can have each of them, and the one of two nodes.
         let shape = [3, 2].into_iter().find_map(|nodes| {
             plan.nodes = nodes;
@@ -175,7 +176,8 @@ fn settings(dice: &Dice, hold_ms: u64) -> Settings {
 }
 
 fn load(dice: &Dice) -> Load {
-    let (clients, slots) = (dice.within(2..=4), dice.within(1..=4));
+    let clients = dice.within(2..=4);
+    let slots = dice.within(1..=4);
     Load {
         clients: clients as u32,
         campaigns: dice.within(6..=24) as u32,
@@ -231,7 +233,8 @@ fn schedule(plan: &Plan, dice: &Dice) -> Vec<Injection> {
 fn inject(plan: &Plan, dice: &Dice, kinds: &[&dyn Fault]) -> Vec<Injection> {
     let weights: u64 = kinds.iter().map(|fault| fault.weight()).sum();
     let mean_ms = *dice.pick(PAUSES_MS);
-    let (mut schedule, mut at_ms) = (Vec::new(), 0);
+    let mut schedule = Vec::new();
+    let mut at_ms = 0;
     loop {
         at_ms += if dice.one_in(12) { 10_000 } else { dice.within(mean_ms / 4..=mean_ms * 7 / 4) };
         if at_ms >= plan.faults_ms {

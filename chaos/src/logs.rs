@@ -60,7 +60,8 @@ impl Subscriber for Logs {
     fn record_follows_from(&self, _span: &span::Id, _follows: &span::Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let (at, metadata) = (true_elapsed(), event.metadata());
+        let at = true_elapsed();
+        let metadata = event.metadata();
         let host = self.host.lock();
         let mut line = Line(format!("{:>8.3} s{host} {} {}:", at.as_secs_f64(), metadata.level(), metadata.target()));
         event.record(&mut line);

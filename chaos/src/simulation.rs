@@ -179,7 +179,9 @@ impl Run {
                         false => end,
                     };
                     self.world.faults.entry(injection.fault.clone()).or_default().begun += 1;
-                    let (on, amount, for_ms) = (&injection.on, injection.amount, injection.for_ms);
+                    let on = &injection.on;
+                    let amount = injection.amount;
+                    let for_ms = injection.for_ms;
                     self.world
                         .witness
                         .line(now_ms, &format!("{} on {on:?}, {amount}, for {for_ms} ms", injection.fault));
@@ -242,7 +244,8 @@ impl Run {
         // A campaign with rare traffic renews its standby allowance for ten of its usual gaps between opportunities. No
         // gap is longer than the time with traffic.
         let traffic_ms = self.world.now_ms();
-        let (standby_ms, only_standbys) = (10 * traffic_ms, |world: &World| only_standbys_open(world, traffic_ms));
+        let standby_ms = 10 * traffic_ms;
+        let only_standbys = |world: &World| only_standbys_open(world, traffic_ms);
         if self.until(returned_ms, "all operations had ended", no_operations)
             && self.until(returned_ms, "the replicas were spread over the zones again", is_spread_again)
             && self.until(returned_ms + UNREPORTED_MS, "all money that was set aside had returned", only_standbys)
@@ -348,10 +351,12 @@ fn describe_open(world: &World) -> String {
             .flat_map(|campaign| campaign.open.values().map(move |allowance| (campaign, allowance)))
             .take(5)
             .map(|(campaign, allowance)| {
-                let (name, number) = (&campaign.spec.name, allowance.number);
+                let name = &campaign.spec.name;
+                let number = allowance.number;
                 let granted_ms = now_ms as i64 - allowance.granted_ms as i64;
                 let until_ms = allowance.issue_until_ms as i64 - now_ms as i64;
-                let (left, n) = (allowance.outstanding(), allowance.n);
+                let left = allowance.outstanding();
+                let n = allowance.n;
                 format!(
                     "{name}/{number} {left} of {n}, granted {granted_ms} ms ago, to be handed out for {until_ms} ms"
                 )

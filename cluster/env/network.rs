@@ -86,7 +86,8 @@ impl Network for TcpNetwork {
         if let Ok(address) = addr.parse() {
             return Ok(vec![address]);
         }
-        let (turn, name) = (LOOKUPS.acquire().await.map_err(io::Error::other)?, addr.to_owned());
+        let turn = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+        let name = addr.to_owned();
         let look_up = move || {
             let _turn = turn;
             name.to_socket_addrs().map(Iterator::collect)

@@ -440,7 +440,8 @@ impl Children {
     /// The shrinks that give back allowances whose holder ended before it could install them.
     fn never_installed(&self, key: u64, epoch: u64) -> Vec<proto::Shrink> {
         let holder = Holder { cell_epoch: epoch, ..self.node() };
-        let (book, cell) = (self.args.shard.book(), self.args.shard.cell(key));
+        let book = self.args.shard.book();
+        let cell = self.args.shard.cell(key);
         let campaign = book.campaign(key).zip(cell).filter(|(campaign, cell)| campaign.incarnation == cell.incarnation);
         let Some((campaign, cell)) = campaign else { return Vec::new() };
         let unused =

@@ -88,7 +88,8 @@ impl InterimHolders {
         let book = shard.book();
         let mut unused = Vec::new();
         for grant in grants {
-            let (key, epoch) = (grant.campaign, epoch(&grant));
+            let key = grant.campaign;
+            let epoch = epoch(&grant);
             if self.requested.get(&key) != Some(&epoch) {
                 unused.push(grant);
                 continue;

@@ -249,8 +249,12 @@ impl TickProposer {
             allows_many_holders: level >= feature::MANY_HOLDERS,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
         };
-        let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
-        let (supervisor, session, leading) = (supervisor.clone(), self.session, self.role == Role::Leading);
+        let host = self.host.clone();
+        let shard = self.shard.id;
+        let metrics = self.metrics.clone();
+        let supervisor = supervisor.clone();
+        let session = self.session;
+        let leading = self.role == Role::Leading;
         let command = proto::Command { kind: Some(proto::command::Kind::Tick(tick)) }.encode_to_vec();
         self.host.tasks().finite("propose_tick", async move {
             let deadline = Instant::now() + ENTRY_TIMEOUT;
@@ -348,8 +352,11 @@ impl TickProposer {
         let now_ms = now_ms.saturating_sub(WAIT_MAX_MS);
         let close = proto::CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
         let command = proto::Command { kind: Some(proto::command::Kind::CloseExpired(close)) }.encode_to_vec();
-        let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
-        let (supervisor, session) = (supervisor.clone(), self.session);
+        let host = self.host.clone();
+        let shard = self.shard.id;
+        let metrics = self.metrics.clone();
+        let supervisor = supervisor.clone();
+        let session = self.session;
         self.host.tasks().finite("propose_closing", async move {
             match host.propose(shard, command.into(), Instant::now() + ENTRY_TIMEOUT).await {
                 Ok(applied) => {

@@ -67,7 +67,9 @@ mod tests {
     fn campaigns_expect_what_was_learned_of_their_markets_and_else_what_is_typical() {
         let weeks = MarketWeeks::default();
         let list = |markets: &[&str]| markets.iter().map(|market| (*market).to_owned()).collect::<Vec<_>>();
-        let (all, both, other) = (list(&[]), list(&["JP", "SE"]), list(&["BR"]));
+        let all = list(&[]);
+        let both = list(&["JP", "SE"]);
+        let other = list(&["BR"]);
         assert_eq!(*weeks.shape(&all), typical_shape(&all));
         assert_eq!(*weeks.shape(&both), typical_shape(&both));
 

@@ -22,7 +22,8 @@ pub fn of_token(token: &[u8]) -> Option<String> {
         (3, 64) => [&token[6..24], &token[32..54], &token[1..2]],
         _ => return None,
     };
-    let (mut bytes, mut length) = ([0; LENGTHS[2]], 0);
+    let mut bytes = [0; LENGTHS[2]];
+    let mut length = 0;
     for part in parts {
         bytes[length..][..part.len()].copy_from_slice(part);
         length += part.len();

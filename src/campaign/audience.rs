@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn no_part_exceeds_its_whole() {
         for first in (0..40).map(|set| set << 32) {
-            let (streamed, part) = (of(first..first + 514), of(first..first + 512));
+            let streamed = of(first..first + 514);
+            let part = of(first..first + 512);
             let figures = Audience { streamed, new: part.clone(), saved: part }.figures();
             assert!(figures.new_listeners <= figures.listeners && figures.save_share <= 1.0, "{figures:?}");
         }

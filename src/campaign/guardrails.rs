@@ -195,14 +195,16 @@ mod tests {
         stage.0.hand_out(3, (2, 0), 0);
         stage.0.closed(1);
         assert!(stage.admit(1, 0) && stage.admit(2, 0) && !stage.admit(3, 0), "allowance 2 is open");
-        let (limit, heard) = (stage.0.limit, Heard::default());
+        let limit = stage.0.limit;
+        let heard = Heard::default();
         stage.0.follow(limit, heard, |number| number != 2);
         assert!(stage.admit(3, 0) && !stage.admit(1, 0), "allowance 2 had closed before a snapshot");
     }
 
     #[test]
     fn a_listener_who_cannot_be_remembered_is_refused_for_that_reason() {
-        let (limit, mut heard) = (FrequencyLimit { cap: 1, window_ms: 100 }, Heard::default());
+        let limit = FrequencyLimit { cap: 1, window_ms: 100 };
+        let mut heard = Heard::default();
         for listener in 0..768 {
             heard.add(Play { listener, heard_ms: 0 }, limit, true);
         }
@@ -243,7 +245,8 @@ mod tests {
             cap in 1u32..5, window_ms in 1u64..50, gaps in prop::collection::vec(0u64..20, 1..200),
         ) {
             let mut stage = Stage::new(cap, window_ms);
-            let (mut now_ms, mut admitted) = (0, Vec::new());
+            let mut now_ms = 0;
+            let mut admitted = Vec::new();
             for gap in gaps {
                 now_ms += gap;
                 let recent = admitted.iter().filter(|at_ms| now_ms - **at_ms < window_ms).count();

@@ -115,7 +115,8 @@ impl Lift {
         let Some((own, others)) = own.zip(others) else {
             return Self { left_out: 1.0, waiting: [promoted, held_out], ..Self::default() };
         };
-        let (scale, rate) = (promoted.placements / held_out.placements, held_out.adjusted_rate());
+        let scale = promoted.placements / held_out.placements;
+        let rate = held_out.adjusted_rate();
         Self {
             campaigns: 1.0,
             promoted,
@@ -133,9 +134,11 @@ impl Lift {
     fn by_share(column: impl Fn(Count) -> [f64; BUCKETS]) -> Self {
         let sum = |count: Count| column(count).iter().sum::<f64>();
         let held_out = Group { placements: sum(Count::HeldOut), streams: sum(Count::HeldOutStreams) };
-        let (streams, anyway) = (column(Count::Streams), column(Count::HeldOutStreamsWeight));
+        let streams = column(Count::Streams);
+        let anyway = column(Count::HeldOutStreamsWeight);
         let added: [f64; BUCKETS] = std::array::from_fn(|bucket| streams[bucket] - anyway[bucket] / f64::from(MILLION));
-        let (additional, buckets) = (added.iter().sum::<f64>(), BUCKETS as f64);
+        let additional = added.iter().sum::<f64>();
+        let buckets = BUCKETS as f64;
         let weight = sum(Count::HeldOutWeight) / f64::from(MILLION) / held_out.placements.max(1.0);
         Self {
             campaigns: 1.0,
@@ -163,8 +166,8 @@ impl Lift {
                 let counted = if self.campaigns > 0.0 { group } else { waiting };
                 (wanted - counted.placements).max(0.0).ceil() as u64
             };
-            let (promoted, held_out) =
-                (more(wanted[0], promoted, self.waiting[0]), more(wanted[1], held_out, self.waiting[1]));
+            let promoted = more(wanted[0], promoted, self.waiting[0]);
+            let held_out = more(wanted[1], held_out, self.waiting[1]);
             // Placements that all belong to one listener are not enough, however many they are.
             return Err(Needed { promoted, held_out: held_out.max((promoted == 0).into()) });
         }

@@ -261,8 +261,8 @@ mod tests {
     fn mean_cost(meter: &mut CostMeter, limit: f64, wanted: f64, slates: u64) -> f64 {
         let mut sum = 0.0;
         for slate in 0..slates {
-            let (ceiling, need) =
-                (meter.ceiling(Some(Limits::of_cost(limit))).at(20), chance(slate, 1) as f64 / 2f64.powi(64));
+            let ceiling = meter.ceiling(Some(Limits::of_cost(limit))).at(20);
+            let need = chance(slate, 1) as f64 / 2f64.powi(64);
             let cost = if need < wanted.min(ceiling) { need / 10.0 } else { 0.0 };
             let is_lowered = ceiling < wanted;
             meter.observe(SlateCost { cost, is_lowered, price_micros: 20.0, ..SlateCost::default() }, slate);

@@ -119,7 +119,8 @@ impl Selection {
     fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {
         offers.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
         let mut queues: Vec<Queue> = Vec::with_capacity(offers.len().min(candidates));
-        let (mut queue_of, mut previous) = (vec![None; candidates], Vec::with_capacity(offers.len()));
+        let mut queue_of = vec![None; candidates];
+        let mut previous = Vec::with_capacity(offers.len());
         for (at, &Offer { candidate, score, .. }) in (0..).zip(&offers) {
             let place: u32 = *queue_of[candidate as usize].get_or_insert(queues.len() as u32);
             if let Some(queue) = queues.get_mut(place as usize) {

@@ -131,7 +131,8 @@ impl Uptake {
         self.at_ms = now_ms;
         self.takes = (f64::from(self.takes) * keep + takes as f64) as f32;
         self.due = (f64::from(self.due) * keep + due) as f32;
-        let (deficit, full) = (f64::from(self.deficit) + due - wins as f64, self.full_deficit());
+        let deficit = f64::from(self.deficit) + due - wins as f64;
+        let full = self.full_deficit();
         self.deficit = deficit.clamp(-full, DEFICITS_KEPT * full) as f32;
     }
 

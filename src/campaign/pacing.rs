@@ -504,8 +504,8 @@ impl Pacer {
     }
 
     fn spares_left(&self) -> f32 {
-        let (open_micros, late_micros) =
-            (self.last.holds.expected_micros(self.share.mean()), self.last.holds.late_micros);
+        let open_micros = self.last.holds.expected_micros(self.share.mean());
+        let late_micros = self.last.holds.late_micros;
         self.protection.spares_left(self.plays(open_micros), self.plays(late_micros as f64))
     }
 
@@ -630,8 +630,8 @@ impl Pacer {
     /// latest change. Returns the sums so far.
     pub fn count_hindrance(&mut self, diagnosis: &Diagnosis, updated_ms: u64) -> Hindrances {
         if self.settings.goal != Goal::OptIn && self.last.now_ms >= self.settings.start_ms {
-            let (from_ms, now_ms) =
-                (self.settings.start_ms.max(updated_ms), self.last.now_ms.min(self.settings.end_ms));
+            let from_ms = self.settings.start_ms.max(updated_ms);
+            let now_ms = self.last.now_ms.min(self.settings.end_ms);
             self.hindrances.observe(diagnosis, from_ms, now_ms, self.settings.flight_ms());
         }
         self.hindrances

@@ -134,20 +134,24 @@ mod tests {
     /// Repeats the real choice with fresh draws for one bid and fresh lots, and compares how often that bid wins.
     #[test]
     fn the_probability_is_the_frequency_in_slates_offers_and_slots() {
-        let (mut rng, mut uncertain) = (StdRng::seed_from_u64(1), [0; 3]);
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut uncertain = [0; 3];
         for case in 0..240 {
             // Few distinct numbers and a cap make ties common.
             let mut relevances = vec![1.0, 0.99, 0.98];
             relevances.extend((0..4).map(|_| [0.8, 0.81, 0.82][rng.random_range(0..3)]));
-            let (room, cap) = (rng.random_range(1..4), [0.235, 1.0][rng.random_range(0..2)]);
+            let room = rng.random_range(1..4);
+            let cap = [0.235, 1.0][rng.random_range(0..2)];
             let mut bid = |campaign: u64| {
                 let boost = [0.115, 0.22, 0.23, 0.24, 0.24][rng.random_range(0..5)];
-                let (candidate, price_micros) = (rng.random_range(3..7), rng.random_range(1..3));
+                let candidate = rng.random_range(3..7);
+                let price_micros = rng.random_range(1..3);
                 let score = scattered(boost, rng.random()).min(cap);
                 (boost, Offer { candidate, place: 0, campaign, score, price_micros, chance: 0 })
             };
             let (boosts, mut bids): (Vec<f64>, Vec<Offer>) = (0..6).map(&mut bid).unzip();
-            let (own, score_at) = (bids[0], |draw| scattered(boosts[0], draw).min(cap));
+            let own = bids[0];
+            let score_at = |draw| scattered(boosts[0], draw).min(cap);
             bids.sort_by_key(|bid| bid.candidate);
             let organic = Organic::new(SlateRule { length: 3, ..SlateRule::default() }, &relevances);
             let contest = |bids: &[Offer]| organic.contest(&relevances, bids, room, |_| false);

@@ -114,7 +114,8 @@ impl FromIterator<(u64, Quality)> for Qualities {
 /// The factor on all scores of a campaign, which decides between campaigns. Streams and saves raise it, and skips lower
 /// it. It is 1 without plays.
 pub fn of_campaign(tracks: &[TrackPlays], now_ms: u64) -> f64 {
-    let (mut liked, mut disliked) = (FACTOR_PRIOR, FACTOR_PRIOR);
+    let mut liked = FACTOR_PRIOR;
+    let mut disliked = FACTOR_PRIOR;
     for recent in tracks.iter().map(|plays| Recent::of(plays, now_ms)) {
         liked += recent.plays - recent.skips + recent.saves;
         disliked += recent.skips;

@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn the_boost_is_enough_for_exactly_the_candidates_above_the_threshold() {
-        let (weights, cutoff) = (weights(2.0), 1.25);
+        let weights = weights(2.0);
+        let cutoff = 1.25;
         assert_eq!((weights.boost(100), need(1.0, cutoff)), (0.25, 0.25));
         assert_eq!(value_of_need(need(1.0, cutoff)), weights.value_needed(100));
         assert_eq!((need(cutoff, cutoff), value_of_need(need(0.0, 0.0))), (NEED_MIN, 0.0));

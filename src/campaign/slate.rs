@@ -138,7 +138,8 @@ impl Organic {
                 displaceable.push((Some(rank.1), value_of(rank)));
             }
         }
-        let (places, relevance) = (vec![None; relevances.len()], self.relevance());
+        let places = vec![None; relevances.len()];
+        let relevance = self.relevance();
         let unnamed = std::iter::repeat_n(self.rule.cutoff, self.unnamed());
         let rising = unnamed.chain(self.slate.iter().rev().copied().map(value_of)).collect();
         let mut contest =
@@ -222,11 +223,13 @@ impl Contest {
         highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
 
         let Self { winners, places, rising, contested, keeps_out, .. } = self;
-        let (earlier, mut displaceable) = (winners.len(), displaceable.peekable());
+        let earlier = winners.len();
+        let mut displaceable = displaceable.peekable();
         let contenders = highest.iter().filter(|(_, bid)| places[bid.candidate as usize].is_none());
         let pairs = contenders.zip(&rising[earlier..]).take(room.saturating_sub(earlier));
         let unhindered = pairs.take_while(|((value, _), relevance)| value > *relevance).count();
-        let (mut last_in, mut best_out) = (f64::INFINITY, 0.0f64);
+        let mut last_in = f64::INFINITY;
+        let mut best_out = 0.0f64;
         for &(value, bid) in &highest {
             if places[bid.candidate as usize].is_some() {
                 continue;

@@ -246,7 +246,8 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check_list("markets", (&spec.markets, &before.markets), MARKETS_MAX, wrong_market);
 
     let Spec { budget_micros, price_micros, daily_cap_micros: cap_micros, .. } = *spec;
-    let (most, price) = (Limit::Micros(MICROS_MAX), Limit::Micros(price_micros));
+    let most = Limit::Micros(MICROS_MAX);
+    let price = Limit::Micros(price_micros);
     errors.check_limit("budget_micros", budget_micros <= MICROS_MAX, "must be at most", most);
     errors.check_limit("price_micros", price_micros >= 1, "is required and must be at least", Limit::Micros(1));
     errors.check("budget_micros", budget_micros > 0, || "is required and must be at least as high as the price".into());
@@ -444,7 +445,8 @@ mod tests {
     #[test]
     fn seconds_for_milliseconds_are_said_and_nothing_else_about_the_flight() {
         const NOW_MS: u64 = 1_800_000_000_000;
-        let (start_ms, end_ms) = (NOW_MS, NOW_MS + 1_000_000);
+        let start_ms = NOW_MS;
+        let end_ms = NOW_MS + 1_000_000;
         for (start_ms, end_ms, expected) in [
             (start_ms, end_ms, vec![]),
             (start_ms, end_ms / 1_000, vec!["end_ms"]),

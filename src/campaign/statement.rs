@@ -50,7 +50,8 @@ impl Period<'_> {
         if state.spec.counts_plays {
             return 0;
         }
-        let (all, mut open_until_ms) = (state.terms_so_far(), 0);
+        let all = state.terms_so_far();
+        let mut open_until_ms = 0;
         for (position, terms) in all.iter().enumerate().filter(|(_, terms)| self.covers(terms, state, history)) {
             let numbers = terms.from_allowance..all.get(position + 1).map_or(u32::MAX, |next| next.from_allowance);
             let known = state.open.range(numbers.clone()).chain(state.closed.range(numbers)).map(|(_, known)| known);

@@ -165,8 +165,12 @@ impl Origin {
 
     #[inline]
     fn read(read: &mut Reader<'_>) -> Self {
-        let (surface, market, arm) = (read.take(2) as u16, (read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
-        let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
+        let surface = read.take(2) as u16;
+        let market = (read.take(2) as u16).to_be_bytes();
+        let arm = read.take(2) as u16;
+        let track = read.take(5);
+        let issued_s = read.take(4) as u32;
+        let flags = read.take(1);
         let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
         let method = Method::from_bits(flags >> METHOD_SHIFT);
         Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method }
@@ -296,7 +300,8 @@ impl TokenKeys {
             _ => return Err(TokenError::Length),
         };
         let mut read = Reader::new(&token[1..]);
-        let (key_id, incarnation) = (read.take(1) as u8, read.take(4) as u32);
+        let key_id = read.take(1) as u8;
+        let incarnation = read.take(4) as u32;
         let mac_bytes = if version == 3 { MAC_BYTES - ID_MAC_BYTES } else { MAC_BYTES };
         match (self.verify(key_id, token, mac_bytes), incarnation.cmp(&self.cluster_incarnation)) {
             (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => {
@@ -306,8 +311,11 @@ impl TokenKeys {
             (Ok(()), Ordering::Greater) => return Err(TokenError::KeyAhead),
             (Ok(()), Ordering::Equal) => {}
         }
-        let (campaign, incarnation, number) = (read.take(8), read.take(4) as u32, read.take(4) as u32);
-        let (sequence, mut listener) = (read.take(if version == 1 { 4 } else { 2 }) as u32, read.take(8));
+        let campaign = read.take(8);
+        let incarnation = read.take(4) as u32;
+        let number = read.take(4) as u32;
+        let sequence = read.take(if version == 1 { 4 } else { 2 }) as u32;
+        let mut listener = read.take(8);
         let details = match version {
             1 => TokenDetails::V1 { surface: read.take(2) as u16, expiry_ms: read.take(6) },
             2 => TokenDetails::V2(Origin::read(&mut read)),

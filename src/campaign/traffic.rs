@@ -296,7 +296,8 @@ impl Traffic {
 
     /// Opportunities, and time observed, per hour of the week.
     fn hours(&self) -> ([f64; HOURS], [f64; HOURS]) {
-        let (mut seen, mut exposure_ms) = ([0.0; HOURS], [0.0; HOURS]);
+        let mut seen = [0.0; HOURS];
+        let mut exposure_ms = [0.0; HOURS];
         for (at, day) in self.days.iter().enumerate().filter_map(|(at, day)| Some((24 * at, day.as_ref()?))) {
             seen[at..at + 24].copy_from_slice(&day.seen);
             exposure_ms[at..at + 24].copy_from_slice(&day.exposure_ms);
@@ -309,7 +310,8 @@ impl Traffic {
         let shape = self.learned_shape();
         let last_ms = self.last_ms.unwrap_or(0);
         let window = |shape: &Shape| shape.mass(last_ms.saturating_sub(self.window_ms as u64), last_ms);
-        let (before, after) = (window(&self.shape), window(&shape));
+        let before = window(&self.shape);
+        let after = window(&shape);
         if before > 0.0 && after > 0.0 {
             self.level.mass *= after / before;
         }
@@ -336,7 +338,8 @@ impl Traffic {
         let mut weights = [0.0; HOURS];
         for of_day in 0..24 {
             let days = (of_day..HOURS).step_by(24);
-            let (mut day_seen, mut prior_seen) = (0.0, 0.0);
+            let mut day_seen = 0.0;
+            let mut prior_seen = 0.0;
             for hour in days.clone() {
                 day_seen += seen[hour] / long;
                 prior_seen += prior[hour] * exposure_ms[hour];
@@ -459,7 +462,8 @@ mod tests {
         let successor = Traffic::restore(Arc::new(Shape::flat()), 28 * DAY_MS, &traffic.parts());
         for known in [&traffic, &successor] {
             for hour in (0..24).step_by(3) {
-                let (from, until) = (now + hour * HOUR_MS, now + (hour + 1) * HOUR_MS);
+                let from = now + hour * HOUR_MS;
+                let until = now + (hour + 1) * HOUR_MS;
                 let expected = known.expected(from, until).unwrap();
                 let truly = truth.mass(from, until) / 10.0;
                 assert!((expected - truly).abs() < 0.15 * HOUR_MS as f64 / 10.0, "hour {hour}: {expected} {truly}");

@@ -32,7 +32,8 @@ pub(crate) fn typical(east_minutes: i16) -> [f64; HOURS] {
         let hour = hour.rem_euclid(HOURS as i64) as usize;
         f64::from(TYPICAL[hour / 24][hour % 24]) / 100.0
     };
-    let (hours, minutes) = (i64::from(east_minutes).div_euclid(60), i64::from(east_minutes).rem_euclid(60));
+    let hours = i64::from(east_minutes).div_euclid(60);
+    let minutes = i64::from(east_minutes).rem_euclid(60);
     // An hour UTC lies in two local ones if the zone is no whole hour away.
     let second = minutes as f64 / 60.0;
     std::array::from_fn(|utc| {

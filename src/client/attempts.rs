@@ -179,8 +179,8 @@ impl<'a> Attempts<'a> {
     /// Picks the node of the next attempt, and returns it with the attempt's time limit.
     async fn begin(&mut self, limit: Duration) -> Result<(Arc<Endpoint>, Duration), (Failure, Status)> {
         // A new client does not know yet which nodes are frozen, cut off or in another cluster.
-        let (heard, needed) =
-            (&self.client.shared.nodes.heard, if self.kind.serves_listener() { Heard::One } else { Heard::Enough });
+        let heard = &self.client.shared.nodes.heard;
+        let needed = if self.kind.serves_listener() { Heard::One } else { Heard::Enough };
         if *heard.borrow() < needed {
             let until = Instant::now() + limit / SHARE_OF_AN_ATTEMPT;
             let _late = timeout_at(until, heard.subscribe().wait_for(|heard| *heard >= needed)).await.is_err();

@@ -183,7 +183,8 @@ impl Client {
     ) -> Result<v1::ImportCampaignsResponse, CallError> {
         let mut attempts = Attempts::new(self, Kind::Write, self.deadlines.import);
         loop {
-            let (campaigns, sent) = (Arc::clone(&campaigns), sent.clone());
+            let campaigns = Arc::clone(&campaigns);
+            let sent = sent.clone();
             let send = |service, _: Request<()>| async move {
                 let requests = tokio_stream::iter(0..campaigns.len()).map(move |i| {
                     sent(i + 1);

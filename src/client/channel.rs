@@ -81,9 +81,12 @@ pub(super) fn open(
         }
         _ => None,
     };
-    let (network, authority) = (Arc::clone(network), only.map_or_else(|| address.authority(), |ip| ip.to_string()));
+    let network = Arc::clone(network);
+    let authority = only.map_or_else(|| address.authority(), |ip| ip.to_string());
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-        let (network, authority, tls) = (Arc::clone(&network), authority.clone(), tls.clone());
+        let network = Arc::clone(&network);
+        let authority = authority.clone();
+        let tls = tls.clone();
         let connected = async move {
             let io = network.connect(&authority).await?;
             let io: Box<dyn Io> = match tls {

@@ -56,7 +56,8 @@ impl Client {
         let send = |service, request| async move { ScoreServiceClient::new(service).claim(request).await };
         let response = self.call(Kind::Claiming, deadline, &request, send).await;
         let response = response.map_err(|error| unsupported::explain_method(error, "claims"))?;
-        let (results, quotes) = (response.results.len(), request.quotes.len());
+        let results = response.results.len();
+        let quotes = request.quotes.len();
         if results != quotes {
             let status = Status::internal(format!("the node returned {results} results for {quotes} quotes"));
             return Err(CallError::Unknown { deadline, status });

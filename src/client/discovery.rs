@@ -66,7 +66,8 @@ impl Opener {
         let channel = channel::open(&env.network, address, only, trust.as_ref())
             .map_err(|why| ConfigError::Address { address: address.url(), why })?;
         let url = only.map_or_else(|| address.url(), |only| format!("{} at {}", address.url(), only.ip()));
-        let (service, home) = (Service::new(channel, head.clone()), Arc::clone(&head.home));
+        let service = Service::new(channel, head.clone());
+        let home = Arc::clone(&head.home);
         Ok(Arc::new(Endpoint::new((place, url), service, home, Arc::clone(&env.clock), Arc::clone(&env.rng))))
     }
 }
@@ -87,7 +88,8 @@ impl Nodes {
         });
         nodes.review();
         let follow = |(address, endpoint): (Address, Arc<Endpoint>)| {
-            let (place, health) = (endpoint.place, has_choice.then(|| nodes.watch(endpoint)));
+            let place = endpoint.place;
+            let health = has_choice.then(|| nodes.watch(endpoint));
             if !address.is_name() {
                 return health;
             }
@@ -106,7 +108,8 @@ impl Nodes {
     fn review(&self) {
         // The lock of the value puts the reviews in order.
         self.heard.send_if_modified(|heard| {
-            let (all, is_resolved) = (self.pool.all(), self.unresolved.load(Ordering::Relaxed) == 0);
+            let all = self.pool.all();
+            let is_resolved = self.unresolved.load(Ordering::Relaxed) == 0;
             let are_all_heard = all.iter().all(|endpoint| !endpoint.is_awaited.load(Ordering::Relaxed));
             let now = match self.pool.has_ready() {
                 _ if is_resolved && are_all_heard => Heard::Enough,

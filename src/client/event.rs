@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn only_the_end_of_a_play_is_a_last_report() {
-        let (token, length) = (&[7][..], Duration::from_secs(12));
+        let token = &[7][..];
+        let length = Duration::from_secs(12);
         for (event, expected) in [
             (impression(token), (OutcomeKind::Impression, 0, false)),
             (playing(token, length), (OutcomeKind::Stream, 12_000, false)),

@@ -55,7 +55,8 @@ impl Client {
     ) -> Result<v1::ForecastOptInResponse, CallError> {
         let mut attempts = Attempts::new(self, Kind::Read, self.deadlines.campaigns.max(DEADLINE));
         loop {
-            let (opt_in, tracks) = (opt_in.clone(), Arc::clone(&tracks));
+            let opt_in = opt_in.clone();
+            let tracks = Arc::clone(&tracks);
             let send = |service, _: Request<()>| async move {
                 let messages = tracks.len().div_ceil(MESSAGE_TRACKS).max(1);
                 let message = move |number: usize| v1::ForecastOptInRequest {

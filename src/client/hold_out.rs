@@ -52,7 +52,8 @@ impl HoldOut {
 
     /// The options for every claim of this listener. With a share above 0, the claims of both groups count for lift.
     pub fn claim_options(&self, listener_id: &str) -> ClaimOptions {
-        let (hold_out, measures_lift) = (self.contains(listener_id), self.share > 0.0);
+        let hold_out = self.contains(listener_id);
+        let measures_lift = self.share > 0.0;
         ClaimOptions { hold_out, measures_lift, hold_out_share: self.share, ..ClaimOptions::default() }
     }
 }

@@ -138,7 +138,9 @@ mod tests {
 
     #[test]
     fn a_new_client_chooses_no_cluster_in_a_tie_and_a_later_tie_changes_nothing() {
-        let (ours, other, home) = (answer("a"), answer("b"), Home::new(2));
+        let ours = answer("a");
+        let other = answer("b");
+        let home = Home::new(2);
         home.has(0, &other);
         home.has(1, &ours);
         assert!(!home.has_majority(2) && home.choose().is_err());
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn the_first_cluster_counts_unless_more_nodes_began_in_another_one() {
-        let (ours, other) = (answer("a"), answer("b"));
+        let ours = answer("a");
+        let other = answer("b");
         let home = Home::new(3);
         assert_eq!(home.header(), None);
         assert_eq!(home.has(0, &MetadataMap::new()), None, "an old node");

@@ -47,7 +47,8 @@ impl Client {
         let change = v1::SelectionChange { track_count: Some(tracks.len() as u64), ..change };
         let mut attempts = Attempts::new(self, kind, self.deadlines.import);
         loop {
-            let (change, tracks) = (change.clone(), Arc::clone(&tracks));
+            let change = change.clone();
+            let tracks = Arc::clone(&tracks);
             let send = |service, _: Request<()>| async move {
                 let messages = tracks.len().div_ceil(MESSAGE_TRACKS).max(1);
                 let message = move |number: usize| v1::ChangeSelectionRequest {

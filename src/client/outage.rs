@@ -41,7 +41,8 @@ impl Client {
     }
 
     fn probe_until_answered(&self, probe: ScoreRequest) {
-        let (shared, ending) = (Arc::downgrade(&self.shared), Ending(Arc::clone(&self.shared.outage)));
+        let shared = Arc::downgrade(&self.shared);
+        let ending = Ending(Arc::clone(&self.shared.outage));
         let deadlines = Deadlines { score: self.deadlines.score.max(Deadlines::default().score), ..self.deadlines };
         tokio::spawn(async move {
             let _ending = ending;

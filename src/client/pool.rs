@@ -318,7 +318,8 @@ impl Pool {
 
     /// The node for the next attempt. Every address is tried once before any is tried again.
     pub(super) fn pick(&self, tried: &mut Tried) -> Arc<Endpoint> {
-        let (now, endpoints) = (self.clock.monotonic_micros(), self.endpoints.read());
+        let now = self.clock.monotonic_micros();
+        let endpoints = self.endpoints.read();
         if endpoints.iter().all(|endpoint| tried.has(endpoint)) {
             tried.0 = 0;
         }
@@ -337,7 +338,8 @@ impl Pool {
                 .unwrap_or(several[0]),
             (several, _) => {
                 let (first, second) = two_of(several.len(), self.rng.u64());
-                let (first, second) = (several[first], several[second]);
+                let first = several[first];
+                let second = several[second];
                 if endpoints[second].load(now) < endpoints[first].load(now) { second } else { first }
             }
         };
@@ -365,7 +367,9 @@ impl Tried {
 
 /// Two different random positions below `count` (at least 2).
 fn two_of(count: usize, random: u64) -> (usize, usize) {
-    let (count, high, low) = (count as u64, random >> 32, random & u64::from(u32::MAX));
+    let count = count as u64;
+    let high = random >> 32;
+    let low = random & u64::from(u32::MAX);
     let first = high % count;
     let second = (first + 1 + low % (count - 1)) % count;
     (first as usize, second as usize)
@@ -397,7 +401,8 @@ mod tests {
 
     fn pool(count: usize) -> (Pool, Arc<ManualClock>) {
         let manual = Arc::new(ManualClock::default());
-        let (clock, rng): (Arc<dyn Clock>, Arc<dyn Rng>) = (manual.clone(), Arc::new(SystemRng));
+        let clock: Arc<dyn Clock> = manual.clone();
+        let rng: Arc<dyn Rng> = Arc::new(SystemRng);
         let network: Arc<dyn Network> = Arc::new(TcpNetwork);
         let address = Address { host: "127.0.0.1".into(), port: 1, tls: false };
         let channel = channel::open(&network, &address, None, None).unwrap();

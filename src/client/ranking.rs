@@ -288,7 +288,8 @@ fn unclaimed(track: &RankedTrack) -> Option<&Offer> {
 }
 
 fn best_first(one: &RankedTrack, other: &RankedTrack, value: fn(&RankedTrack) -> f64) -> Ordering {
-    let (first, second) = (value(one), value(other));
+    let first = value(one);
+    let second = value(other);
     let by_value = second.partial_cmp(&first).unwrap_or_else(|| first.is_nan().cmp(&second.is_nan()));
     by_value.then(one.candidate.cmp(&other.candidate))
 }

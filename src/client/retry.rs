@@ -240,7 +240,8 @@ mod tests {
         let plain = io::Error::new(io::ErrorKind::InvalidData, "the node does not use TLS");
         let delay = Some(Duration::from_millis(20));
         let yes = (true, true);
-        let (repeatable, never) = ((false, true), (false, false));
+        let repeatable = (false, true);
+        let never = (false, false);
         // Status, its failure, whether a retry is allowed: of scores with slots, of idempotent calls.
         let table = [
             (caused(Code::Unavailable, tonic::ConnectError(refused.into())), Failure::NotSent, yes),

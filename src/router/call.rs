@@ -200,7 +200,8 @@ mod tests {
         let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
         (text(), candidates, any::<(bool, u64, bool)>()).prop_map(
             |(model, candidates, (is_packed, hold_ms, offers))| {
-                let (slate_length, cutoff) = (hold_ms as u32, (hold_ms % 3) as f64);
+                let slate_length = hold_ms as u32;
+                let cutoff = (hold_ms % 3) as f64;
                 let skipped_track_ids = vec![model.clone(); usize::from(offers)];
                 let request = v1::ScoreRequest {
                     model,
@@ -239,7 +240,8 @@ mod tests {
         fn the_usual_encoding_needs_no_generated_decoder(request in request()) {
             let buffer = Bytes::from(request.encode_to_vec());
             let decoded = ScoreCall::decode_usual(&buffer).unwrap();
-            let (decoded, expected) = (ScoreCall { buffer, ..decoded }, ScoreCall::from(&request));
+            let decoded = ScoreCall { buffer, ..decoded };
+            let expected = ScoreCall::from(&request);
             prop_assert_eq!(content(&decoded), content(&expected));
         }
 

@@ -65,7 +65,8 @@ fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
     const SLOTS: usize = (CANDIDATES_MAX * 8).next_power_of_two();
     const FREE: u16 = u16::MAX;
     assert!(tracks.len() <= CANDIDATES_MAX, "the request was validated");
-    let (mut table, mut repeats) = ([FREE; SLOTS], Vec::new());
+    let mut table = [FREE; SLOTS];
+    let mut repeats = Vec::new();
     for (position, track) in tracks.iter().enumerate() {
         let mut slot = *track as usize % SLOTS;
         while table[slot] != FREE && tracks[usize::from(table[slot])] != *track {

@@ -63,7 +63,8 @@ impl Router {
         };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
-        let (mut first_positions, mut repeats) = (BTreeMap::new(), Vec::new());
+        let mut first_positions = BTreeMap::new();
+        let mut repeats = Vec::new();
         for (position, quote) in request.quotes.iter().enumerate() {
             // A quote that is listed twice gets one token, because two tokens could bill one play twice.
             let first = *first_positions.entry(quote).or_insert(position);
@@ -86,7 +87,8 @@ impl Router {
         }
         // The quotes beyond that room get their turn if earlier ones are refused.
         let mut surplus = open.split_off(open.len().min(room));
-        let (mut backoff, mut in_line) = (RETRY, Vec::new());
+        let mut backoff = RETRY;
+        let mut in_line = Vec::new();
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
             open.retain(|&(position, quote)| {
@@ -194,7 +196,9 @@ impl Router {
     fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
         let shard =
             self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
-        let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
+        let surface = quote.surface;
+        let arm = quote.arm;
+        let track = track_key(quote.track_id);
         if self.blocked.hashes().contains(&track) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }

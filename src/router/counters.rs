@@ -91,7 +91,8 @@ impl Counters {
         clock: Arc<NodeClock>,
         blocking: Arc<dyn Blocking>,
     ) -> Arc<Self> {
-        let (file, now_ms) = (data_dir.join(FILE), clock.now_ms());
+        let file = data_dir.join(FILE);
+        let now_ms = clock.now_ms();
         let path = file.clone();
         let counts = match blocking.call(move || (rows_max > 0).then(|| read(&path, rows_max, now_ms))).await.flatten()
         {
@@ -260,7 +261,9 @@ fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
     let damaged =
         || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged, or another version has written it");
     let mut block = |number: usize| -> io::Result<Vec<u8>> {
-        let (mut length, mut checksum, mut block) = ([0; 8], [0; 8], Vec::new());
+        let mut length = [0; 8];
+        let mut checksum = [0; 8];
+        let mut block = Vec::new();
         file.read_exact(&mut length).and_then(|()| file.read_exact(&mut checksum)).map_err(|_| damaged())?;
         let length = u64::from_le_bytes(length);
         file.by_ref().take(length.min(BLOCK_BYTES_MAX)).read_to_end(&mut block)?;
@@ -284,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_file_is_read_only_if_it_is_whole_and_it_never_has_a_listener() {
-        let (listener, mut counts) = (0x0123_4567_89ab_cdef_u64, Counts::new(1_000));
+        let listener = 0x0123_4567_89ab_cdef_u64;
+        let mut counts = Counts::new(1_000);
         let request = Request {
             now_ms: 1_000,
             seed: 1,
@@ -301,7 +305,8 @@ mod tests {
             room: 1,
         };
         counts.count(&request, 1.0, 1);
-        let (dir, stored) = (tempfile::tempdir().expect("a folder"), counts.stored());
+        let dir = tempfile::tempdir().expect("a folder");
+        let stored = counts.stored();
         let file = dir.path().join(FILE);
         write(&file, &Mutex::new(counts)).expect("writes");
         let restored = read(&file, 1_000, 1_000).expect("reads");

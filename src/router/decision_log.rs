@@ -112,7 +112,8 @@ impl DecisionLog {
     /// readers or the request is invalid.
     pub fn take(&self, take: &TakeDecisions) -> Option<WatchDecisionsResponse> {
         let listener_key = take.listener_key[..].try_into().ok()?;
-        let (rank_max, until) = ((take.sample_share * u64::MAX as f64) as u64, Instant::now() + LEASE);
+        let rank_max = (take.sample_share * u64::MAX as f64) as u64;
+        let until = Instant::now() + LEASE;
         let mut readers = self.readers.lock();
         self.expire(&mut readers);
         if readers.len() >= FEED_READERS_MAX && !readers.contains_key(&take.reader) {

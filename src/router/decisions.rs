@@ -31,7 +31,8 @@ pub(super) struct Decided<'a> {
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
 pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &Placing) -> Vec<Decided<'a>> {
     let known = known_decisions(scoring, placing);
-    let (mut decisions, mut blocks) = (Vec::new(), scoring.blocked.iter().peekable());
+    let mut decisions = Vec::new();
+    let mut blocks = scoring.blocked.iter().peekable();
     for position in 0..scoring.candidates.len() {
         let blocked = blocks.next_if(|(blocked, _)| *blocked == position);
         let unknown = if blocked.is_some() { DecisionReason::TrackBlocked } else { DecisionReason::Unknown };
@@ -68,14 +69,17 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
         bytes += **more;
         bytes <= DECISIONS_BYTES_MAX
     };
-    let (turns_kept, all, mut turns) = (bytes_of_turn.iter().take_while(fits).count(), turns.len(), turns.into_iter());
+    let turns_kept = bytes_of_turn.iter().take_while(fits).count();
+    let all = turns.len();
+    let mut turns = turns.into_iter();
     decisions.retain(|_| turns.next().is_some_and(|turn| turn < turns_kept));
     (all - decisions.len()) as u32
 }
 
 /// The values of [`Decided`] that do not depend on chance.
 fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Cell) -> (f64, f64) {
-    let (query, track) = (&scoring.query, scoring.candidates.tracks[position]);
+    let query = &scoring.query;
+    let track = scoring.candidates.tracks[position];
     let relevance = scoring.candidates.relevances[position];
     let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
     if is_opt_in && query.opt_ins.terms().is_err() {
@@ -93,7 +97,8 @@ fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Ce
 impl Decided<'_> {
     /// The decision as a response explains it.
     pub(super) fn explained<L>(&self, scoring: &Scoring<L>) -> v1::CampaignDecision {
-        let (Self { position, reason, score, relevance_needed, .. }, view) = (*self, self.cell.view());
+        let Self { position, reason, score, relevance_needed, .. } = *self;
+        let view = self.cell.view();
         v1::CampaignDecision {
             candidate: position as u32,
             track_id: scoring.candidates.track_id(position).into(),

@@ -387,7 +387,8 @@ mod tests {
 
     #[test]
     fn a_stale_route_leads_to_where_the_shard_is_now_and_never_back() {
-        let (me, called) = (1, 2);
+        let me = 1;
+        let called = 2;
         for (now, leader, expected) in [
             (Route::Remote(2), Some(3), Route::Remote(3)),
             (Route::Remote(3), Some(4), Route::Remote(3)),

@@ -118,7 +118,8 @@ impl Router {
 
     fn slots_for_peer(&self, request: &v1::TakeRequest) -> Vec<v1::Taken> {
         let query = self.score_query(request.listener, request.surface, &request.market, Intent::Slots);
-        let (surface, arm) = (request.surface_number as u16, request.arm as u16);
+        let surface = request.surface_number as u16;
+        let arm = request.arm as u16;
         let take = |(campaign, track): (&u64, u64)| {
             let shard = self.topology.shards.get(self.topology.host.shard_of(*campaign));
             let cell = shard.filter(|shard| shard.hosts_actors()).and_then(|shard| shard.cell(*campaign));

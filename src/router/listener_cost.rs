@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn surfaces_without_end_share_a_meter_and_unused_ones_make_room() {
-        let (costs, metrics) = (ListenerCosts::default(), Metrics::new());
+        let costs = ListenerCosts::default();
+        let metrics = Metrics::new();
         for surface_hash in 1..=2 * SURFACES_MAX as u64 {
             play(&costs, Source { surface_hash, surface: &format!("s{surface_hash}"), model: "" }, 0.02);
         }

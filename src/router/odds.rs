@@ -44,8 +44,10 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
     // A preview promotes nothing, and another node does not send the bids that it has dropped.
     let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
-        let (candidate, is_opt_in) = (position as u32, cell.view().settings.goal == GoalKind::OptIn);
-        let (track, relevance) = (candidates.tracks[position], candidates.relevances[position]);
+        let candidate = position as u32;
+        let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
+        let track = candidates.tracks[position];
+        let relevance = candidates.relevances[position];
         let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
         let cutoff = contest.filter(|_| !scoring.organic.contains(candidate, relevance));
         let cutoff = cutoff.map(|contest| standing(contest, candidate).cutoff).filter(|cutoff| cutoff.is_finite());

@@ -40,7 +40,8 @@ impl Router {
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
         // The surface of each valid token that is no hold-out.
         let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
-        let (keys, level) = (self.keys.load(), self.feature_level());
+        let keys = self.keys.load();
+        let level = self.feature_level();
         for (i, event) in request.events.iter().enumerate() {
             let Some(kind) = billing_kind(event.kind()) else {
                 results[i] = result(OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome");
@@ -57,7 +58,8 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
-                    let (kind, &v1::OutcomeEvent { stream_ms, last, new_listener, .. }) = (kind.into(), event);
+                    let kind = kind.into();
+                    let &v1::OutcomeEvent { stream_ms, last, new_listener, .. } = event;
                     let outcome = proto::Outcome {
                         kind,
                         stream_ms,

@@ -39,7 +39,9 @@ pub(super) struct Placing {
 impl Placing {
     /// Picks the winners among these bids.
     pub(super) fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>, mut offers: Vec<Offer>) -> Self {
-        let (request, intent, candidates) = (scoring.request, scoring.query.intent, &scoring.candidates);
+        let request = scoring.request;
+        let intent = scoring.query.intent;
+        let candidates = &scoring.candidates;
         let wanted = if intent == Intent::Slots { request.slots } else { u32::MAX }.min(candidates.distinct() as u32);
         let length = if scoring.auction.is_some() { scoring.organic.length() as u32 } else { 0 };
         let of_size = [request.slate_size, length].map(|size| slate_placements(size, scoring.promoted_share));

@@ -30,7 +30,8 @@ impl Router {
             scoring.explains && !scoring.request.dry_run && self.decision_log.samples(scoring.query.listener);
         let odds = is_logged.then(|| odds(scoring, &placing, &decided));
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
-        let (paid_offers, mut slate) = (offers.len(), Vec::new());
+        let paid_offers = offers.len();
+        let mut slate = Vec::new();
         let mut listener_cost = 0.0;
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
             let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
@@ -83,7 +84,8 @@ impl Router {
     /// Signs a quote for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's
     /// price has changed since the bid.
     fn offers<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, winners: &mut Vec<Offer>) -> Vec<v1::Offer> {
-        let (keys, query) = (self.keys.load(), &scoring.query);
+        let keys = self.keys.load();
+        let query = &scoring.query;
         let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
         let is_private = self.feature_level() >= feature::PRIVACY;
         let mut offers = Vec::with_capacity(winners.len());

@@ -104,14 +104,16 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         offers: &mut Vec<Offer>,
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
-        let (query, is_dry_run) = (&self.query, self.request.dry_run);
+        let query = &self.query;
+        let is_dry_run = self.request.dry_run;
         let mut runs = Runs::of(&self.lists, self.needs_preload);
         offers.reserve(runs.bids());
         self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
         while let Some(Run { candidate: i, first_place, entries }) = runs.next(|candidate, cell| {
             self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
         }) {
-            let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
+            let track = self.candidates.tracks[i];
+            let relevance = self.candidates.relevances[i];
             let excluded = self.why_excluded(i);
             let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
             for (place, entry) in
@@ -207,7 +209,8 @@ impl Router {
     pub(super) fn score_locally<'a>(&self, call: &'a ScoreCall, surface: Surface, deadline: Instant) -> LocalScore<'a> {
         let request = &call.fields;
         let in_time = Instant::now() < deadline;
-        let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(call));
+        let listener = listener_hash(&request.listener_id);
+        let candidates = Candidates::of(call);
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
         let organic = slate::organic(request, &candidates.relevances);
@@ -241,7 +244,8 @@ impl Router {
         }
         let mut lists = catalog.entries_of_each(candidates.tracks);
         candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
-        let (blocked_tracks, mut blocked) = (self.blocked.hashes(), Vec::new());
+        let blocked_tracks = self.blocked.hashes();
+        let mut blocked = Vec::new();
         if !blocked_tracks.is_empty() {
             for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
                 let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| explains);

@@ -115,7 +115,8 @@ impl Settler {
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
-            let (patient, immediate) = (urgency == Urgency::Patient, urgency == Urgency::Immediate);
+            let patient = urgency == Urgency::Patient;
+            let immediate = urgency == Urgency::Immediate;
             let settle = v1::SettleRequest {
                 shard: shard.0,
                 outcomes: outcomes.to_vec(),
@@ -170,7 +171,8 @@ pub(super) struct PeerAnswerer(pub(super) Weak<Router>);
 
 impl Answerer for PeerAnswerer {
     fn answer(&self, from: NodeId, question: Bytes) -> BoxFuture<'static, Bytes> {
-        let (router, now) = (self.0.upgrade(), Instant::now());
+        let router = self.0.upgrade();
+        let now = Instant::now();
         Box::pin(async move {
             let result = match (router, v1::Question::decode(question).map(|asked| asked.question)) {
                 (None, _) => SettleResult::NotApplied("the node is stopping".into()),

@@ -35,7 +35,9 @@ fn source(surface: u64, model: &str) -> u64 {
 impl Sources {
     /// Learns from a request, and returns the typical relevance of its source.
     pub(super) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let (key, request, scales) = (source(surface, model), RequestLevel::of(relevances), self.scales.pin());
+        let key = source(surface, model);
+        let request = RequestLevel::of(relevances);
+        let scales = self.scales.pin();
         let now = self.requests.load(Ordering::Relaxed);
         let source = scales.get(&key).unwrap_or_else(|| {
             // Concurrent requests may each have added one too many.
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_peek_answers_like_a_request_and_teaches_nothing() {
-        let (peeked, plain) = (Sources::default(), Sources::default());
+        let peeked = Sources::default();
+        let plain = Sources::default();
         for round in 0..40 {
             let relevances = || [0.5 + f64::from(round % 3) / 10.0].into_iter();
             peeked.peek(1, "", [1_000.0].into_iter());

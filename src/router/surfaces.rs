@@ -73,7 +73,8 @@ impl Surfaces {
     /// The number of a surface that is not [`Surfaces::known`], or 0. A new surface gets one only if the request may lead
     /// to a token, which `promotes` says. Uses at most half of the time until `deadline`.
     pub(super) async fn assign(&self, name: &str, promotes: impl FnOnce() -> bool, deadline: Instant) -> u16 {
-        let (hash, now) = (surface_hash(name), Instant::now());
+        let hash = surface_hash(name);
+        let now = Instant::now();
         let mut directory = self.host.directory();
         let mut number = self.look_up(name, hash, &directory.borrow_and_update());
         if number.is_none()

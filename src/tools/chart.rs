@@ -115,7 +115,8 @@ impl Chart {
 
         let curves = self.curves.iter().map(|curve| (curve.points.clone(), curve.colour, curve.name));
         let marks = self.marks.iter().map(|mark| (vec![(mark.x, bottom), (mark.x, top)], mark.colour, mark.name));
-        let (mut x, y) = (Y_LABELS_WIDTH + 16, LEGEND_HEIGHT / 2);
+        let mut x = Y_LABELS_WIDTH + 16;
+        let y = LEGEND_HEIGHT / 2;
         for (points, colour, name) in curves.chain(marks) {
             let style = colour.stroke_width(2);
             chart.draw_series(LineSeries::new(points, style)).map_err(failed)?;

@@ -143,7 +143,8 @@ impl Reader {
         let parsed = self.columns.parse(&cells.fields);
         let row = parsed.and_then(|(row, index)| Ok(Row { index: self.position(index)?, ..row }));
         let row = row.map_err(|(column, detail)| {
-            let (path, column) = (self.path.clone(), column.to_owned());
+            let path = self.path.clone();
+            let column = column.to_owned();
             let has_header = self.rows == 0 && cells.fields[0].contains(char::is_alphabetic);
             let hint = match self.lines {
                 Lines::Fields { .. } if has_header => "; if the file is a table with a header, use --format csv",

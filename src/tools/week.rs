@@ -38,7 +38,8 @@ impl Calendar {
     /// The moment until which this share of the traffic has come, from 0 to 1.
     pub(crate) fn at_ms(&self, share: f64) -> u64 {
         let wanted = share * self.week.mass(self.start_ms, self.end_ms);
-        let (mut low, mut high) = (self.start_ms, self.end_ms);
+        let mut low = self.start_ms;
+        let mut high = self.end_ms;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.week.mass(self.start_ms, middle) < wanted { low = middle + 1 } else { high = middle }

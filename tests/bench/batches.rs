@@ -20,10 +20,13 @@ async fn main() -> anyhow::Result<()> {
     let [_, addresses, file] = &std::env::args().collect::<Vec<_>>()[..] else {
         bail!("usage: batches ADDRESSES FILE")
     };
-    let (tokens, client) = (std::fs::read(file)?, Client::production(ClientConfig::new(addresses.split(',')))?);
+    let tokens = std::fs::read(file)?;
+    let client = Client::production(ClientConfig::new(addresses.split(',')))?;
     // These are the sizes that `andante ingest` uses.
     let config = BatcherConfig { batch_events: 1_000, batches_in_flight: 8, ..BatcherConfig::default() };
-    let (batcher, mut receipts, began) = (OutcomeBatcher::new(client, config), VecDeque::new(), Instant::now());
+    let batcher = OutcomeBatcher::new(client, config);
+    let mut receipts = VecDeque::new();
+    let began = Instant::now();
     for token in tokens.chunks(64) {
         receipts.push_back(batcher.send(event::played(token, Duration::from_secs(187))).await?);
         if receipts.len() > 2 * config.pending_events

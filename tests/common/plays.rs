@@ -36,7 +36,8 @@ pub(crate) struct Plays {
 impl Plays {
     pub(crate) fn start(nodes: usize, shards: u32) -> Self {
         let mode = Mode { shards, ..Mode::counted() };
-        let (cluster, runtime) = (mode.start(nodes), Runtime::new().expect("a runtime"));
+        let cluster = mode.start(nodes);
+        let runtime = Runtime::new().expect("a runtime");
         let client = mode.client(&runtime, cluster.addresses(), RETRY_LOST_SCORES);
         let spec = |i| v1::CampaignSpec { price_micros: PRICE_MICROS, late_window_ms: Some(3_600_000), ..spec(i) };
         runtime.block_on(import(&client, (0..CAMPAIGNS).map(spec)));
@@ -144,7 +145,8 @@ impl Running {
     #[track_caller]
     pub(crate) fn until_it_prints(&mut self, text: &str, times: usize) {
         until(text, || {
-            let (ended, printed) = (self.process.0.try_wait().expect("it is our child"), self.printed());
+            let ended = self.process.0.try_wait().expect("it is our child");
+            let printed = self.printed();
             let is_there = printed.matches(text).count() >= times;
             assert!(is_there || ended.is_none(), "the command ended with {ended:?}: {printed}");
             is_there.then_some(())

@@ -84,9 +84,11 @@ impl Probes {
         let mut probes = Self { shards: Vec::new(), stop: Arc::default(), tasks: JoinSet::new(), runtime };
         for campaign in campaigns {
             let shard = Arc::<Mutex<Results>>::default();
-            let (caller, results) = (client.clone(), shard.clone());
+            let caller = client.clone();
+            let results = shard.clone();
             probes.repeat(mode.probe_every, move || probe_score(caller.clone(), campaign, results.clone()));
-            let (caller, results) = (client.clone(), shard.clone());
+            let caller = client.clone();
+            let results = shard.clone();
             probes.repeat(mode.probe_every * SCORES_PER_REPORT, move || probe_report(caller.clone(), results.clone()));
             probes.shards.push(shard);
         }
@@ -100,7 +102,8 @@ impl Probes {
     ) {
         let stop = self.stop.clone();
         let task = async move {
-            let (mut ticks, mut calls) = (interval(every), JoinSet::new());
+            let mut ticks = interval(every);
+            let mut calls = JoinSet::new();
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             while !stop.load(Ordering::Relaxed) {
                 ticks.tick().await;

@@ -92,7 +92,9 @@ impl Period {
 
 impl std::fmt::Display for Period {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (scores, rate, p99) = (self.score_micros.len(), self.billed_per_second(), self.score_p99());
+        let scores = self.score_micros.len();
+        let rate = self.billed_per_second();
+        let p99 = self.score_p99();
         write!(f, "{scores} scores with a p99 of {p99:?}, and {rate:.0} billings per second")
     }
 }
@@ -109,7 +111,8 @@ pub(crate) struct Workload {
 impl Workload {
     /// Creates the campaigns and starts the load. It asks only for slots, because some tests run released programs.
     pub(crate) fn start(cluster: &Cluster, mode: &Mode, score_retries: ScoreRetries) -> Self {
-        let (runtime, addresses) = (Runtime::new().expect("a runtime"), cluster.addresses());
+        let runtime = Runtime::new().expect("a runtime");
+        let addresses = cluster.addresses();
         let client = mode.client(&runtime, addresses.clone(), score_retries);
         let shape = Shape { shards: mode.shards, workers: mode.workers, pause: mode.pause, offers: false };
         let load = runtime.block_on(workload::Workload::start(client, shape)).expect("the campaigns are created");

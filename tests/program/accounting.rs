@@ -94,7 +94,9 @@ fn a_reversal_credits_once_and_its_exit_code_says_what_changed() {
     let desk = Desk::new();
     create(&desk, "c", "--late-window 1d");
     let [first, second, _] = ["c"; 3].map(|track| desk.bill(track));
-    let (unplayed, forged, file) = (desk.place("c"), "A".repeat(86), desk.path("fraud.csv"));
+    let unplayed = desk.place("c");
+    let forged = "A".repeat(86);
+    let file = desk.path("fraud.csv");
     let reverse = |content: String, options: &str| {
         fs::write(&file, content).expect("writes");
         desk.attempt(&format!("reverse --file {file} --reason fraud{options}"))

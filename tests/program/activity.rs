@@ -41,7 +41,8 @@ fn the_last_hour_survives_restarts_and_a_bundle_survives_the_loss_of_the_majorit
         scored += cluster.members[i].metric(r#"andante_rpc_duration_seconds_count{method="Score"}"#).unwrap() as u64;
     }
     cluster.command(1, &["cluster", "settings", "--set", "heal_after_ms=30m"]);
-    let (changed, joined) = ("heal_after_ms changed from 300000 to 1800000", format!("node {third} joined"));
+    let changed = "heal_after_ms changed from 300000 to 1800000";
+    let joined = format!("node {third} joined");
     let activity = until_shown(&cluster, scored, &[changed, &joined, "(rebalance) is done", "became the leader"]);
     for node in items(&activity["nodes"]) {
         assert_eq!(node["version"], env!("CARGO_PKG_VERSION"));
@@ -72,7 +73,8 @@ fn the_last_hour_survives_restarts_and_a_bundle_survives_the_loss_of_the_majorit
 
     cluster.kill(1);
     cluster.kill(2);
-    let (file, addresses) = (cluster.dir().join("bundle.json"), cluster.addresses().join(","));
+    let file = cluster.dir().join("bundle.json");
+    let addresses = cluster.addresses().join(",");
     let bundle = ["debug", "bundle", "--addr", &addresses, "--timeout-ms", "5s", "--out", file.to_str().unwrap()];
     let written = cluster.json(0, &bundle);
     let read: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();

@@ -170,7 +170,8 @@ fn chapter(file: &FileDescriptorProto) -> Vec<String> {
 }
 
 fn generated() -> String {
-    let (mut contents, mut blocks) = (Vec::new(), Vec::new());
+    let mut contents = Vec::new();
+    let mut blocks = Vec::new();
     for ((title, _), file) in CHAPTERS.iter().zip(files()) {
         contents.push(format!("- {}", link(title)));
         let rpcs = file.service.iter().flat_map(|service| &service.method);

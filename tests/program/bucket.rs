@@ -25,11 +25,13 @@ const PAGE_KEYS: usize = 2;
 /// One page of a listing. Its token is the number of keys before the next page.
 fn page(objects: &BTreeMap<String, Vec<u8>>, query: &str) -> String {
     let value = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default();
-    let (prefix, first) = (value("prefix=").replace("%2F", "/"), value("continuation-token=").parse().unwrap_or(0));
+    let prefix = value("prefix=").replace("%2F", "/");
+    let first = value("continuation-token=").parse().unwrap_or(0);
     let mut matching = objects.iter().filter(|(key, _)| key.starts_with(&prefix)).skip(first);
     let mut text = String::from("<ListBucketResult>");
     for (key, content) in matching.by_ref().take(PAGE_KEYS) {
-        let (key, size) = (key.replace('\u{1}', "&#x1;"), content.len());
+        let key = key.replace('\u{1}', "&#x1;");
+        let size = content.len();
         let modified = "<LastModified>2027-03-14T00:00:00Z</LastModified>";
         write!(text, "<Contents><Key>{key}</Key>{modified}<Size>{size}</Size></Contents>").expect("is a string");
     }
@@ -46,7 +48,8 @@ fn answer(mut stream: &TcpStream, objects: &Objects) -> io::Result<()> {
     let mut content = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut content)?;
     let words: Vec<&str> = head.first().ok_or(io::ErrorKind::UnexpectedEof)?.split(' ').collect();
-    let (key, mut objects) = (words[1].trim_start_matches("/music/").to_owned(), objects.lock());
+    let key = words[1].trim_start_matches("/music/").to_owned();
+    let mut objects = objects.lock();
     let body = match (words[0], words[1].split_once('?')) {
         ("GET", Some((_, query))) => Some(page(&objects, query).into_bytes()),
         ("GET", None) => objects.get(&key).cloned(),
@@ -64,8 +67,10 @@ fn answer(mut stream: &TcpStream, objects: &Objects) -> io::Result<()> {
 
 #[test]
 fn foreign_objects_neither_stop_nor_mislead_any_command_and_stay_where_they_are() {
-    let (listener, objects) = (TcpListener::bind("127.0.0.1:0").expect("listens"), Arc::<Objects>::default());
-    let (endpoint, served) = (format!("http://{}", listener.local_addr().expect("an address")), objects.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
+    let objects = Arc::<Objects>::default();
+    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+    let served = objects.clone();
     // A broken connection fails the command that opened it.
     std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream, &served))));
     let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));

@@ -590,7 +590,9 @@ fn a_token_and_the_authority_get_a_caller_through_tls() {
     let folder = || tempfile::tempdir().expect("a temporary folder");
     let kept = folder();
     let file = |name: &str| kept.path().join(name).to_str().expect("text").to_owned();
-    let (data_dir, ca, stranger) = (kept.path().join("data"), file("ca.pem"), file("stranger.pem"));
+    let data_dir = kept.path().join("data");
+    let ca = file("ca.pem");
+    let stranger = file("stranger.pem");
     let token = file("data/operator.token");
     {
         let node = Node::start_with(folder(), &data_dir, &["--auth", "on"]);

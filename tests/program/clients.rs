@@ -17,7 +17,8 @@ use crate::common::Mode;
 
 #[test]
 fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
-    let (mode, runtime) = (Mode::counted(), Runtime::new().expect("a runtime"));
+    let mode = Mode::counted();
+    let runtime = Runtime::new().expect("a runtime");
     let cluster = mode.start(1);
     let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
     let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
@@ -25,7 +26,8 @@ fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
     let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
 
     let hold_out = HoldOut::new(0.5, "spring").expect("a valid share");
-    let (mut promoted, mut held_out) = (Vec::new(), Vec::new());
+    let mut promoted = Vec::new();
+    let mut held_out = Vec::new();
     for listener in (0..20).map(|number| format!("listener-{number}")) {
         let request = RankRequest::new(&listener, "radio", "SE", [("other-7", 1.0), ("nl-01", 0.99)]);
         let (first, placement) = until("a placement", || {
@@ -65,7 +67,8 @@ fn the_service_configuration_repeats_all_calls_but_those_that_count_each_time() 
         let is_it = |name: &Value| name["service"] == service && name["method"].as_str() == method;
         entries.iter().find(|entry| entry["name"].as_array().is_some_and(|names| names.iter().any(is_it)))
     };
-    let (mut once, mut endless) = (Vec::new(), Vec::new());
+    let mut once = Vec::new();
+    let mut endless = Vec::new();
     let protos = FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).expect("descriptors");
     for file in protos.file.iter().filter(|file| file.package() == "andante.v1") {
         for service in &file.service {

@@ -182,7 +182,8 @@ fn running_commands_go_on_if_their_token_is_revoked_right_after_its_file_has_cha
     let node = Guarded::start();
     let new_token = || node.run("access token create robot --role operator");
     let revoke = |token: &str| node.run(&format!("access token revoke {}", token.split('_').nth(1).expect("an id")));
-    let (old, new) = (new_token(), new_token());
+    let old = new_token();
+    let new = new_token();
     write(&node, "token", &old);
     create(&node, "first");
     let mut commands = [

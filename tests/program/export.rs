@@ -110,7 +110,8 @@ fn a_running_exporter_stops_when_its_target_is_gone_or_replaced() {
 fn nothing_is_acknowledged_if_the_target_is_exchanged_right_after_a_file_was_written() {
     let plays = with_substitutes();
     for (substitute, why) in SUBSTITUTES {
-        let (billed, dir) = (plays.bill(CAMPAIGNS).len() as u64, plays.cluster.dir().to_owned());
+        let billed = plays.bill(CAMPAIGNS).len() as u64;
+        let dir = plays.cluster.dir().to_owned();
         copy_dir(&dir.join("export"), &dir.join("copy"));
         let notify = Box::new(move |event: ExportEvent<'_>| {
             if matches!(event, ExportEvent::Wrote { .. }) && !dir.join("volume").exists() {
@@ -142,8 +143,10 @@ fn nothing_is_acknowledged_if_the_target_is_exchanged_right_after_a_file_was_wri
 
 #[test]
 fn markers_move_while_shards_are_idle_and_wait_for_gaps_to_be_accepted() {
-    let (plays, clock) = (Plays::start(1, 2), SystemClock::default());
-    let (begun_ms, day) = (clock.now_ms(), |ms| date_of(ms).to_string());
+    let plays = Plays::start(1, 2);
+    let clock = SystemClock::default();
+    let begun_ms = clock.now_ms();
+    let day = |ms| date_of(ms).to_string();
     let mut exporter = plays.spawn("feed run export --every 1s");
     let first_ms = until("a marker", || complete_until_ms(&plays));
     assert!((begun_ms..=clock.now_ms()).contains(&(first_ms + 60_000)), "it is a minute behind");
@@ -153,7 +156,8 @@ fn markers_move_while_shards_are_idle_and_wait_for_gaps_to_be_accepted() {
 
     // Let the export look as if it had begun three days ago, with the files of two runs.
     copy_dir(&plays.path("export"), &plays.path("copy"));
-    let (old_day, days) = (day(begun_ms - 3 * DAY_MS), plays.path("export/feed/v1"));
+    let old_day = day(begun_ms - 3 * DAY_MS);
+    let days = plays.path("export/feed/v1");
     let old_folder = days.join(format!("date={old_day}"));
     for _ in 0..2 {
         assert_eq!(plays.bill(CAMPAIGNS).len(), export(&plays));

@@ -59,11 +59,12 @@ fn a_reader_gets_each_row_until_it_has_been_written_to_the_output() {
 #[test]
 fn followers_continue_after_their_node_has_restarted() {
     let mut plays = Plays::start(1, 2);
-    let (mut rows, mut decisions) =
-        (plays.spawn("feed read kafka --follow"), plays.spawn("feed decisions --sample 100%"));
+    let mut rows = plays.spawn("feed read kafka --follow");
+    let mut decisions = plays.spawn("feed decisions --sample 100%");
     rows.until_it_prints("Created the reader", 1);
     decisions.until_it_prints("recording", 1);
-    let (billing, decision) = (r#""kind":"billing""#, r#""type":"decision""#);
+    let billing = r#""kind":"billing""#;
+    let decision = r#""type":"decision""#;
     let mut billed = plays.bill(10).len();
     rows.until_it_prints(billing, billed);
     decisions.until_it_prints(r#""reason":"PROMOTED""#, billed);

@@ -58,7 +58,8 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     // These follow their plays, and must not overtake them when batches are repeated.
     rows.extend(tokens.iter().map(|token| (row(token, "dropped", 0.0), false)));
     let text: String = rows.iter().map(|(row, _)| format!("{row}\n")).collect();
-    let (log, rejects) = (plays.path("logs/plays.jsonl"), plays.path("state/rejects.jsonl"));
+    let log = plays.path("logs/plays.jsonl");
+    let rejects = plays.path("state/rejects.jsonl");
     fs::create_dir(plays.path("logs")).expect("creates");
     fs::write(plays.path("mapping.json"), MAPPING).expect("writes");
     let follow = "ingest logs --state state --mapping mapping.json --every 50ms --complete-after 1h";
@@ -67,7 +68,8 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     let parts: Vec<&str> =
         text.as_bytes().chunks(text.len() / 6 + 1).map(|part| str::from_utf8(part).unwrap()).collect();
     for part in &parts[..2] {
-        let (_reader, before) = (plays.spawn(follow), billed(&plays));
+        let _reader = plays.spawn(follow);
+        let before = billed(&plays);
         append(&log, part);
         until("more billings", || (billed(&plays) > before).then_some(()));
     }
@@ -83,7 +85,8 @@ fn each_play_bills_once_and_each_bad_row_is_rejected_through_kills_of_the_reader
     reader.until_it_prints("the cluster does not answer", 1);
     let address =
         reader.printed().split(['/']).find(|word| word.starts_with("127.0.0.1:")).expect("is named").to_owned();
-    let (mut scrape, mut metrics) = (TcpStream::connect(address).expect("connects"), String::new());
+    let mut scrape = TcpStream::connect(address).expect("connects");
+    let mut metrics = String::new();
     scrape.write_all(b"GET /metrics HTTP/1.1\r\nhost: reader\r\n\r\n").expect("sends");
     scrape.read_to_string(&mut metrics).expect("answers");
     assert!(metrics.contains("\nandante_ingest_rows_total{result=\"too_late\"} 0\n"), "{metrics}");

@@ -24,7 +24,8 @@ fn all_serve(status: &GetClusterStatusResponse, voters: usize) -> bool {
 fn a_node_in_maintenance_keeps_its_replicas_and_leads_nothing_even_after_a_restart() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 3));
     let id = cluster.node_id(&cluster.until_balanced(), 2);
-    let (node, other) = (id.to_string(), "1");
+    let node = id.to_string();
+    let other = "1";
     cluster.command(0, &["cluster", "transfer", "directory", "--to", &node, "--wait"]);
     cluster.command(0, &["cluster", "maintain", &node, "--reason", "new kernel", "--wait"]);
     let is_idle = |status: &GetClusterStatusResponse| {

@@ -65,7 +65,8 @@ fn tables_are_printed_from_the_code() {
     let write = std::env::var_os("ANDANTE_GENERATE").is_some();
     let mut stale = Vec::new();
     for (path, name, table) in tables {
-        let (begin, end) = (format!("<!-- {name}: begin -->\n"), format!("<!-- {name}: end -->"));
+        let begin = format!("<!-- {name}: begin -->\n");
+        let end = format!("<!-- {name}: end -->");
         // A page can have two tables, so it is read again after the first one has been written.
         let text = fs::read_to_string(repository(path)).expect("reads");
         let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("{path} lacks {begin}"));

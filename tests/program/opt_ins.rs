@@ -10,7 +10,8 @@ use crate::common::{ANDANTE, desk::Desk};
 #[test]
 fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     let desk = Desk::new();
-    let (file, backup) = (desk.path("catalogue.csv"), desk.path("backup"));
+    let file = desk.path("catalogue.csv");
+    let backup = desk.path("backup");
     let set = format!("opt-in set {file} --owner north");
     fs::write(&file, b"Track ID;Title;Artist\n007;One;Sj\xf6bris\nn-2;Two;=Sum\nn-3;Three;\n").expect("writes");
     let (code, said) = desk.attempt(&set);

@@ -125,8 +125,8 @@ fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, acknowledged: &Ack
         let campaign = runtime.block_on(client.get_campaign(&name(i))).expect("answers");
         let ledger = campaign.ledger.unwrap_or_default();
         let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
-        let (used_micros, acknowledged) =
-            (ledger.settled_micros + ledger.open_micros, acknowledged.get(&name(i)).copied());
+        let used_micros = ledger.settled_micros + ledger.open_micros;
+        let acknowledged = acknowledged.get(&name(i)).copied();
         let acknowledged = acknowledged.unwrap_or(0);
         assert!(acknowledged * PRICE_MICROS <= used_micros, "{}: {acknowledged} were billed, but {ledger:?}", name(i));
         assert!(used_micros <= budget_micros, "{}: overspent: {ledger:?}", name(i));
@@ -149,7 +149,8 @@ fn recover(cluster: &Cluster, more: &[&str]) -> Value {
 fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
-    let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
+    let runtime = Runtime::new().expect("a runtime");
+    let acknowledged = Acknowledged::default();
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
     let load = Load::start(&runtime, &all, &acknowledged);
@@ -182,7 +183,8 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
 fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
-    let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
+    let runtime = Runtime::new().expect("a runtime");
+    let acknowledged = Acknowledged::default();
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
     let load = Load::start(&runtime, &all, &acknowledged);
@@ -199,7 +201,8 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
     cluster.until_ready(SURVIVOR);
     let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);
     for campaign in nothing_is_spent_twice(&runtime, &left, &acknowledged) {
-        let (ledger, spec) = (campaign.ledger.unwrap_or_default(), campaign.spec.unwrap_or_default());
+        let ledger = campaign.ledger.unwrap_or_default();
+        let spec = campaign.spec.unwrap_or_default();
         assert_eq!(ledger.settled_micros + ledger.open_micros, spec.budget_micros, "{}", spec.name);
     }
 
@@ -284,7 +287,9 @@ fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
     // The test makes no placements, because reserved money would become free between the two backups.
 
     let data_dir = cluster.members[0].data_dir.clone();
-    let (from, stopped, running) = (data_dir.display().to_string(), cluster.dir().join("a"), cluster.dir().join("b"));
+    let from = data_dir.display().to_string();
+    let stopped = cluster.dir().join("a");
+    let running = cluster.dir().join("b");
     let [to_stopped, to_running] = [&stopped, &running].map(|dir| dir.display().to_string());
     let from_directory = ["backup", "create", "--from-directory", &from, &to_stopped, "--json"];
     let refused = cluster.try_command(0, &from_directory);
@@ -292,7 +297,8 @@ fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
     assert!(!stopped.exists());
     cluster.kill(0);
 
-    let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
+    let mut before = BTreeMap::new();
+    let mut after = BTreeMap::new();
     files(&data_dir, &mut before);
     let of_stopped = cluster.command(0, &from_directory);
     files(&data_dir, &mut after);

@@ -260,7 +260,8 @@ fn every_situation_keeps_its_released_exit_code() {
 
 #[test]
 fn the_program_and_its_node_name_their_version_level_and_commit() {
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_COMMIT"));
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = env!("SOURCE_COMMIT");
     let shown_commit = if commit.is_empty() { String::new() } else { format!(", commit {commit:.12}") };
     let described = format!("{version} (feature level {FEATURE_LEVEL}{shown_commit})\n");
     let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));

@@ -78,7 +78,8 @@ fn squeeze(line: &str) -> String {
 }
 
 fn line_fits(expected: &str, said: &str) -> bool {
-    let (expected, said) = (squeeze(expected), squeeze(said));
+    let expected = squeeze(expected);
+    let said = squeeze(said);
     let mut parts = expected.split(ANYTHING);
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = said.strip_prefix(first) else { return false };
@@ -415,7 +416,8 @@ fn every_variable_of_the_manifests_is_one_that_the_node_knows() {
         let variables = variables(&text);
         assert!(!variables.is_empty(), "{file}");
         let check = Command::new(ANDANTE).args(["node", "--check"]).env_clear().envs(variables).output().expect("runs");
-        let (said, warned) = (String::from_utf8_lossy(&check.stdout), String::from_utf8_lossy(&check.stderr));
+        let said = String::from_utf8_lossy(&check.stdout);
+        let warned = String::from_utf8_lossy(&check.stderr);
         assert!(check.status.success() && warned.is_empty(), "{file}: {warned}{said}");
     }
 }

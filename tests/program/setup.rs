@@ -82,7 +82,8 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     assert_eq!(node.to_file(&seller, "access token list --json", "listed").0, 0);
     let tokens = node.json("access token list");
     for token in tokens["access_tokens"].as_array().expect("tokens") {
-        let (id, is_bound) = (token["id"].as_str().expect("an id"), token["owners"] != Value::Array(Vec::new()));
+        let id = token["id"].as_str().expect("an id");
+        let is_bound = token["owners"] != Value::Array(Vec::new());
         assert_eq!(read("listed").contains(id), is_bound, "{token}");
         assert_eq!(node.to_file(&seller, &format!("access token revoke {id}"), "out").0, if is_bound { 0 } else { 3 });
     }

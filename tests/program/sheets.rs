@@ -78,7 +78,8 @@ fn settings(desk: &Desk, name: &str, fields: &[&str]) -> Value {
 fn a_workbook_is_read_as_it_is_shown() {
     let desk = Desk::new();
     desk.run("cluster settings --set currency=SEK");
-    let (end, cap) = (format!("4<v>{DAY}</v>"), format!("1<f>1500/31</f><v>{}</v>", 1_500.0 / 31.0));
+    let end = format!("4<v>{DAY}</v>");
+    let cap = format!("1<f>1500/31</f><v>{}</v>", 1_500.0 / 31.0);
     let rows = [
         "Campaign|Owner|ISRC|Flight||Budget|Cost per stream|Daily&#10;cap|Territories|Min stream ms",
         "|||Start|End|||||",

@@ -220,7 +220,8 @@ fn no_modules_of_the_command_line_import_each_other() {
 }
 
 fn assert_no_cycles(folder: &str) {
-    let (folder, mut files) = (root().join(folder), Vec::new());
+    let folder = root().join(folder);
+    let mut files = Vec::new();
     sources(&folder, &mut files);
     // An import counts for the two modules at which the paths of the importer and the imported item part.
     let mut imports = BTreeSet::new();
@@ -276,7 +277,8 @@ fn dependencies(name: &str) -> BTreeSet<String> {
 
 fn direct_dependencies(name: &str) -> Vec<String> {
     let manifest = |folder: &str| fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
-    let (workspace, entry) = (manifest("."), format!("{name} = {{ path = \""));
+    let workspace = manifest(".");
+    let entry = format!("{name} = {{ path = \"");
     let folder = workspace.lines().find_map(|line| line.strip_prefix(&entry)?.split('"').next());
     let own = manifest(folder.expect("the workspace lists the crate"));
     let section = own.lines().skip_while(|line| *line != "[dependencies]").skip(1);
@@ -296,7 +298,8 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
         sources(&folder, &mut files);
         for file in files.iter().filter(|file| !file.ends_with("main.rs") && **file != folder.join("mod.rs")) {
             let module = if file.ends_with("mod.rs") { file.parent().unwrap() } else { &file.with_extension("") };
-            let (name, parent) = (module.file_name().unwrap().display(), module.parent().unwrap());
+            let name = module.file_name().unwrap().display();
+            let parent = module.parent().unwrap();
             let declaring = [parent.join("main.rs"), parent.join("mod.rs"), parent.with_extension("rs")];
             let mut texts = declaring.iter().filter_map(|path| fs::read_to_string(path).ok());
             let is_module = texts.any(|text| text.contains(&format!("mod {name};")));
@@ -498,7 +501,8 @@ fn expand(prefix: &str, tree: &str, to: &mut Vec<String>) {
         return;
     };
     let prefix = format!("{prefix}{}", head.trim());
-    let (mut depth, mut start) = (0, 0);
+    let mut depth = 0;
+    let mut start = 0;
     let inner = rest.strip_suffix('}').unwrap_or(rest);
     for (at, c) in inner.char_indices() {
         match c {

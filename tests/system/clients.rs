@@ -136,7 +136,8 @@ pub(crate) fn python_environment(name: &str, pip_args: &[&OsStr], inputs: &[Path
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let lock = fs::File::create(folder.with_extension("lock")).expect("the target folder can be written");
     lock.lock().expect("the file can be locked");
-    let (python, stamp) = (folder.join("bin/python"), folder.join("inputs"));
+    let python = folder.join("bin/python");
+    let stamp = folder.join("inputs");
     let inputs: Vec<u8> = inputs.iter().flat_map(|file| fs::read(file).expect("an input can be read")).collect();
     if fs::read(&stamp).ok().as_ref() != Some(&inputs) {
         succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;

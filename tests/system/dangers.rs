@@ -251,7 +251,8 @@ fn a_throttled_move_of_a_busy_shard_arrives() {
         let before = cluster.until_healthy();
         let nodes = &before.shards[0].target;
         let to = before.nodes.iter().map(|node| node.node_id).find(|node| !nodes.contains(node)).expect("four nodes");
-        let (from, to) = (nodes[2].to_string(), to.to_string());
+        let from = nodes[2].to_string();
+        let to = to.to_string();
         let how = ["--bytes-per-second", "65536", "--step-timeout", "150s", "--wait"];
         cluster.command(0, &[&["cluster", "move", "0", "--from", &from, "--to", &to][..], &how].concat());
         let written = cluster.until_healthy().shards[0].last_log - before.shards[0].last_log;
@@ -275,10 +276,11 @@ fn stop_beside_silent_clients(program: &Path) -> Duration {
     /// The first bytes of HTTP/2 with empty settings (RFC 9113, sections 3.4 and 6.5).
     const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     // A node that waited for these clients to drain would take longer than the test waits for it.
-    let (limit, drain) =
-        (format!("max_connections={CONNECTIONS_MAX}"), format!("drain_ms={}", 2 * PATIENCE.as_millis()));
+    let limit = format!("max_connections={CONNECTIONS_MAX}");
+    let drain = format!("drain_ms={}", 2 * PATIENCE.as_millis());
     let mut cluster = Cluster::start(Setup::new(program, 1, 1).with_args(&["--set", &limit, "--set", &drain]));
-    let (grpc, http) = (cluster.members[0].grpc, cluster.members[0].http);
+    let grpc = cluster.members[0].grpc;
+    let http = cluster.members[0].http;
     let connect = |address: SocketAddr, sent: &[u8]| {
         let mut client = TcpStream::connect(address).expect("a connection");
         client.write_all(sent).expect("the node accepts data");

@@ -12,7 +12,8 @@ use crate::{
 fn a_play_log_is_read_from_a_bucket() {
     let Some(program) = or_skip("a_play_log_is_read_from_a_bucket", install()) else { return };
     let plays = Plays::start(1, 1);
-    let (storage, tokens) = (Storage::start(&program, plays.cluster.dir()), plays.place(3));
+    let storage = Storage::start(&program, plays.cluster.dir());
+    let tokens = plays.place(3);
     let run = |bucket: &str| {
         format!("ingest s3://{bucket}/plays --endpoint http://{} --state {bucket} --once --json", storage.address)
     };

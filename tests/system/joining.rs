@@ -21,7 +21,8 @@ fn a_node_without_a_valid_join_token_gets_one_with_an_operators_token() {
     cluster.members[0].args = SECURE.map(str::to_owned).into();
     cluster.restart(0);
 
-    let (peer, token) = (cluster.members[0].peer.to_string(), token.encode());
+    let peer = cluster.members[0].peer.to_string();
+    let token = token.encode();
     let args = [&["--join", &peer, "--join-token", &token][..], &SECURE].concat();
     let [refused, admitted] = [(); 2].map(|()| {
         let i = cluster.add();

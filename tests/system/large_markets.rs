@@ -86,7 +86,9 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
     const FLIGHT_MS: u64 = 60 * MINUTE_MS;
     // Each request has four tracks of each campaign, so a cell gets about one opportunity a second.
     let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-    let (all, mut rng, mut text) = (format!("{:?}", tracks(0..16)), StdRng::seed_from_u64(1), String::new());
+    let all = format!("{:?}", tracks(0..16));
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut text = String::new();
     for at_ms in (0..=REQUESTS).map(|request| request * FLIGHT_MS / REQUESTS) {
         let relevances: [u8; 16] = rng.random();
         writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all}, "relevances": {relevances:?}}}"#)
@@ -99,7 +101,8 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
     assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
     let options = Options { nodes: 50, reports: Reports::Complete, optimum_slates: 0, ..Options::default() };
     let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let (exchange, results) = (report.exchange.unwrap(), &report.allocation.campaigns);
+    let exchange = report.exchange.unwrap();
+    let results = &report.allocation.campaigns;
     let billed: Vec<u64> = results.iter().map(|campaign| campaign.billed).collect();
     println!("{exchange:?}, {} placements, {billed:?} plays", report.placements);
     assert!(exchange.opportunities >= 20 * exchange.reports, "{exchange:?}");
@@ -310,8 +313,10 @@ fn a_budget_bounds_the_plays_although_all_reports_come_two_days_late() {
             };
             let found = run(&Options { campaigns: 6, plays: Some([200, 400]), ..options }).unwrap();
             let campaigns = &found.allocation.campaigns;
-            let (billed, unfunded) = (sum(campaigns, |of| of.billed), sum(campaigns, |of| of.unfunded));
-            let (delivered, unfunded) = (found.utilisation[2], unfunded / (billed + unfunded));
+            let billed = sum(campaigns, |of| of.billed);
+            let unfunded = sum(campaigns, |of| of.unfunded);
+            let delivered = found.utilisation[2];
+            let unfunded = unfunded / (billed + unfunded);
             println!("{days} days, cap {daily_cap:?}, {reports:?}: delivered {delivered:.3}, unfunded {unfunded:.3}");
             assert!(delivered >= 0.85 && unfunded <= 0.15 && found.overspend_micros == 0);
         }
@@ -321,11 +326,13 @@ fn a_budget_bounds_the_plays_although_all_reports_come_two_days_late() {
 #[test]
 fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
     let replay = |heard: usize| {
-        let (mut rng, mut text) = (StdRng::seed_from_u64(1), String::new());
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut text = String::new();
         for visit in 0..300 {
             let tracks: Vec<_> = rand::seq::index::sample(&mut rng, 60, 12).iter().map(|at| format!("t{at}")).collect();
             for played in 0..heard {
-                let (at_ms, tracks) = (200_000 * visit + 180_000 * played, &tracks[played..]);
+                let at_ms = 200_000 * visit + 180_000 * played;
+                let tracks = &tracks[played..];
                 let relevances: Vec<f64> = (played..12).map(|rank| 0.97f64.powi(rank as i32)).collect();
                 let lists = format!(r#""track_ids": {tracks:?}, "relevances": {relevances:?}"#);
                 writeln!(text, r#"{{"at_ms": {at_ms}, "listener": {visit}, {lists}}}"#).unwrap();
@@ -334,7 +341,8 @@ fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
         let recording = Some(Arc::new(Recording::read(&text).unwrap()));
         run(&Options { recording, slate_length: Some(1), campaigns: 12, ..few_requests() }).unwrap()
     };
-    let (short, long) = (replay(1), replay(12));
+    let short = replay(1);
+    let long = replay(12);
     assert!(
         short.allocation.anyway_share == 0.0 && short.allocation.net_gain_share > 0.9,
         "{}",
@@ -345,7 +353,9 @@ fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
 }
 
 fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
-    let (name, owner, budget_micros) = (name.into(), "label".into(), plays * 10);
+    let name = name.into();
+    let owner = "label".into();
+    let budget_micros = plays * 10;
     CampaignSpec { name, owner, track_ids, budget_micros, price_micros: 10, start_ms, end_ms, ..Default::default() }
 }
 
@@ -359,7 +369,9 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         // Each request has all tracks, which gives a campaign four times the candidates that it needs.
         let each = 6 * plays / REQUESTS;
         let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-        let (all, mut rng, mut text) = (tracks(0..campaigns * each), StdRng::seed_from_u64(plays), String::new());
+        let all = tracks(0..campaigns * each);
+        let mut rng = StdRng::seed_from_u64(plays);
+        let mut text = String::new();
         for at_ms in (0..=2 * REQUESTS).map(|request| request * WEEK_MS / REQUESTS) {
             let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
             writeln!(
@@ -370,7 +382,8 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         }
         // The shard has seen no late play before the first week.
         let sheet = (0..2 * campaigns).map(|line| {
-            let (start_ms, first) = (START_MS + line / campaigns * WEEK_MS, line % campaigns * each);
+            let start_ms = START_MS + line / campaigns * WEEK_MS;
+            let first = line % campaigns * each;
             (line, campaign(&format!("c{line}"), tracks(first..first + each), plays, [start_ms, start_ms + WEEK_MS]))
         });
         let mut recording = Recording::read(&text).unwrap();
@@ -380,8 +393,10 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         let report = run(&options).unwrap();
         assert_eq!(report.overspend_micros, 0);
         for (week, results) in (1..).zip(report.allocation.campaigns.chunks(campaigns as usize)) {
-            let (billed, unfunded) = (sum(results, |of| of.billed), sum(results, |of| of.unfunded));
-            let (delivered, late) = (billed / (plays * campaigns) as f64, sum(results, |of| of.billed_late) / billed);
+            let billed = sum(results, |of| of.billed);
+            let unfunded = sum(results, |of| of.unfunded);
+            let delivered = billed / (plays * campaigns) as f64;
+            let late = sum(results, |of| of.billed_late) / billed;
             let unfunded = unfunded / (billed + unfunded);
             println!(
                 "{plays} plays, week {week}: delivered {delivered:.4}, billed late {late:.4}, unfunded {unfunded:.4}"

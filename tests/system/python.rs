@@ -17,7 +17,8 @@ const SERVICE_CONFIG: &str = "src/client/service-config.json";
 
 /// The interpreter of an environment in which the client is installed.
 fn install() -> Result<PathBuf, String> {
-    let (versions, client) = (repository("tests/python/requirements.txt"), repository("src/client/python"));
+    let versions = repository("tests/python/requirements.txt");
+    let client = repository("src/client/python");
     let folders = ["src/api/proto/andante/v1", "src/client/python", "src/client/python/andante"];
     let sources = folders.iter().flat_map(|folder| files(&repository(folder)));
     let inputs: Vec<PathBuf> = sources.chain([versions.clone()]).collect();

@@ -50,7 +50,8 @@ fn nodes_that_are_stopped_together_stop_cleanly() {
 #[test]
 #[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
 fn timed_nodes_without_a_quorum_stop_before_docker_kills_them() {
-    let (last, together) = (stop_the_last_node(&optimised_program()), stop_all_nodes_together(&optimised_program()));
+    let last = stop_the_last_node(&optimised_program());
+    let together = stop_all_nodes_together(&optimised_program());
     show(format!("the last node of three stopped in {last:.1?}, and three nodes together in {together:.1?}"));
     assert!(last.max(together) < DOCKER_KILLS_AFTER);
 }

@@ -92,7 +92,8 @@ impl Tree {
     /// Returns `None` while a span lacks its parent or a call lacks its other side.
     fn of(spans: Vec<Value>) -> Option<Self> {
         let of_kind = |kind: &str| spans.iter().filter(|span| span["kind"] == kind).cloned().collect::<Vec<_>>();
-        let (mut answered, made) = (of_kind("SPAN_KIND_SERVER"), of_kind("SPAN_KIND_CLIENT"));
+        let mut answered = of_kind("SPAN_KIND_SERVER");
+        let made = of_kind("SPAN_KIND_CLIENT");
         let root = answered.iter().position(|span| span["parent"] == CALLER).map(|at| answered.remove(at))?;
         let mut by_parent: BTreeMap<String, Value> =
             answered.into_iter().map(|span| (span["parent"].to_string(), span)).collect();
@@ -164,7 +165,8 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
     // A campaign's first requests only wake it, and an election would change which nodes take part.
     let (score_trace, report_trace) = until("a placement of each campaign without an election", || {
         let before = terms(cluster.until_balanced());
-        let (score_trace, report_trace) = (traces.next()?, traces.next()?);
+        let score_trace = traces.next()?;
+        let report_trace = traces.next()?;
         let reply = runtime.block_on(scores.score(traced(&score_trace, score.clone()))).expect("a reply").into_inner();
         let events: Vec<_> = reply.placements.into_iter().map(|placement| stream(placement.token)).collect();
         let report = (events.len() == 2).then_some(v1::ReportRequest { events, ..Default::default() })?;

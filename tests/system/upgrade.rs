@@ -132,7 +132,8 @@ async fn survives_in_cluster(client: &Client, name: &str) -> bool {
 
 #[test]
 fn a_rolling_upgrade_fails_no_request_and_raises_the_level_with_its_last_node() {
-    let (mode, runtime) = (Mode::counted(), Runtime::new().expect("a runtime"));
+    let mode = Mode::counted();
+    let runtime = Runtime::new().expect("a runtime");
     let mut cluster = Cluster::start(mode.setup(3).with_args(&AS_LEVEL_1));
     cluster.until_healthy();
     let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
@@ -297,7 +298,8 @@ impl Ranker {
             (6, 6 * price_micros, 3),
             "{ledger:?}"
         );
-        let (group_by, campaign) = (vec![v1::ReportDimension::Track.into()], Self::spec().name);
+        let group_by = vec![v1::ReportDimension::Track.into()];
+        let campaign = Self::spec().name;
         let report = self.clients[1].get_report(v1::GetReportRequest { group_by, campaign, ..Default::default() });
         let rows = self.runtime.block_on(report).expect("reports").rows;
         let rows: Vec<_> = rows.iter().map(|row| (row.kind(), row.figures.expect("figures").billed)).collect();
@@ -329,7 +331,8 @@ fn assert_equal_replicas(cluster: &mut Cluster) {
         let shards: Vec<Value> = serde_json::from_slice(&output.stdout).expect("JSON");
         assert_eq!(shards.len(), Mode::counted().shards as usize, "every node has a replica of every shard");
         for shard in shards {
-            let (entry, digest) = (shard["recovered"]["applied"].as_u64(), &shard["recovered"]["digest"]);
+            let entry = shard["recovered"]["applied"].as_u64();
+            let digest = &shard["recovered"]["digest"];
             let first = digests.entry((shard["shard"].as_u64(), entry)).or_insert_with(|| digest.clone());
             assert_eq!(first, digest, "two replicas differ after the same entry: {shard}");
         }

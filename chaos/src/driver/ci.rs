@@ -25,7 +25,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     let plans = plans_in(&args.plans)?;
     let seeds: Vec<u64> = args.seeds.iter().flat_map(|seeds| seeds.iter()).collect();
     let described = format!("{} fixed seeds, and {} plans in {}", seeds.len(), plans.len(), args.plans.display());

@@ -42,7 +42,8 @@ impl<T: Clone> Ddmin<T> {
                 let parts = self.parts(count);
                 let alone = parts.iter().map(|part| self.items[part.clone()].to_vec());
                 let without = parts.iter().map(|part| {
-                    let (before, after) = (&self.items[..part.start], &self.items[part.end..]);
+                    let before = &self.items[..part.start];
+                    let after = &self.items[part.end..];
                     [before, after].concat()
                 });
                 // Two halves are each other's rest.

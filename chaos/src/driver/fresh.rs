@@ -23,7 +23,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     // 48 bits, because many JSON readers lose precision above 53.
     let first = SystemRng.u64() >> 16;
     let seeds = Seeds { first, end: Some(first + args.count) };

@@ -48,7 +48,8 @@ struct Differing {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let Some(count) = args.seeds.count() else { return Err(Failure::usage("the gate's seeds need an end").into()) };
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     let progress = output.progress(Some(2 * count), "runs");
     let twice = args.seeds.iter().flat_map(|seed| {
         let run = Run { source: Source::Seed(seed), mutant: None, timeline: true };
@@ -58,7 +59,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     {
         let mut played = std::pin::pin!(in_order(&player, &progress, twice, || true));
         while let (Some((seed, first)), Some((_, second))) = (played.next().await, played.next().await) {
-            let (first, second) = (first.map_err(Failure::from)?, second.map_err(Failure::from)?);
+            let first = first.map_err(Failure::from)?;
+            let second = second.map_err(Failure::from)?;
             gate.seeds += 1;
             gate.events += first.report.events;
             let differences = differences(&first.line, &second.line);
@@ -83,7 +85,8 @@ fn text(gate: &Gate) -> String {
     for seed in &gate.broken {
         let _ = writeln!(text, "seed {seed} broke a promise: andante-chaos replay --seed {seed}");
     }
-    let (seeds, events) = (gate.seeds, gate.events);
+    let seeds = gate.seeds;
+    let events = gate.events;
     let same = seeds - gate.differing.len() as u64;
     let _ = write!(text, "{same} of {seeds} seeds made the same run twice ({events} events)");
     text

@@ -96,7 +96,8 @@ fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Runs a command until it ends or the user interrupts it. Dropped, it kills the runs that play.
 async fn interruptible(command: impl Future<Output = anyhow::Result<u8>>) -> anyhow::Result<u8> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         result = command => result,
         _ = interrupt.recv() => Err(Failure::interrupted().into()),

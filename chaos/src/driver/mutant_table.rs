@@ -56,7 +56,8 @@ fn parse_row(row: &str) -> Option<(String, Catch)> {
     let (id, _) = row.strip_prefix("| `")?.split_once('`')?;
     // From the right, because the description may contain a bar.
     let mut cells = row.trim_end().strip_suffix('|')?.rsplit('|').map(str::trim);
-    let (run, oracle) = (cells.next()?, cells.next()?.to_owned());
+    let run = cells.next()?;
+    let oracle = cells.next()?.to_owned();
     let run = if run.ends_with(".json") { Source::Plan(run.into()) } else { Source::Seed(run.parse().ok()?) };
     Some((id.to_owned(), Catch { run, oracle }))
 }

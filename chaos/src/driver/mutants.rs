@@ -72,7 +72,8 @@ struct Trial {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     let all: Vec<Mutant> = player.query("--mutants").await?;
     let chosen = chosen(&all, &args.only)?;
     let wrong = |why: String| Failure::usage(format!("{}: {why}", args.table.display()));
@@ -156,7 +157,8 @@ async fn play_recorded(player: &Player, progress: &Progress, trials: &mut [Trial
 
 /// Plays further runs until one catches the mutant.
 async fn search(player: &Player, progress: &Progress, trial: &mut Trial) -> Result<(), Failure> {
-    let (mutant, further) = (trial.mutant.clone(), std::mem::take(&mut trial.further));
+    let mutant = trial.mutant.clone();
+    let further = std::mem::take(&mut trial.further);
     progress.note(format!("{}: no recorded run catches it, so further runs are played", mutant.id));
     progress.set_message(mutant.id.clone());
     let runs = further.iter().map(|source| (source.clone(), run_of(&mutant, source)));

@@ -89,7 +89,8 @@ impl Progress {
         let mut noted = self.noted.lock();
         if !self.bar_shown && noted.elapsed() >= NOTE_EVERY {
             *noted = Instant::now();
-            let (runs, seconds) = (self.bar.position(), self.started.elapsed().as_secs());
+            let runs = self.bar.position();
+            let seconds = self.started.elapsed().as_secs();
             self.output.note(format!("{seconds} s: {runs} {}  {}", self.bar.prefix(), self.bar.message()));
         }
     }

@@ -203,8 +203,10 @@ impl Player {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| failed(format!("{} can't be started: {error}", self.program.display())))?;
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        let (stdout_pipe, stderr_pipe) = (child.stdout.take(), child.stderr.take());
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
+        let stdout_pipe = child.stdout.take();
+        let stderr_pipe = child.stderr.take();
         let end = async {
             let (status, (), ()) =
                 tokio::try_join!(child.wait(), all(stdout_pipe, &mut stdout), tail(stderr_pipe, &mut stderr))?;

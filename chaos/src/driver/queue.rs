@@ -28,7 +28,8 @@ pub(super) fn in_order<'a, K: 'a>(
     let may_start = Arc::new(may_start);
     stream::iter(runs)
         .map(move |(key, run)| {
-            let (permits, may_start) = (permits.clone(), may_start.clone());
+            let permits = permits.clone();
+            let may_start = may_start.clone();
             async move {
                 let _permit = permits.acquire().await.ok()?;
                 if !may_start() {

@@ -128,7 +128,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
 }
 
 async fn play_here(args: &Args, isolated: bool) -> anyhow::Result<Verdict> {
-    let (seed, seconds) = (args.seeds.first, Duration::from_secs);
+    let seed = args.seeds.first;
+    let seconds = Duration::from_secs;
     let setup = Setup {
         seed,
         program: std::path::absolute(&args.program)?,

@@ -45,7 +45,8 @@ fn text(report: &Report) -> String {
         if plan.beyond { "; more is destroyed than it can survive" } else { "" }
     );
     let seconds = |ms: u64| ms as f64 / 1e3;
-    let (simulated_s, faults_s) = (seconds(report.simulated_ms), seconds(report.faults_ms));
+    let simulated_s = seconds(report.simulated_ms);
+    let faults_s = seconds(report.faults_ms);
     let _ = writeln!(text, "simulated  {simulated_s:.1} s, of which {faults_s:.1} s under faults");
     let _ = writeln!(text, "settles    {} acknowledged", report.settles);
     let _ = writeln!(text, "trace      {} ({} events)", report.trace, report.events);

@@ -60,7 +60,8 @@ struct Size {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     let first = player.play(&args.what.run(false)).await.map_err(Failure::from)?.report;
     let Some(violation) = &first.violation else {
         return Err(Failure::usage(format!("seed {} breaks no promise: nothing to shrink", first.seed)).into());
@@ -86,9 +87,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     };
     let fewest_faults = search.leave_out_faults(again).await?;
     let report = search.simplify(fewest_faults).await?;
-    let (tries, smallest) = (args.tries - search.tries_left, search.tries_left > 0);
+    let tries = args.tries - search.tries_left;
+    let smallest = search.tries_left > 0;
     drop(progress);
-    let (before, after) = (Size::of(&first.plan), Size::of(&report.plan));
+    let before = Size::of(&first.plan);
+    let after = Size::of(&report.plan);
     let mutant = args.what.mutant.as_deref();
     let folder = case::folder(&args.out, &Source::Seed(report.seed).name(), mutant, "-shrunk");
     let Some(case) = case::write(&folder, &report, mutant)? else {

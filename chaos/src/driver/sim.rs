@@ -41,7 +41,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     if seeds.end.is_none() && args.minutes.is_none() {
         return Err(Failure::usage("seeds without an end need --minutes").into());
     }
-    let (player, output) = (args.common.player()?, args.common.output());
+    let player = args.common.player()?;
+    let output = args.common.output();
     let mut sweep = Sweep::new(player, output, args.out, args.mutant, !args.keep_going);
     let source = |seed| args.plan.clone().map_or(Source::Seed(seed), |plan| Source::Reseeded(plan, seed));
     let played = sweep.play(seeds.iter().map(source), seeds.count(), args.minutes).await?;

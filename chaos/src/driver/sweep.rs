@@ -39,7 +39,8 @@ impl Sweep {
         mutant: Option<String>,
         stops_at_failure: bool,
     ) -> Self {
-        let (totals, stopwatch) = (Totals::default(), Stopwatch::start());
+        let totals = Totals::default();
+        let stopwatch = Stopwatch::start();
         Self { player, output, out, mutant, stops_at_failure, totals, stopwatch }
     }
 
@@ -79,7 +80,8 @@ impl Sweep {
         result: Result<Played, RunError>,
         progress: &Progress,
     ) -> anyhow::Result<bool> {
-        let (run, mutant) = (source.name(), self.mutant.as_deref());
+        let run = source.name();
+        let mutant = self.mutant.as_deref();
         let folder = case::folder(&self.out, &run, mutant, "");
         let report = match result {
             Ok(played) => played.report,

@@ -17,7 +17,9 @@ impl Fault for ClockDrift {
     }
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
-        let (host, ppm, begun) = (injection.on[0] as usize, injection.amount, world.sim.elapsed());
+        let host = injection.on[0] as usize;
+        let ppm = injection.amount;
+        let begun = world.sim.elapsed();
         world.skew(host).drift(begun, ppm);
         Some(Box::new(move |world| {
             let skew = world.skew(host);

@@ -18,7 +18,9 @@ impl Fault for ClockJump {
     }
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
-        let (host, by_ms, begun) = (injection.on[0] as usize, injection.amount, world.sim.elapsed());
+        let host = injection.on[0] as usize;
+        let by_ms = injection.amount;
+        let begun = world.sim.elapsed();
         world.skew(host).step_ms(by_ms);
         Some(Box::new(move |world| {
             let skew = world.skew(host);

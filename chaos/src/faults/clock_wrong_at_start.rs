@@ -25,7 +25,8 @@ impl Fault for ClockWrongAtStart {
         if !world.is_whole() {
             return None;
         }
-        let (before, by_ms) = (permanent_campaigns(world), injection.amount);
+        let before = permanent_campaigns(world);
+        let by_ms = injection.amount;
         restart_all(world, by_ms);
         Some(Box::new(move |world| {
             // This is the oracle `purges`.

@@ -34,7 +34,8 @@ impl Fault for SlowDisks {
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
         let check = Check::begin(world)?;
-        let (sync, nodes) = (Duration::from_millis(injection.amount.unsigned_abs()), injection.on.clone());
+        let sync = Duration::from_millis(injection.amount.unsigned_abs());
+        let nodes = injection.on.clone();
         for slot in nodes.iter().map(|node| &world.nodes[*node as usize]) {
             // A real log takes one sync for a batch, or three if the batch has a vote.
             slot.disks().set_sync_time(sync, 3 * sync, slot.dice.clone());

@@ -133,7 +133,8 @@ fn any_node(plan: &Plan, dice: &Dice) -> u32 {
 fn across(world: &World, group: &[u32]) -> Vec<Link> {
     let hosts = world.hosts();
     let inside = |position: &usize| group.contains(&(*position as u32));
-    let (mut links, positions) = (Vec::new(), 0..hosts.len());
+    let mut links = Vec::new();
+    let positions = 0..hosts.len();
     for one in positions.clone().filter(inside) {
         for other in positions.clone().filter(|other| !inside(other)) {
             links.push((hosts[one].clone(), hosts[other].clone()));

@@ -24,7 +24,8 @@ impl Fault for OldCopy {
     /// The node runs for the first quarter of the time: the copy is as old as that. If the node writes nothing meanwhile,
     /// because it has no replicas, its copy is as good as its data, and nothing happens.
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
-        let (node, is_lost) = (injection.on[0] as usize, injection.amount == 1);
+        let node = injection.on[0] as usize;
+        let is_lost = injection.amount == 1;
         if world.nodes.len() < 2 || !world.is_whole() {
             return None;
         }

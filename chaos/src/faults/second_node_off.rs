@@ -32,7 +32,8 @@ impl Fault for SecondNodeOff {
         let [(_, first), (_, second)] = by_age[..] else { return None };
         world.crash(second);
         Some(Box::new(move |world| {
-            let (led, shards) = (led(world, first), world.plan.shards as usize);
+            let led = led(world, first);
+            let shards = world.plan.shards as usize;
             if led < shards {
                 let what = format!("node-{} leads only {led} of {shards} shards without the second node", first + 1);
                 world.witness.broken("liveness", what, world.now_ms());

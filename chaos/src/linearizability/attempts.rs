@@ -95,7 +95,8 @@ impl Attempts {
 
     fn operation(&self, called: u64, returned: Option<u64>, outcome: Outcome) -> Operation {
         let Self { client, campaign, action, has_request_id, .. } = self;
-        let (campaign, action) = (campaign.clone(), *action);
+        let campaign = campaign.clone();
+        let action = *action;
         Operation { client: *client, campaign, called, returned, action, outcome, has_request_id: *has_request_id }
     }
 }

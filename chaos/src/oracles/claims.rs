@@ -139,7 +139,8 @@ impl Claims {
 
     fn check_placement(&self, claimed: &Claimed<'_>, offered: &Offered, placement: &v1::Placement) -> Found {
         let Offered { offer, id, .. } = offered;
-        let (called_ms, hold_out) = (claimed.called_ms, claimed.request.hold_out);
+        let called_ms = claimed.called_ms;
+        let hold_out = claimed.request.hold_out;
         let broken = |why: String| {
             Err(format!(
                 "an offer of {} {} was placed for a claim of {called_ms} ms at node-{}, but {why}",
@@ -247,7 +248,8 @@ impl Oracle for Claims {
             };
             self.replace(key, incarnation, applied.at_ms);
             if let Some(campaign) = applied.book.campaign(key).filter(|found| found.incarnation == incarnation) {
-                let (price_micros, is_active) = (campaign.spec.price_micros, campaign.state == State::Active);
+                let price_micros = campaign.spec.price_micros;
+                let is_active = campaign.state == State::Active;
                 let version = Version { incarnation, revision: campaign.revision };
                 self.versions.insert((key, version), Terms { price_micros, is_active, replaced_ms: None });
                 self.created_ms.entry((key, incarnation)).or_insert(applied.at_ms);

@@ -41,7 +41,8 @@ impl Oracle for Days {
         }
         for (outcome, status) in applied.outcomes() {
             let Some(campaign) = capped(outcome.campaign).filter(|_| bills(status)) else { continue };
-            let (name, cap_micros) = (&campaign.spec.name, campaign.spec.daily_cap_micros);
+            let name = &campaign.spec.name;
+            let cap_micros = campaign.spec.daily_cap_micros;
             let granted = self.allowances.get(&(campaign.key, outcome.number));
             let (day, price_micros) =
                 *granted.ok_or_else(|| format!("{name} billed a token that was never granted"))?;

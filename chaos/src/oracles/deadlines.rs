@@ -72,7 +72,8 @@ impl Oracle for Deadlines {
             // after the other.
             let stops = world.running().any(|(at, one)| at == node && one.host().fatal().borrow().is_some());
             if sound_ms + RECONNECTED_MS < called_ms && !stops {
-                let (client, node) = (client + 1, node + 1);
+                let client = client + 1;
+                let node = node + 1;
                 return Err(format!(
                     "node-{node}, running since {runs_since_ms} ms, received a request of client-{client} at \
                      {called_ms} ms and did not answer by the deadline, at {returned_ms} ms; their connection has been \

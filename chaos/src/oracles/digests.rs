@@ -57,7 +57,8 @@ impl Oracle for Digests {
             let digest = shard.book().digest();
             let (by, other) = *first.entry(shard.id).or_insert((position, digest));
             if digest != other {
-                let (one, two) = (by + 1, position + 1);
+                let one = by + 1;
+                let two = position + 1;
                 return Err(format!(
                     "{}: the digests of node-{one} and node-{two} differ after all work has ended",
                     shard.id

@@ -98,8 +98,8 @@ impl Received {
 
     /// Checks that a row's amount is the difference between its running totals and those of the previous row.
     fn add_up(&mut self, row: &v1::FeedRow) -> Found {
-        let (campaign, after) =
-            ((campaign_key(&row.campaign), row.incarnation), (row.settled_micros, row.credited_micros));
+        let campaign = (campaign_key(&row.campaign), row.incarnation);
+        let after = (row.settled_micros, row.credited_micros);
         let before = self.totals(campaign);
         self.totals.insert(campaign, (row.position, after));
         let owed = |(settled, credited): Totals| settled.cast_signed() - credited.cast_signed();
@@ -138,10 +138,12 @@ impl Feed {
     }
 
     fn read(&mut self, id: (ShardId, &'static str), asked: Option<u64>, message: &v1::ReadFeedResponse) -> Found {
-        let (from, until) = (message.from_position, message.cursor.as_ref().map_or(0, |cursor| cursor.position));
+        let from = message.from_position;
+        let until = message.cursor.as_ref().map_or(0, |cursor| cursor.position);
         let received =
             self.received.entry(id).or_insert_with(|| Received { covered: from..from, ..Received::default() });
-        let (next, is_lost) = (received.covered.end, self.is_majority_lost);
+        let next = received.covered.end;
+        let is_lost = self.is_majority_lost;
         if from > next || until < from || asked.is_some_and(|asked| from < asked && !is_lost) {
             return Err(format!("it asked for {asked:?} and had read up to {next}, but got {from}..{until}"));
         }
@@ -175,7 +177,8 @@ impl Feed {
     }
 
     fn row(&mut self, id: (ShardId, &'static str), row: &v1::FeedRow, is_repeated: bool) -> Found {
-        let (shard, received) = (self.shards.entry(id.0).or_default(), self.received.entry(id).or_default());
+        let shard = self.shards.entry(id.0).or_default();
+        let received = self.received.entry(id).or_default();
         let first = shard.rows.entry(row.position).or_insert_with(|| row.clone());
         if first != row {
             return Err(format!("it got {row:?}, but that position was read as {first:?} before"));
@@ -233,8 +236,10 @@ impl Oracle for Feed {
             return Ok(());
         }
         self.windows.applied(applied);
-        let (shard, backlog) = (self.shards.entry(applied.shard).or_default(), applied.book.backlog());
-        let (index, positions) = (applied.index, shard.next_position..backlog.next_position);
+        let shard = self.shards.entry(applied.shard).or_default();
+        let backlog = applied.book.backlog();
+        let index = applied.index;
+        let positions = shard.next_position..backlog.next_position;
         shard.next_position = positions.end;
         if !(positions.is_empty() || self.is_finished && matches!(applied.command.kind, Some(Command::Account(_)))) {
             shard.owed_until = positions.end;
@@ -289,7 +294,8 @@ impl Oracle for Feed {
         // The oracle `digests` compares the replicas, so one of each shard is enough.
         let replicas: BTreeMap<_, _> = world.replicas().into_iter().map(|(_, replica)| (replica.id, replica)).collect();
         for (id, replica) in replicas {
-            let (book, shard) = (replica.book(), &self.shards[&id]);
+            let book = replica.book();
+            let shard = &self.shards[&id];
             let mut is_all_read = true;
             for reader in READERS.map(|habits| habits.name) {
                 let (Some(created), Some(received)) = (shard.created.get(reader), self.received.get(&(id, reader)))
@@ -326,7 +332,8 @@ mod tests {
         oracle.shards.entry(ShardId(0)).or_default().full_until = 3;
         let mut read = |positions: Range<u64>, rows: &[v1::FeedRow]| {
             let cursor = Some(v1::FeedCursor { position: positions.end, ..Default::default() });
-            let (rows, from_position) = (rows.to_vec(), positions.start);
+            let rows = rows.to_vec();
+            let from_position = positions.start;
             oracle.read(
                 (ShardId(0), "audit"),
                 None,

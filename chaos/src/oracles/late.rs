@@ -43,7 +43,8 @@ impl Late {
 
     fn settled(&mut self, applied: &Applied<'_>, outcome: &proto::Outcome, status: Status) -> Found {
         let token = TokenId::from(outcome);
-        let (before, is_archived) = (self.fates.get(&token).copied(), applied.is_archived(token));
+        let before = self.fates.get(&token).copied();
+        let is_archived = applied.is_archived(token);
         let is_stream = outcome.kind() == proto::Kind::Stream;
         match (status, before) {
             (Status::BilledLate | Status::Unfunded, _) => return self.decide_late(applied, token, status),
@@ -128,7 +129,8 @@ fn shortage(applied: &Applied<'_>, token: TokenId, terms: &Terms) -> Option<&'st
     let Some(campaign) = applied.book.campaign(token.campaign) else { return Some("unfunded-by-budget") };
     let deltas = applied.book.last_effects().outcomes.iter().filter(|delta| delta.key == token.campaign);
     let needed_micros = terms.price_micros + deltas.map(|delta| delta.released_micros).sum::<u64>();
-    let (spec, ledger) = (&campaign.spec, &campaign.ledger);
+    let spec = &campaign.spec;
+    let ledger = &campaign.ledger;
     if ledger.settled_micros() + ledger.open_micros() + needed_micros > spec.budget_micros {
         return Some("unfunded-by-budget");
     }

@@ -116,12 +116,15 @@ impl Operations {
     }
 
     fn check_operation(&mut self, world: &World, directory: &Directory, operation: &Operation) -> Found {
-        let (id, kind, state) = (operation.operation_id, operation.kind(), operation.state());
+        let id = operation.operation_id;
+        let kind = operation.kind();
+        let state = operation.state();
         // Nodes receive changes one after the other; an operation that has ended stays so.
         let before = self.states.get(&id).copied();
         if before.is_none() || before != Some(state) && !operation.is_open() {
             self.states.insert(id, state);
-            let (node, result) = (operation.node_id, &operation.result);
+            let node = operation.node_id;
+            let result = &operation.result;
             world.witness.line(world.now_ms(), &format!("operation {id}, {kind:?}, node {node}: {state:?} {result}"));
             if (kind, state) == (OperationKind::Drain, OperationState::Done) {
                 self.markers.hit("node-drained");

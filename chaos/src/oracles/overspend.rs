@@ -19,7 +19,8 @@ fn check(node: usize, shard: ShardId, campaign: &CampaignState) -> Found {
             u128::from(u64::from(allowance.n).saturating_sub(used)) * u128::from(allowance.price_micros)
         })
         .sum();
-    let (settled, budget) = (u128::from(campaign.ledger.settled_micros()), u128::from(campaign.spec.budget_micros));
+    let settled = u128::from(campaign.ledger.settled_micros());
+    let budget = u128::from(campaign.spec.budget_micros);
     if settled + open <= budget {
         return Ok(());
     }

@@ -82,9 +82,11 @@ impl Plays {
         use OutcomeStatus::{Billed, Duplicate, Recorded, RefusedClosed, Released};
         let Some(token) = TokenId::read(&event.token) else { return Ok(()) };
         let Some(play) = self.plays.get_mut(&token) else { return Ok(()) };
-        let (status, is_long) = (result.status(), is_long_play(event));
+        let status = result.status();
+        let is_long = is_long_play(event);
         let broken = |why: &str| {
-            let (kind, status) = (event.kind().as_str_name(), status.as_str_name());
+            let kind = event.kind().as_str_name();
+            let status = status.as_str_name();
             let last = if event.last { "the last report" } else { "a report" };
             Err(format!("{last} of {token:?}, {kind} of {} ms, was answered {status}, but {why}", event.stream_ms))
         };

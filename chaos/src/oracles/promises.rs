@@ -327,7 +327,8 @@ impl Promises {
     fn check_book(&self, book: &Book) -> Found {
         for campaign in book.campaigns() {
             let (micros, tokens) = self.sums.get(&(campaign.key, campaign.incarnation)).copied().unwrap_or_default();
-            let (settled, billed) = (campaign.ledger.settled_micros(), campaign.counters.billed);
+            let settled = campaign.ledger.settled_micros();
+            let billed = campaign.counters.billed;
             if (settled, billed) != (micros, tokens) {
                 let name = &campaign.spec.name;
                 return Err(format!(

@@ -85,7 +85,8 @@ struct RemovedReplica {
 impl Raft {
     fn append(&mut self, node: usize, group: GroupId, appended: &Appended) -> Found {
         let Appended { entry: Entry { log_id, payload }, hash } = appended;
-        let (index, leader) = (log_id.index, leader(log_id));
+        let index = log_id.index;
+        let leader = leader(log_id);
         if self.positions.get(&leader.1) == Some(&node) && self.leaders.insert((group, leader)) {
             self.elected(node, group, leader)?;
         }
@@ -94,7 +95,9 @@ impl Raft {
         }
         let (first, by) = *self.entries.entry((group, index, leader)).or_insert((*hash, node));
         if first != *hash {
-            let (one, two, term) = (by + 1, node + 1, leader.0);
+            let one = by + 1;
+            let two = node + 1;
+            let term = leader.0;
             return Err(format!(
                 "{group}, index {index}, term {term}: node-{one} and node-{two} have different entries"
             ));
@@ -127,7 +130,8 @@ impl Raft {
     /// Checking the last of them is enough, since logs that share an entry share all entries before it. A quorum must
     /// have voted for this leader, or for a later one since.
     fn elected(&self, node: usize, group: GroupId, leader: Leader) -> Found {
-        let (term, position) = (leader.0, node + 1);
+        let term = leader.0;
+        let position = node + 1;
         let log = self.logs.get(&(node, group));
         let before = self.committed.range((group, 0)..(group, term)).next_back().map(|(_, entry)| *entry);
         if let Some((index, proposer)) = before
@@ -157,7 +161,8 @@ impl Raft {
             return Err(format!("{group}: the vote of node-{} goes back from {:?} to {vote:?}", node + 1, log.vote));
         }
         log.vote = vote;
-        let (last, (term, of, elected)) = (log.last(), vote);
+        let last = log.last();
+        let (term, of, elected) = vote;
         match self.removed.get_mut(&(node, group)) {
             // Following an elected leader is no vote.
             Some(removed) if last < removed.last && !elected => {
@@ -231,7 +236,8 @@ impl Oracle for Raft {
     }
 
     fn stored(&mut self, stored: &Stored<'_>) -> Found {
-        let (node, group) = (stored.node, stored.group);
+        let node = stored.node;
+        let group = stored.group;
         let op = match &stored.write {
             Write::Entries(entries) => return entries.iter().try_for_each(|entry| self.append(node, group, entry)),
             Write::Log(op) => op,
@@ -287,7 +293,8 @@ impl Oracle for Raft {
     }
 
     fn applied(&mut self, applied: &Applied<'_>) -> Found {
-        let (group, index) = (applied.shard.group(), applied.index);
+        let group = applied.shard.group();
+        let index = applied.index;
         let last = self.applied.entry(group).or_default();
         if index <= *last {
             return Ok(());

@@ -81,9 +81,11 @@ impl Reservations {
 
     fn check(&self, allowance: AllowanceId, issued: &Issued) -> Found {
         let losses = self.losses.get(&allowance.0).map_or(&[][..], Vec::as_slice);
-        let (mut next, mut since_ms) = (0, issued.granted_ms);
+        let mut next = 0;
+        let mut since_ms = issued.granted_ms;
         for (sequence, call) in &issued.tokens {
-            let (lost, span) = ((sequence - next) as usize, since_ms..=*call.end().max(&since_ms));
+            let lost = (sequence - next) as usize;
+            let span = since_ms..=*call.end().max(&since_ms);
             let overlaps = |loss: &&Span| loss.start() <= span.end() && *span.start() <= loss.end() + LATE_MS;
             if lost > 0 && self.is_calm(&span) && losses.iter().filter(overlaps).count() < lost {
                 return Err(format!(
@@ -179,7 +181,8 @@ mod tests {
         let request = v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
         let result = status.map(|status| v1::ClaimResult { status: status.into(), ..Default::default() });
         let reply = result.map(|result| v1::ClaimResponse { results: vec![result] });
-        let (reply, returned_ms) = (reply.as_ref(), called_ms + 10);
+        let reply = reply.as_ref();
+        let returned_ms = called_ms + 10;
         oracle.claimed(&Claimed {
             client: 0,
             node: 0,

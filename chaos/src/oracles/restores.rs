@@ -60,7 +60,8 @@ impl Oracle for Restores {
     }
 
     fn applied(&mut self, applied: &Applied<'_>) -> Found {
-        let (shard, book) = (applied.shard, applied.book);
+        let shard = applied.shard;
+        let book = applied.book;
         if self.expected.is_none() || !applied.is_first {
             return Ok(());
         }

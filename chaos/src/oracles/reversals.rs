@@ -49,7 +49,8 @@ impl Reversals {
     }
 
     fn answered(&mut self, token: TokenId, result: &v1::ReversalResult) -> Found {
-        let (status, credit) = (result.status(), self.credited.get(&token).copied());
+        let status = result.status();
+        let credit = self.credited.get(&token).copied();
         let broken =
             |why: &str| Err(format!("the reversal of {token:?} was answered {}, but {why}", status.as_str_name()));
         match status {

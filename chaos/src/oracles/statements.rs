@@ -37,14 +37,16 @@ impl Statements {
     fn check_open(&self, book: &Book, key: u64, incarnation: u32) -> Found {
         let Some(state) = book.campaign(key).filter(|state| state.incarnation == incarnation) else { return Ok(()) };
         let Some(stored) = book.history_of(&state.spec.name, incarnation) else { return Ok(()) };
-        let (history, name) = (stored.read().0, &state.spec.name);
+        let history = stored.read().0;
+        let name = &state.spec.name;
         for allowance in state.open.values().chain(state.closed.values()) {
             let token = TokenId { campaign: key, incarnation, number: allowance.number, sequence: 0 };
             let Some((owner, _)) = self.granted.get(&token.allowance()).filter(|_| self.windows.is_running(token))
             else {
                 continue;
             };
-            let (day, now_ms) = (allowance.first_day().number, book.shard_time_ms());
+            let day = allowance.first_day().number;
+            let now_ms = book.shard_time_ms();
             let period = Period { owners: slice::from_ref(owner), first_day: day, last_day: day, now_ms };
             if period.open_until_ms(state, &history, book.first_late_window_end_ms()) == 0 {
                 return Err(format!("{name} has closed day {day} for {owner}, but {token:?} can still change it"));

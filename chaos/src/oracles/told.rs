@@ -42,7 +42,8 @@ impl Told {
         // A campaign that is over spends nothing more.
         let may_spend = matches!(campaign.state, State::Active | State::Paused) && now_ms < campaign.spec.end_ms;
         let told = self.billed_micros.get(&at).copied().unwrap_or_default();
-        let (settled, open) = (campaign.ledger.settled_micros(), campaign.ledger.open_micros());
+        let settled = campaign.ledger.settled_micros();
+        let open = campaign.ledger.open_micros();
         if told <= settled + open || !is_same_budget || !may_spend {
             return Ok(());
         }

@@ -44,7 +44,8 @@ pub(super) struct Windows {
 impl Windows {
     /// Follows a command that no node has applied before.
     pub(super) fn applied(&mut self, applied: &Applied<'_>) {
-        let (book, now_ms) = (applied.book, applied.book.shard_time_ms());
+        let book = applied.book;
+        let now_ms = applied.book.shard_time_ms();
         self.shard_times_ms.insert(applied.shard, now_ms);
         let may_purge = matches!(applied.command.kind, Some(Command::CloseExpired(_)));
         for effect in &book.last_effects().events {

@@ -62,10 +62,12 @@ impl Machine {
         let found =
             sh("find /usr/lib /usr/lib64 -maxdepth 3 -name libfaketimeMT.so.1 2>/dev/null | head -1", &[]).await?;
         let faketime = (!found.is_empty()).then(|| found.into());
-        let (source, library) = (dir.path().join("slow_syncs.c"), dir.path().join("slow_syncs.so"));
+        let source = dir.path().join("slow_syncs.c");
+        let library = dir.path().join("slow_syncs.so");
         std::fs::write(&source, include_str!("slow_syncs.c"))?;
         let slow_syncs = sh(r#"cc -shared -fPIC "$1" -o "$2""#, &[&source, &library]).await.is_ok().then_some(library);
-        let (has_filters, has_rates) = (false, false);
+        let has_filters = false;
+        let has_rates = false;
         let mut machine =
             Self { dir, nodes, isolated, has_filters, has_disks: isolated, faketime, slow_syncs, has_rates };
         if isolated {
@@ -73,7 +75,8 @@ impl Machine {
                           ip address add 10.77.0.100/24 dev bridge0";
             sh(bridge, &[]).await?;
             for node in 0..nodes {
-                let (ip, name) = (machine.ip(node), format!("host{node}"));
+                let ip = machine.ip(node);
+                let name = format!("host{node}");
                 // `gso_max_segs` keeps each packet as small as it would be on a wire.
                 let host = format!(
                     "ip netns add {name}; ip link add {name} up master bridge0 type veth peer name eth0 netns {name}

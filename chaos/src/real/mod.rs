@@ -74,7 +74,8 @@ pub async fn run(setup: &Setup) -> anyhow::Result<Verdict> {
 }
 
 async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
-    let (seed, layout) = (setup.seed, Layout::of(setup.seed));
+    let seed = setup.seed;
+    let layout = Layout::of(setup.seed);
     let impossible: Vec<_> = machine.impossible().into_iter().filter(|(kind, _)| setup.kinds.contains(kind)).collect();
     let left_out: Vec<String> = impossible
         .iter()
@@ -124,7 +125,8 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     let plays: Vec<_> = load.take_plays().into_iter().chain(probes.into_plays(&periods)).collect();
     let periods =
         periods.iter().map(|period| verdict::judge(period, &plays, zero, setup.settle, &mut broken)).collect();
-    let (moves, transfers) = (operator.moves.load(Ordering::Relaxed), operator.transfers.load(Ordering::Relaxed));
+    let moves = operator.moves.load(Ordering::Relaxed);
+    let transfers = operator.transfers.load(Ordering::Relaxed);
     if moves + transfers == 0 {
         broken.push("operations: no move and no transfer succeeded".into());
     }

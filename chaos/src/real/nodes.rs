@@ -44,7 +44,8 @@ impl<'a> Nodes<'a> {
 
     /// Starts a node, without waiting until it is ready.
     pub(super) fn start(&mut self, node: usize) -> anyhow::Result<()> {
-        let (Setup { program, deadline, mutant, out, .. }, machine) = (self.setup, self.machine);
+        let Setup { program, deadline, mutant, out, .. } = self.setup;
+        let machine = self.machine;
         let log = OpenOptions::new().create(true).append(true).open(out.join(format!("node-{}.log", node + 1)))?;
         let mut command = machine.command(node, program);
         command.args(["node", "--tls", "on", "--auth", "on", "--insecure-http", "--shards", &SHARDS.to_string()]);

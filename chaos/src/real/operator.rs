@@ -60,7 +60,8 @@ impl Operator {
         nodes.start(0)?;
         let secrets = until(async || Ok((nodes.operator_token()?, Authority::presented(&addresses[0]).await?))).await;
         let (token, authority) = secrets.context("the first node did not start")?;
-        let (token, ca_pem) = (Some(token), Some(authority.pem().into_bytes()));
+        let token = Some(token);
+        let ca_pem = Some(authority.pem().into_bytes());
         let config = ClientConfig { token, ca_pem, ..ClientConfig::new(addresses) };
         let client = Client::production(config.clone())?;
         let operator = Self { config, client, moves: 0.into(), transfers: 0.into() };

@@ -50,6 +50,7 @@ pub(super) fn render(verdict: &Verdict, plays: &[Play], zero: Instant, command: 
         curve("median", BLUE, &|plays| latency_ms(plays, 0.5)),
         curve("slowest", ORANGE, &|plays| latency_ms(plays, 1.0)),
     ];
-    let (requests, latency) = (chart(requests).linear("requests per second")?, chart(latency).latencies()?);
+    let requests = chart(requests).linear("requests per second")?;
+    let latency = chart(latency).latencies()?;
     Ok(Page { verdict, command, requests, latency }.render()?)
 }

@@ -119,7 +119,9 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (node, other, amount) = (self.node + 1, self.other + 1, self.amount);
+        let node = self.node + 1;
+        let other = self.other + 1;
+        let amount = self.amount;
         match self.kind {
             Kind::Kill => write!(f, "node {node} is killed"),
             Kind::Freeze => write!(f, "node {node} is frozen"),
@@ -152,14 +154,18 @@ pub struct Episode {
 
 /// An endless schedule. It uses each kind of fault once before it repeats any.
 pub fn episodes(seed: u64, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
-    let (dice, layout, mut deck) = (Dice::new(seed, "real faults"), Layout::of(seed), Vec::new());
+    let dice = Dice::new(seed, "real faults");
+    let layout = Layout::of(seed);
+    let mut deck = Vec::new();
     std::iter::repeat_with(move || {
         let mut nodes = dice.several(&(0..layout.nodes).collect::<Vec<_>>(), layout.nodes);
         let mut draw = |_| {
             if deck.is_empty() {
                 deck = dice.several(&kinds, kinds.len());
             }
-            let (kind, node, other) = (deck.pop()?, nodes.pop()?, nodes.pop()?);
+            let kind = deck.pop()?;
+            let node = nodes.pop()?;
+            let other = nodes.pop()?;
             let amount = match kind {
                 Kind::Loss => dice.within(1..=5) as i64,
                 Kind::Clock => *dice.pick(&CLOCK_SHIFTS_S),

@@ -95,7 +95,8 @@ pub(super) fn judge(
     let late: Vec<&&Play> = failed.iter().filter(is_judged).filter(|play| !excused(play)).collect();
     let from_s = (period.begun - zero).as_secs_f64();
     if let Some(first) = late.first() {
-        let (after, why) = ((first.begun - period.begun).as_secs_f64(), failure(first).unwrap_or_default());
+        let after = (first.begun - period.begun).as_secs_f64();
+        let why = failure(first).unwrap_or_default();
         let count = late.len();
         broken.push(format!(
             "availability: {count} of {judged} requests failed {after:.1} s or more into the period from {from_s:.0} s \
@@ -147,7 +148,8 @@ mod tests {
         let mut plays = [play(15, 15), play(begun_s, ended_s)];
         spoil(&mut plays[1]);
         let faults = vec![Fault { kind, node: 0, other: 1, amount: 60 }];
-        let (period, mut broken) = (Period { begun: zero, ended: at(20), faults, dropped_packets: None }, Vec::new());
+        let period = Period { begun: zero, ended: at(20), faults, dropped_packets: None };
+        let mut broken = Vec::new();
         judge(&period, &plays, zero, SETTLE, &mut broken);
         broken
     }
@@ -166,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_fault_in_which_every_request_hangs_breaks_the_promise() {
-        let (begun, mut broken) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut broken = Vec::new();
         let faults = vec![Fault { kind: Kind::Freeze, node: 0, other: 1, amount: 0 }];
         judge(
             &Period { begun, ended: begun + 2 * SETTLE, faults, dropped_packets: None },

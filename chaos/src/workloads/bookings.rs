@@ -48,10 +48,11 @@ async fn set_limit(client: &Client) -> bool {
 
 /// Gives a campaign a random budget. The oracle reads the books, so the answer does not matter.
 async fn book_once(client: &Client) {
-    let (channel, owner) = (client.channel(client.any_node()), CREDIT_OWNER.to_owned());
+    let channel = client.channel(client.any_node());
+    let owner = CREDIT_OWNER.to_owned();
     // A node obeys a limit once it has learned of it, and this read makes sure that it has.
-    let (mut owners, read) =
-        (OwnerServiceClient::new(channel.clone()), v1::GetOwnerRequest { owner, with_usage: false });
+    let mut owners = OwnerServiceClient::new(channel.clone());
+    let read = v1::GetOwnerRequest { owner, with_usage: false };
     let read = client.call(DEADLINE, read, async |request| owners.get_owner(request).await).await;
     let Some(owner) = read.ok().and_then(|read| read.owner).filter(|owner| owner.credit_limit_micros.is_some()) else {
         return;
@@ -59,7 +60,8 @@ async fn book_once(client: &Client) {
     let name = format!("booked-{}", client.dice.within(1..=CAMPAIGNS));
     let spec = campaigns::spec(client, &name, client.dice.within(1..=PLAYS_MAX));
     let spec = Some(v1::CampaignSpec { owner: owner.name, end_ms: spec.end_ms + FLIGHT_MS, ..spec });
-    let (mut service, request_id) = (CampaignServiceClient::new(channel), format!("book-{}", client.next_call()));
+    let mut service = CampaignServiceClient::new(channel);
+    let request_id = format!("book-{}", client.next_call());
     let update_mask = Some(FieldMask { paths: vec!["budget_micros".to_owned()] });
     let update = v1::UpdateCampaignRequest { spec: spec.clone(), update_mask, ..Default::default() };
     let updated = client.call(DEADLINE, update, async |request| service.update_campaign(request).await).await;

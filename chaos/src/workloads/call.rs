@@ -71,7 +71,8 @@ pub(super) enum Retries {
 /// Returns the outcome, and the etag of the campaign that the answer showed.
 pub(super) async fn execute(client: &Client, edit: &Edit, retries: Retries) -> (Outcome, String) {
     let repeats = !edit.request_id.is_empty();
-    let (who, name) = (client.position as u32 + 1, edit.name.clone());
+    let who = client.position as u32 + 1;
+    let name = edit.name.clone();
     let mut attempts = match repeats {
         true => Attempts::new(who, name, edit.action),
         false => Attempts::without_request_id(who, name, edit.action),
@@ -130,7 +131,8 @@ fn evidence(client: u32, edit: &Edit, called: u64, answer: &Answer) -> Option<Op
         Outcome::Refused(_) => edit.action,
         Outcome::Gone | Outcome::Placed { .. } | Outcome::Unknown => return None,
     };
-    let (campaign, outcome) = (edit.name.clone(), answer.outcome);
+    let campaign = edit.name.clone();
+    let outcome = answer.outcome;
     let returned = Some(answer.at_ms);
     Some(Operation { client, campaign, called, returned, action, outcome, has_request_id: action != Action::Read })
 }
@@ -194,7 +196,9 @@ fn observation(campaign: &v1::Campaign) -> Option<Observation> {
 async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Status> {
     let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
     let Edit { name, action, etag, request_id } = edit;
-    let (name, etag, request_id) = (name.clone(), etag.clone(), request_id.clone());
+    let name = name.clone();
+    let etag = etag.clone();
+    let request_id = request_id.clone();
     let answer = match *action {
         Action::Create { budget_micros, price_micros } => {
             let spec = v1::CampaignSpec { budget_micros, price_micros, ..campaigns::spec(client, &name, 1) };

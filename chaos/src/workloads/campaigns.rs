@@ -75,7 +75,8 @@ pub fn shard_of(campaign: &str, shards: u32) -> u32 {
 
 /// The settings of a campaign.
 pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
-    let (capped, has_daily_cap) = (is_capped(name), number(name).is_some_and(|number| number % CAPPED_ONE_IN == 2));
+    let capped = is_capped(name);
+    let has_daily_cap = number(name).is_some_and(|number| number % CAPPED_ONE_IN == 2);
     v1::CampaignSpec {
         daily_cap_micros: if has_daily_cap { DAILY_CAP_MICROS } else { 0 },
         time_zone: if has_daily_cap { TIME_ZONE.0.to_owned() } else { String::new() },

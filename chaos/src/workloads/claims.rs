@@ -40,7 +40,8 @@ struct Ranker {
 
 /// Claims some of the offers that `node` has made for a listener, and reports the outcomes of the placements.
 pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String, offers: Vec<v1::Offer>) {
-    let (dice, load) = (&client.dice, &client.plan.load);
+    let dice = &client.dice;
+    let load = &client.plan.load;
     tokio::time::sleep(Duration::from_millis(delay_ms(dice))).await;
     // A claim reserves money, so it counts as new work.
     if !client.stage.now().has_new_work() {
@@ -54,7 +55,8 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
     if dice.one_in(FORGED_ONE_IN) {
         quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
     }
-    let (hold_out, hold_ms) = (dice.one_in(HOLD_OUT_ONE_IN), listeners::hold_ms(&client));
+    let hold_out = dice.one_in(HOLD_OUT_ONE_IN);
+    let hold_ms = listeners::hold_ms(&client);
     let measures_lift = dice.one_in(MEASURED_ONE_IN);
     // Most hold-outs state no share, so both kinds of counts come up.
     let hold_out_share = if measures_lift { 1.0 / HOLD_OUT_ONE_IN as f64 } else { 0.0 };
@@ -86,7 +88,9 @@ impl Ranker {
     async fn claim_and_play(&self, request: &v1::ClaimRequest) {
         for (quote, placement) in request.quotes.iter().zip(self.claim(request).await) {
             let Some(placement) = placement else { continue };
-            let (ranker, quote, under_way) = (self.clone(), quote.clone(), self.client.begin());
+            let ranker = self.clone();
+            let quote = quote.clone();
+            let under_way = self.client.begin();
             tokio::spawn(async move {
                 let _under_way = under_way;
                 ranker.play(quote, placement).await;
@@ -97,7 +101,8 @@ impl Ranker {
     /// Reports the outcomes of a placement. Afterwards its quote may be claimed again, which the frequency cap must
     /// refuse unless the token was not used.
     async fn play(&self, quote: Vec<u8>, placement: v1::Placement) {
-        let (client, dice) = (&self.client, &self.client.dice);
+        let client = &self.client;
+        let dice = &self.client.dice;
         let only = |quote| v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
         if dice.one_in(CONFUSED_ONE_IN) {
             self.claim(&only(placement.token.clone())).await;
@@ -113,12 +118,16 @@ impl Ranker {
     /// Makes one call, and tells the witness about it. Returns the placement of each quote, or nothing after an error.
     /// A quote that is listed twice has only one token, which is returned at its first position.
     async fn claim(&self, request: &v1::ClaimRequest) -> Vec<Option<v1::Placement>> {
-        let (client, node, listener_id) = (&self.client, self.node, &*self.listener_id);
-        let (call, called_ms) = (client.next_call(), client.true_ms());
+        let client = &self.client;
+        let node = self.node;
+        let listener_id = &*self.listener_id;
+        let call = client.next_call();
+        let called_ms = client.true_ms();
         let mut service = ScoreServiceClient::new(client.channel(node));
         let answer = client.call(DEADLINE, request.clone(), async |request| service.claim(request).await).await;
         let reply = answer.inspect_err(|status| listeners::note_if_unanswered(client, node, called_ms, status)).ok();
-        let (position, returned_ms) = (client.position, client.true_ms());
+        let position = client.position;
+        let returned_ms = client.true_ms();
         let claimed =
             Claimed { client: position, node, listener_id, request, reply: reply.as_ref(), called_ms, returned_ms };
         client.witness.client_event(&ClientEvent::Claimed(claimed));

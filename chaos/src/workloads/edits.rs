@@ -92,7 +92,8 @@ impl<'a> Editor<'a> {
     }
 
     async fn edit_any(&mut self) {
-        let (client, dice) = (self.client, &self.client.dice);
+        let client = self.client;
+        let dice = &self.client.dice;
         let number = dice.below(self.known.len());
         let known = &mut self.known[number];
         let (expected, etag) = match known.versions.last() {
@@ -164,7 +165,8 @@ fn price(dice: &Dice) -> u64 {
 
 /// Changes a permanent campaign, in a way that lets it deliver afterwards.
 async fn edit_permanent(client: &Client) {
-    let (dice, load) = (&client.dice, &client.plan.load);
+    let dice = &client.dice;
+    let load = &client.plan.load;
     let name = campaigns::name(dice.within(0..=u64::from(load.campaigns) - 1) as u32);
     let update = |budget_micros, price_micros| Action::Update { budget_micros, price_micros, expected: None };
     let enough = update(Some(load.deliveries * PRICE_MICROS * dice.within(50..=150) / 100), None);

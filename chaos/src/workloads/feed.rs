@@ -108,7 +108,8 @@ impl Reader<'_> {
 
     /// Sets the limit first, so that it applies to all rows.
     async fn create(&self) -> Result<(), Status> {
-        let (client, mut service) = (self.client, self.service());
+        let client = self.client;
+        let mut service = self.service();
         let request = v1::SetFeedLimitRequest { limit_bytes: client.plan.load.feed_limit_bytes };
         client.call(DEADLINE, request, async |request| service.set_feed_limit(request).await).await?;
         let Habits { name, all_outcomes, .. } = *self.habits;
@@ -118,7 +119,8 @@ impl Reader<'_> {
 
     /// Reads one stream and acknowledges its rows.
     async fn read(&mut self) -> Result<(), Status> {
-        let (client, reader) = (self.client, self.habits.name);
+        let client = self.client;
+        let reader = self.habits.name;
         let follow = self.habits.follows && client.stage.now() < Stage::Quiet;
         let cursors = self.cursors.values().cloned().collect();
         let request = v1::ReadFeedRequest { reader: reader.to_owned(), cursors, follow, shards: Vec::new() };

@@ -62,7 +62,8 @@ pub(super) async fn forge(client: Arc<Client>) {
 /// A damaged copy of an offer's quote, or an imitation that is signed with another key. The imitation names either this
 /// cluster or another one.
 pub(super) fn quote(client: &Client, offer: &v1::Offer) -> Vec<u8> {
-    let (dice, mut quote) = (&client.dice, offer.quote.clone());
+    let dice = &client.dice;
+    let mut quote = offer.quote.clone();
     match (dice.within(0..=3), QuoteId::read(&quote)) {
         (0, _) => quote.truncate(dice.below(quote.len())),
         (1, Some(QuoteId { cluster, campaign, version })) => {

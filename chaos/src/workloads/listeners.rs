@@ -31,7 +31,8 @@ pub(super) async fn score(client: Arc<Client>) {
         let has_plenty = client.witness.settles.load(Ordering::Relaxed) >= BILLED_PLENTY;
         client.pause(load.pause_ms * if has_plenty { THINNED } else { 1 }).await;
         if client.stage.now().has_new_work() {
-            let (client, under_way) = (client.clone(), client.begin());
+            let under_way = client.begin();
+            let client = client.clone();
             tokio::spawn(async move {
                 let _under_way = under_way;
                 request_scores(&client).await;
@@ -51,7 +52,8 @@ async fn request_scores(client: &Arc<Client>) {
 }
 
 async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
-    let (node, called_ms) = (client.any_node(), client.true_ms());
+    let node = client.any_node();
+    let called_ms = client.true_ms();
     let reply = match score_once(client, node, request, DEADLINE).await {
         Ok(reply) => reply,
         Err(status) => return note_if_unanswered(client, node, called_ms, &status),
@@ -60,7 +62,8 @@ async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
         tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), reply.offers));
     }
     for placement in reply.placements {
-        let (client, under_way) = (client.clone(), client.begin());
+        let under_way = client.begin();
+        let client = client.clone();
         tokio::spawn(async move {
             let _under_way = under_way;
             outcomes::follow_up(&client, &placement).await;
@@ -75,13 +78,16 @@ pub(super) async fn score_once(
     request: &v1::ScoreRequest,
     deadline: Duration,
 ) -> Result<v1::ScoreResponse, Status> {
-    let (call, called_ms) = (client.next_call(), client.true_ms());
+    let call = client.next_call();
+    let called_ms = client.true_ms();
     let mut service = ScoreServiceClient::new(client.channel(node));
     let answer = client.call(deadline, request.clone(), async |request| service.score(request).await).await;
-    let (reply, returned_ms) = (answer.as_ref().ok(), client.true_ms());
+    let reply = answer.as_ref().ok();
+    let returned_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
     for placement in reply.iter().flat_map(|reply| &reply.placements) {
-        let (listener_id, has_own_hold) = (&*request.listener_id, request.hold_ms > 0);
+        let listener_id = &*request.listener_id;
+        let has_own_hold = request.hold_ms > 0;
         let placed = Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms };
         client.witness.client_event(&ClientEvent::Placed(placed));
     }
@@ -104,7 +110,8 @@ pub(super) fn hold_ms(client: &Client) -> u64 {
 }
 
 fn request(client: &Client) -> v1::ScoreRequest {
-    let (dice, load) = (&client.dice, &client.plan.load);
+    let dice = &client.dice;
+    let load = &client.plan.load;
     let comes_late = client.stage.now() == Stage::Recovered && dice.one_in(2);
     let listener_id = if comes_late {
         format!("late-{}", dice.within(1..=LATE_LISTENERS))
@@ -132,7 +139,8 @@ fn request(client: &Client) -> v1::ScoreRequest {
 
 /// One track each of a few campaigns, and one track that no campaign has.
 fn candidates(client: &Client) -> Vec<v1::Candidate> {
-    let (dice, load) = (&client.dice, &client.plan.load);
+    let dice = &client.dice;
+    let load = &client.plan.load;
     let mut campaigns: Vec<u32> = dice.several(&(0..load.campaigns).collect::<Vec<_>>(), dice.within(1..=8) as usize);
     if dice.chance(load.hot) && !campaigns.contains(&0) {
         campaigns.push(0);

@@ -15,7 +15,8 @@ const BEYOND_MS: u64 = 10_000;
 
 /// Reports a play after this delay. Some devices have released or billed the token before they go offline.
 pub(super) async fn play(client: Arc<Client>, placement: v1::Placement, delay_ms: u64) {
-    let (dice, token) = (&client.dice, &placement.token);
+    let dice = &client.dice;
+    let token = &placement.token;
     let stream = v1::OutcomeEvent { last: dice.one_in(2), ..long_stream(token) };
     let ended_short = v1::OutcomeEvent { last: true, ..event(token, OutcomeKind::Skip, SHORT_MS) };
     let earlier = [event(token, OutcomeKind::NotUsed, 0), ended_short, stream.clone()];
@@ -41,7 +42,8 @@ pub(super) async fn play(client: Arc<Client>, placement: v1::Placement, delay_ms
 /// The time until a random moment between a placement's expiry and a little after the end of its late window. The
 /// window counts from the expiry of the allowance's last token.
 pub(super) fn delay_ms(client: &Client, placement: &v1::Placement) -> u64 {
-    let (load, settings) = (&client.plan.load, &client.plan.settings);
+    let load = &client.plan.load;
+    let settings = &client.plan.settings;
     let hold_ms = placement.expires_ms.saturating_sub(client.now_ms()).min(load.hold_ms);
     hold_ms + client.dice.within(0..=settings.allowance_life_max_ms + load.late_window_ms + BEYOND_MS)
 }

@@ -64,7 +64,8 @@ async fn start(client: &Client) -> Option<v1::Operation> {
     let begun = retry_until_accepted(client, async |spec| begin(client, spec, None).await.ok().flatten()).await?;
     if client.dice.one_in(3) {
         client.pause(CANCEL_AFTER_MS).await;
-        let (operation_id, state) = (begun.operation_id, OperationState::Cancelling.into());
+        let operation_id = begun.operation_id;
+        let state = OperationState::Cancelling.into();
         update(client, v1::UpdateOperationRequest { operation_id, state, ..Default::default() }).await;
     }
     Some(begun)

@@ -75,7 +75,8 @@ async fn keep_changing(client: &Client, owner: &str) {
 
 async fn change(client: &Client, owner: &str) {
     use SelectionAction::{Add, Remove, Replace};
-    let (dice, from_next_month) = (&client.dice, client.dice.one_in(2));
+    let dice = &client.dice;
+    let from_next_month = client.dice.one_in(2);
     let action = *dice.pick(if owner == SHARED_OWNER { &[Add, Add, Remove] } else { &[Replace, Add, Remove] });
     let all: Vec<String> = (0..TRACKS).map(|number| format!("opted-{}-{number}", client.position)).collect();
     let first = dice.pick(&all);
@@ -96,10 +97,11 @@ async fn change(client: &Client, owner: &str) {
         track_count: Some(tracks.len() as u64),
         ..Default::default()
     };
-    let (request, called_ms) = (v1::ChangeSelectionRequest { change: Some(change), tracks }, true_now_ms());
+    let request = v1::ChangeSelectionRequest { change: Some(change), tracks };
+    let called_ms = true_now_ms();
     let attempt = async || {
-        let (mut service, messages) =
-            (OptInServiceClient::new(client.channel(client.any_node())), futures::stream::iter([request.clone()]));
+        let mut service = OptInServiceClient::new(client.channel(client.any_node()));
+        let messages = futures::stream::iter([request.clone()]);
         client.call(DEADLINE, messages, async |request| service.change_selection(request).await).await
     };
     until_done(client, owner, attempt).await;
@@ -110,8 +112,8 @@ async fn change(client: &Client, owner: &str) {
 
 /// All pages of an export as one.
 async fn export(client: &Client) -> Result<v1::ExportOptInsResponse, Status> {
-    let (mut request, mut records) =
-        (v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() }, Vec::new());
+    let mut request = v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() };
+    let mut records = Vec::new();
     loop {
         let mut service = OptInServiceClient::new(client.channel(client.any_node()));
         let page =

@@ -45,7 +45,9 @@ pub(super) fn long_stream(token: &[u8]) -> v1::OutcomeEvent {
 
 /// Reports the outcome of a placement, or loses its token.
 pub(super) async fn follow_up(client: &Arc<Client>, placement: &v1::Placement) {
-    let (dice, load, token) = (&client.dice, &client.plan.load, &placement.token);
+    let dice = &client.dice;
+    let load = &client.plan.load;
+    let token = &placement.token;
     if edits::is_fully_observed(&placement.campaign) && dice.one_in(KEPT_ONE_IN) {
         return keep(client, token).await;
     }
@@ -175,7 +177,8 @@ async fn send_to(client: &Client, node: usize, event: &v1::OutcomeEvent, patient
 pub(super) async fn report_once(client: &Client, event: &v1::OutcomeEvent) -> Option<OutcomeStatus> {
     let called_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Reporting(event));
-    let (node, is_patient) = (client.any_node(), client.dice.one_in(2));
+    let node = client.any_node();
+    let is_patient = client.dice.one_in(2);
     let result = send_to(client, node, event, is_patient).await;
     let returned_ms = client.true_ms();
     let reported = ClientEvent::Reported { node, is_patient, event, result: result.as_ref(), called_ms, returned_ms };

@@ -26,7 +26,8 @@ async fn poll(client: &Client) {
         client.pause(READ_MS).await;
         if client.stage.now().has_new_work() {
             let _under_way = client.begin();
-            let (name, action) = (any_name(client), Action::Read);
+            let name = any_name(client);
+            let action = Action::Read;
             let edit = Edit { name, action, etag: String::new(), request_id: String::new() };
             call::execute(client, &edit, Retries::Bounded).await;
         }

@@ -69,7 +69,8 @@ pub(super) async fn restored(client: &Client) {
 }
 
 async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) -> Result<(), Status> {
-    let (backup_id, count) = (BACKUP_ID.to_vec(), campaigns.len() as u64);
+    let backup_id = BACKUP_ID.to_vec();
+    let count = campaigns.len() as u64;
     let begin = v1::BeginRestoreRequest {
         backup_id: backup_id.clone(),
         incarnation: 1,
@@ -117,11 +118,13 @@ async fn step<Q: Clone, R>(
 
 /// A campaign that has delivered before, and has set money aside: encoded, as a backup has it.
 fn campaign(client: &Client, number: u32) -> Vec<u8> {
-    let (dice, now_ms) = (&client.dice, epoch_ms() + client.true_ms());
+    let dice = &client.dice;
+    let now_ms = epoch_ms() + client.true_ms();
     let deliveries = campaigns::deliveries(client) + SET_ASIDE + EARLIER_DAYS;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);
-    let (capped, late_window_ms) = (campaigns::is_capped(&name), campaigns::late_window_ms(client, &name));
+    let capped = campaigns::is_capped(&name);
+    let late_window_ms = campaigns::late_window_ms(client, &name);
     let campaign = campaign_key(&name);
     let spec = proto::Spec {
         name,

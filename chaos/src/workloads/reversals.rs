@@ -18,7 +18,8 @@ const REPEATED_MS: u64 = 20_000;
 
 /// Reverses the play of a placement, and does so again later.
 pub(super) async fn reverse(client: Arc<Client>, placement: v1::Placement) {
-    let (dice, token) = (&client.dice, &placement.token);
+    let dice = &client.dice;
+    let token = &placement.token;
     let first_ms = if dice.one_in(2) { dice.within(0..=PLAYED_MS) } else { offline::delay_ms(&client, &placement) };
     for delay_ms in [first_ms, dice.within(0..=REPEATED_MS)] {
         let Some(_under_way) = wake_after(&client, delay_ms).await else { return };

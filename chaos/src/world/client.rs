@@ -210,7 +210,8 @@ impl Client {
 
     fn connect(&self, node: usize) -> Channel {
         let address = format!("{}:{API_PORT}", self.nodes[node]);
-        let (host, traffic) = (self.name.clone(), self.traffic.clone());
+        let host = self.name.clone();
+        let traffic = self.traffic.clone();
         Endpoint::from_shared(format!("http://{address}"))
             .expect("a host's name and a port")
             .connect_timeout(Duration::from_secs(1))

@@ -140,14 +140,17 @@ impl World {
         let addresses = Arc::new(Addresses::new(&names));
         let nodes: Vec<_> = (0..names.len())
             .map(|position| {
-                let (traffic, witness, sabotage) = (traffic.clone(), witness.clone(), sabotage.clone());
+                let traffic = traffic.clone();
+                let witness = witness.clone();
+                let sabotage = sabotage.clone();
                 Arc::new(NodeSlot::new(position, addresses.clone(), &plan, &root, traffic, witness, sabotage))
             })
             .collect();
         let stage = Arc::new(StageClock::default());
         let clients: Vec<_> = (0..plan.load.clients as usize)
             .map(|position| {
-                let (traffic, witness) = (traffic.clone(), witness.clone());
+                let traffic = traffic.clone();
+                let witness = witness.clone();
                 Arc::new(Client::new(position, plan.clone(), names.clone(), traffic, witness, stage.clone()))
             })
             .collect();
@@ -314,7 +317,8 @@ impl World {
     pub fn clocks_differ_ms(&self) -> u64 {
         let elapsed = self.sim.elapsed();
         let skews = self.nodes.iter().map(|node| &node.skew).chain(self.clients.iter().map(|client| &client.skew));
-        let (mut min, mut max) = (0, 0);
+        let mut min = 0;
+        let mut max = 0;
         for skew in skews {
             let ahead = skew.ahead_ms(elapsed);
             (min, max) = (ahead.min(min), ahead.max(max));
@@ -487,7 +491,9 @@ impl World {
     /// Starts a process with a copy of a node's disks on a host of its own. Returns the host's name.
     pub fn start_copy(&mut self, node: usize, image: Image) -> Arc<str> {
         let name: Arc<str> = format!("copy-{}", self.copies).into();
-        let (slot, host, image) = (self.nodes[node].clone(), name.clone(), Arc::new(image));
+        let slot = self.nodes[node].clone();
+        let host = name.clone();
+        let image = Arc::new(image);
         self.sim.host(&*name, move || slot.clone().run_copy(host.clone(), image.clone()));
         name
     }

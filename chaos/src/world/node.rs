@@ -307,7 +307,8 @@ impl NodeSlot {
         let config = NodeConfig { observer: Some(Arc::new(self.observer())), ..self.config(&self.name, &disks.dir) };
         let node = Arc::new(Node::start(env.clone(), config).await.context("the node can't start")?);
         self.takes_over.store(false, Ordering::Relaxed);
-        let (node_id, boot_id) = (node.info().node_id, node.info().boot_id);
+        let node_id = node.info().node_id;
+        let boot_id = node.info().boot_id;
         self.witness.node_event(
             self.position,
             &NodeEvent::Started { node_id, boot_id },

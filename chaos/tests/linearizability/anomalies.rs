@@ -89,7 +89,8 @@ fn reads() {
     assert_bad("campaign lost", &[at(3, 4, READ, NOT_FOUND)]);
 
     let slow = at(3, 9, update(20), active(1, 2, 20));
-    let (old, new) = (active(1, 1, 10), active(1, 2, 20));
+    let old = active(1, 1, 10);
+    let new = active(1, 2, 20);
     assert_good("before and after, during the update", &[slow, at(4, 5, READ, old), at(6, 7, READ, new)]);
     assert_bad("back in time, during the update", &[slow, at(4, 5, READ, new), at(6, 7, READ, old)]);
     assert_good("overlapping reads in either order", &[slow, at(4, 7, READ, new), at(5, 6, READ, old)]);

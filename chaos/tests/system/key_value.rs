@@ -51,7 +51,9 @@ pub(crate) fn parse(log: &str) -> BTreeMap<String, Vec<Call<Access>>> {
             let (_, rest) = line.split_once(name).unwrap_or_else(|| panic!("{name} in {line}"));
             rest.trim_end_matches('}').split(", :").next().unwrap_or_default().trim_matches('"')
         };
-        let (process, key, value) = (field(":process "), field(":key "), field(":value ").to_owned());
+        let process = field(":process ");
+        let key = field(":key ");
+        let value = field(":value ").to_owned();
         let calls = keys.entry(key.to_owned()).or_default();
         if field(":type ") == ":invoke" {
             let operation = match field(":f ") {

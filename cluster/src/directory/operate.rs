@@ -53,7 +53,8 @@ fn check_limits(operation: &Operation) -> Result<(), String> {
     }
     check_throttle(operation)?;
     if !STEP_TIMEOUT_MS.contains(&operation.step_timeout_ms) {
-        let (min, max) = (*STEP_TIMEOUT_MS.start(), *STEP_TIMEOUT_MS.end());
+        let min = *STEP_TIMEOUT_MS.start();
+        let max = *STEP_TIMEOUT_MS.end();
         return Err(format!("a step's timeout must be from {min} to {max} ms, but is {}", operation.step_timeout_ms));
     }
     Ok(())
@@ -95,7 +96,8 @@ impl DirectoryMachine {
     /// steps, knows them, and says only what is true.
     fn replicas_of(&self, step: &OperationStep) -> Result<Replicas, String> {
         if step.is_about_directory() && self.state.has_standbys() {
-            let (nodes, target) = (step.from_ids.clone(), step.from_ids.clone());
+            let nodes = step.from_ids.clone();
+            let target = step.from_ids.clone();
             return Ok(Replicas { nodes, target, ..Replicas::default() });
         }
         let replicas = self.state.replicas.get(&ShardId(step.shard)).cloned();
@@ -262,7 +264,8 @@ impl DirectoryMachine {
         let step = operation.steps.get_mut(at as usize);
         let step = step.ok_or_else(|| format!("operation {operation_id} has no step {at}"))?;
         let replicas = self.replicas_of(step)?;
-        let (before, after) = (step.state(), command.state());
+        let before = step.state();
+        let after = command.state();
         let mut aim = None;
         let may_be = match (before, after) {
             (StepState::Waiting, StepState::Moving) => {
@@ -385,7 +388,9 @@ impl DirectoryMachine {
 
     pub(super) fn end_operation(&mut self, index: u64, command: EndOperation) -> Result<Reply, String> {
         let mut operation = self.open_operation(command.operation_id)?;
-        let (id, node, state) = (operation.operation_id, operation.node_id, command.state());
+        let id = operation.operation_id;
+        let node = operation.node_id;
+        let state = command.state();
         if operation.steps.iter().any(OperationStep::is_open) {
             return Err(format!("operation {id} has steps left"));
         }

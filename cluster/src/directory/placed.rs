@@ -110,7 +110,8 @@ impl DirectoryMachine {
     }
 
     pub(super) fn check_nodes(&self, shard: u32, node_ids: &[NodeId]) -> Result<(), String> {
-        let (distinct, shard): (BTreeSet<_>, _) = (node_ids.iter().collect(), OperationStep::name_of(shard));
+        let distinct: BTreeSet<_> = node_ids.iter().collect();
+        let shard = OperationStep::name_of(shard);
         if node_ids.is_empty() || distinct.len() != node_ids.len() {
             return Err(format!("{shard} needs at least one node, and no node may be named twice"));
         }

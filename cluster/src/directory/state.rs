@@ -204,7 +204,8 @@ impl Directory {
             }
             Key::Node(node_id) => {
                 let NodeInfo { address, feature_level, join_nonce, zone, cordon } = self.member(*node_id)?.clone();
-                let (node_id, serve_only) = (*node_id, self.serve_only.contains_key(node_id));
+                let serve_only = self.serve_only.contains_key(node_id);
+                let node_id = *node_id;
                 proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon, serve_only }
                     .encode_to_vec()
             }

@@ -84,7 +84,8 @@ pub(super) async fn keep_record_current(shared: Arc<Shared>) {
     let mut directory = shared.directory.clone();
     let mut level = shared.announced_level.subscribe();
     while !shared.gate.is_stopping() {
-        let (node_id, feature_level) = (shared.node_id, *level.borrow_and_update());
+        let node_id = shared.node_id;
+        let feature_level = *level.borrow_and_update();
         if !is_outdated(&shared, &directory.borrow_and_update()) {
             tokio::select! {
                 Ok(()) = level.changed() => continue,
@@ -96,7 +97,8 @@ pub(super) async fn keep_record_current(shared: Arc<Shared>) {
             sleep(UPDATE_PAUSE).await;
             continue;
         }
-        let (address, zone) = (shared.member.address.clone(), shared.zone.clone());
+        let address = shared.member.address.clone();
+        let zone = shared.zone.clone();
         let command = directory_command::Command::UpdateNode(UpdateNode { node_id, address, feature_level, zone });
         match shared.tell_directory(command, Instant::now() + UPDATE_TIMEOUT).await {
             Ok(reply) => tracing::info!(?reply, "updated this node's address, feature level and zone in the directory"),
@@ -153,7 +155,8 @@ async fn announce_everywhere(shared: &Shared, hints: &[String]) -> (Vec<PeerAddr
     // The other guesses are known addresses of peers, whose failures are listed already.
     of_guesses.retain(|(address, answer)| answer.is_ok() || hints.contains(address));
 
-    let (mut reported, mut failures) = (Vec::new(), Vec::new());
+    let mut reported = Vec::new();
+    let mut failures = Vec::new();
     for (peer, answer) in of_peers.into_iter().chain(of_guesses) {
         match answer {
             Ok(addresses) => reported.extend(addresses),
@@ -185,7 +188,8 @@ fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
 /// Asking the reporting node to relay the connection does not always work. That node may be unable to reach the peer
 /// itself, or it may run a release of feature level 3, which cannot relay.
 async fn try_reported(shared: &Shared, reported: Vec<PeerAddress>) {
-    let (known, unlinked) = (shared.peers.addresses(), shared.peers.unlinked());
+    let known = shared.peers.addresses();
+    let unlinked = shared.peers.unlinked();
     let is_new =
         |peer: &PeerAddress| unlinked.contains(&peer.node_id) && known.get(&peer.node_id) != Some(&peer.address);
     let new: BTreeSet<_> = reported.into_iter().filter(is_new).map(|peer| (peer.node_id, peer.address)).collect();

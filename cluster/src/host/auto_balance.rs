@@ -64,7 +64,8 @@ pub(super) async fn auto_balance(shared: Arc<Shared>) {
 
 /// Looks at the cluster regularly, until the node stops.
 async fn watch_loads(shared: &Arc<Shared>, period: Duration) {
-    let (begun, mut balancer) = (Instant::now(), Balancer::default());
+    let begun = Instant::now();
+    let mut balancer = Balancer::default();
     while !shared.gate.is_stopping() {
         sleep(look_every(period)).await;
         let reports = reports(shared, false, Instant::now() + TIMEOUT).await;
@@ -73,7 +74,8 @@ async fn watch_loads(shared: &Arc<Shared>, period: Duration) {
         seen.away.extend(reports.iter().filter(|(_, report)| report.is_err()).map(|(node, _)| (*node, TIMEOUT)));
         let reports: Vec<NodeReport> = reports.into_values().flatten().collect();
         let supported_level = reports.iter().map(|report| report.supported_level).max().unwrap_or(0);
-        let (at, loads) = (begun.elapsed(), loads_of_working_shards(&reports));
+        let at = begun.elapsed();
+        let loads = loads_of_working_shards(&reports);
         // A plan for many shards takes too long for an async thread.
         let looked = shared.env.blocking.call_in_background(move || {
             let look = Look { at, period, directory: &directory, seen: &seen, loads: &loads, supported_level };

@@ -49,7 +49,8 @@ impl History {
 
 /// Runs for ever.
 pub(super) async fn balance(shared: Arc<Shared>) {
-    let (mut directory, mut led) = (shared.directory.clone(), shared.leaders.led_changes());
+    let mut directory = shared.directory.clone();
+    let mut led = shared.leaders.led_changes();
     let mut memory: BTreeMap<GroupId, LedGroup> = BTreeMap::new();
     let mut history = History { last_end: Instant::now(), last_slow: None };
     while !shared.gate.is_stopping() {

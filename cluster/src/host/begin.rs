@@ -39,7 +39,8 @@ pub(super) fn does(known: &Operation, asked: &Operation, begin: &Begin) -> bool 
             steps.next().is_some_and(|step| (&ShardId(step.shard), &step.from_ids, &step.to_ids) == (shard, from, to))
         }),
         Begin::Goal(Goal::Move { shard, from, to }) => steps.next().is_some_and(|step| {
-            let (before, after) = (&step.from_ids, &step.to_ids);
+            let before = &step.from_ids;
+            let after = &step.to_ids;
             step.shard == shard.0 && before.contains(from) && !after.contains(from) && after.contains(to)
         }),
         Begin::Goal(Goal::Lead { shard, node }) => {
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn an_operation_does_what_it_was_begun_with_and_nothing_else() {
-        let (known, asked) = (moving(), moving());
+        let known = moving();
+        let asked = moving();
         assert!(does(&known, &asked, &move_to(1, 4)));
         for other in [move_to(0, 4), move_to(1, 5)] {
             assert!(!does(&known, &asked, &other), "{other:?}");

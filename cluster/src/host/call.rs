@@ -37,7 +37,8 @@ impl Shared {
     ) -> Result<Applied, ProposeError> {
         let missing = ProposeError::Unavailable("there is no such shard");
         let mut leadership = self.leaders.watch(group).ok_or(missing)?;
-        let (mut backoff, mut hint) = (RETRY, None);
+        let mut backoff = RETRY;
+        let mut hint = None;
         loop {
             let now = *leadership.borrow_and_update();
             let (asked, result) = self.try_submit(group, now, hint.take(), &command, deadline).await;
@@ -132,7 +133,8 @@ impl Shared {
     pub(super) async fn read_index(&self, group: GroupId, deadline: Instant) -> Result<(), ProposeError> {
         let here = self.groups.get(group).ok_or(ProposeError::NotLeader { leader: None })?;
         let mut leadership = here.leadership.clone();
-        let (mut backoff, mut hint) = (RETRY, None);
+        let mut backoff = RETRY;
+        let mut hint = None;
         let index = loop {
             let now = *leadership.borrow_and_update();
             let asked = match now {

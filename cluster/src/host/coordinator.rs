@@ -189,7 +189,8 @@ impl Shared {
     /// The nodes that have been away for so long that nothing waits for them, and those that are away and will not
     /// return, because an operator has said so or a newer node answers at their address.
     pub(super) fn gone(&self, directory: &Directory) -> BTreeSet<NodeId> {
-        let (awaited, leaving) = (self.heal_after().unwrap_or(GONE_AFTER), directory.leaving());
+        let awaited = self.heal_after().unwrap_or(GONE_AFTER);
+        let leaving = directory.leaving();
         let has_successor = |node: &NodeId| {
             let mut newer = directory.nodes.range(node + 1..);
             newer.any(|(new, info)| info.address == directory.nodes[node].address && self.away(*new).is_none())
@@ -323,7 +324,8 @@ impl LeaderState {
             };
             let steps = operation.steps.iter().enumerate();
             for (at, step) in steps.filter(|(_, step)| step.is_under_way() || waits(step)) {
-                let (key, leader) = ((operation.operation_id, at), seen.leaders.get(&ShardId(step.shard)).copied());
+                let key = (operation.operation_id, at);
+                let leader = seen.leaders.get(&ShardId(step.shard)).copied();
                 self.under_way.insert(key, known.remove(&key).unwrap_or((now, leader)));
             }
         }
@@ -382,7 +384,8 @@ mod tests {
         let here = Replicas { nodes: vec![1, 2, 3], target: vec![1, 2, 3], ..Default::default() };
         let nodes = (1..).zip(["a", "a", "b", "c"].map(node)).collect();
         let directory = Directory { nodes, replicas: [(ShardId(0), here)].into(), ..Default::default() };
-        let (mut state, after) = (LeaderState::default(), Duration::from_secs(300));
+        let mut state = LeaderState::default();
+        let after = Duration::from_secs(300);
         let mut is_due = async |waited_s: u64, away: &[NodeId], heal_after| {
             tokio::time::advance(Duration::from_secs(waited_s)).await;
             let observed = PlanInput::of(&directory, 0, &away.iter().copied().collect(), &BTreeSet::new());

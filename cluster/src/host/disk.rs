@@ -30,7 +30,8 @@ pub(super) struct DiskGuard {
 
 impl DiskGuard {
     pub(super) fn new(min_free_bytes: u64) -> Arc<Self> {
-        let (low, full) = (AtomicBool::new(false), AtomicBool::new(false));
+        let low = AtomicBool::new(false);
+        let full = AtomicBool::new(false);
         let [snapshot_bytes, used_bytes, free_bytes] = [0; 3].map(AtomicU64::new);
         Arc::new(Self { min_free_bytes, snapshot_bytes, low, full, used_bytes, free_bytes })
     }
@@ -51,7 +52,8 @@ impl DiskGuard {
     /// Checks the free space regularly, for ever.
     pub(super) async fn run(self: Arc<Self>, stores: Arc<dyn Stores>, blocking: Arc<dyn Blocking>, dir: PathBuf) {
         loop {
-            let (stores, dir) = (stores.clone(), dir.clone());
+            let stores = stores.clone();
+            let dir = dir.clone();
             match blocking.call(move || stores.free_bytes(&dir).map(|free| (free, stores.used_bytes(&dir)))).await {
                 Some(Ok((free_bytes, used_bytes))) => {
                     self.used_bytes.store(used_bytes, Ordering::Relaxed);

@@ -67,7 +67,8 @@ fn leads(group: &Group) -> bool {
 /// unfit nodes come last.
 pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
-    let (heard, matched) = (metrics.heartbeat.unwrap_or_default(), metrics.replication.unwrap_or_default());
+    let heard = metrics.heartbeat.unwrap_or_default();
+    let matched = metrics.replication.unwrap_or_default();
     let last = metrics.last_log_index.unwrap_or(0);
     let voters = metrics.committed_membership_config.voter_ids();
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));

@@ -30,13 +30,15 @@ pub(super) async fn measure(shared: Arc<Shared>) {
             }
         }
         led_changes.mark_unchanged();
-        let (groups, snapshots) = (shared.groups.all(), shared.stores.snapshots.clone());
+        let groups = shared.groups.all();
+        let snapshots = shared.stores.snapshots.clone();
         let ids: Vec<GroupId> = groups.iter().map(|group| group.id()).collect();
         // Other tasks report snapshots that can't be read.
         let size = move |id: &GroupId| snapshots.current(*id).ok().flatten().map_or(0, |snapshot| snapshot.size_bytes);
         let sizes = shared.env.blocking.call(move || ids.iter().map(size).collect::<Vec<u64>>()).await;
         shared.disk.set_snapshot_bytes(sizes.into_iter().flatten().max().unwrap_or(0));
-        let (at, answerer) = (Instant::now(), shared.answerer.get());
+        let at = Instant::now();
+        let answerer = shared.answerer.get();
         let samples = groups.iter().filter(|group| leads(group)).map(|group| {
             let asked = group.id().shard().zip(answerer);
             let reads = asked.map_or(0, |(shard, answerer)| answerer.reads(shard));

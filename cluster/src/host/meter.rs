@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn rates_follow_what_is_counted() {
-        let (meter, group, start) = (Meter::default(), GroupId(3), Instant::now());
+        let meter = Meter::default();
+        let group = GroupId(3);
+        let start = Instant::now();
         let add = |seconds, reads, writes, tasks| {
             meter.add(start + Duration::from_secs(seconds), [(group, Sample { reads, writes, tasks })])
         };

@@ -491,7 +491,8 @@ impl Host {
         self.shared.stores.flusher.stop();
         self.shared.stores.permits.close().await;
         self.running.iter().for_each(JoinHandle::abort);
-        let (state, log) = (self.state.clone(), self.log.clone());
+        let state = self.state.clone();
+        let log = self.log.clone();
         let stores_closed = self.shared.stores.blocking.call(move || state.close().and(log.close()));
         stores_closed.await.unwrap_or_else(|| Err(io::Error::other("closing the stores panicked")))?;
         // This host can't write any more, even if it is still referenced: another one may open the directory.

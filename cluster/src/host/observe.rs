@@ -37,7 +37,8 @@ pub(super) fn leads(group: &Group) -> bool {
 pub(super) fn observe(group: &Group) -> Option<GroupObservation> {
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+    let matched = metrics.replication.as_ref()?;
+    let heard = metrics.heartbeat.as_ref()?;
     let progress: ProgressOf = matched
         .iter()
         .map(|(node, matched)| {

@@ -36,7 +36,8 @@ impl Shared {
         let failed = |why: &dyn ToString| StartError::Raft { group: id, why: why.to_string() };
         let leadership = self.leaders.watch(id).ok_or_else(|| failed(&"there is no such group"))?;
         let is_pristine = log.is_pristine();
-        let (eligibility, applied) = (Eligibility::new(self.node_id, id, &self.directory.borrow()), replica.applied());
+        let eligibility = Eligibility::new(self.node_id, id, &self.directory.borrow());
+        let applied = replica.applied();
         let config = config::config(id, self.snapshot_every).map_err(|e| failed(&e))?;
         let config = Arc::new(Config {
             // Until the log shows a later membership.

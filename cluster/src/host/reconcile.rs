@@ -43,7 +43,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs for ever.
 pub(super) async fn reconcile(shared: Arc<Shared>) {
-    let (mut directory, mut replicas) = (shared.directory.clone(), shared.groups.changes());
+    let mut directory = shared.directory.clone();
+    let mut replicas = shared.groups.changes();
     let mut led = shared.leaders.led_changes();
     let mut under_way: BTreeSet<GroupId> = BTreeSet::new();
     let mut work = FuturesUnordered::new();
@@ -142,8 +143,10 @@ fn is_known(group: GroupId, voters: &BTreeSet<NodeId>, directory: &Directory) ->
 /// Takes one step after the other until a group has its target membership, or this node no longer leads it.
 async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
     let id = group.id();
-    let (mut directory, mut metrics) = (shared.directory.clone(), group.raft.metrics());
-    let (mut retry, mut wait_log) = (RETRY, WaitLog::default());
+    let mut directory = shared.directory.clone();
+    let mut metrics = group.raft.metrics();
+    let mut retry = RETRY;
+    let mut wait_log = WaitLog::default();
     loop {
         let now = directory.borrow_and_update().clone();
         if !leads(&group) || is_settled(&shared, &group, &now) || shared.gate.is_stopping() {
@@ -312,7 +315,8 @@ impl WaitLog {
         for node in nodes {
             let progress = seen.group.progress.get(node).copied().unwrap_or_default();
             let missing = seen.group.last_log.saturating_sub(progress.matched.unwrap_or(0));
-            let (waited_s, heard_ago) = (waited.as_secs(), progress.heard_ago);
+            let waited_s = waited.as_secs();
+            let heard_ago = progress.heard_ago;
             tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica has not caught up. Check that its node is running");
         }
     }

@@ -77,7 +77,8 @@ pub(super) async fn follow_directory(shared: Arc<Shared>) {
 async fn step(shared: &Arc<Shared>, directory: &Directory, closed: &mut Vec<Closed>) -> Result<bool, StartError> {
     let mut missing = Vec::new();
     for &shard in directory.replicas.keys() {
-        let (group, here) = (shard.group(), shared.groups.get(shard.group()));
+        let group = shard.group();
+        let here = shared.groups.get(shard.group());
         match (is_assigned(shared, directory, shard), here) {
             // It had a log, which is lost. Or this copy of the directory is old, and the shard has left since.
             (true, None) if has_copy(shared, directory, shard) => missing.push(shard),

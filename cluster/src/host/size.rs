@@ -41,7 +41,8 @@ fn is_sampled(hash: u64, bytes: u64, threshold_bytes: u64) -> bool {
 impl Sample {
     /// Records the new value of a record. `None` means that it was deleted.
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let (hash, bytes) = (xxh3_64(key), value.map_or(0, |value| (key.len() + value.len() + FRAMING_BYTES) as u64));
+        let hash = xxh3_64(key);
+        let bytes = value.map_or(0, |value| (key.len() + value.len() + FRAMING_BYTES) as u64);
         if is_sampled(hash, bytes, self.threshold_bytes) {
             self.sizes.insert(hash, bytes);
         } else {
@@ -103,7 +104,8 @@ impl Machine for Measured {
     }
 
     fn cut_changes(&mut self) -> Box<dyn FnOnce() -> Vec<RecordChange> + Send + Sync> {
-        let (changes, sample) = (self.machine.cut_changes(), self.sample.clone());
+        let changes = self.machine.cut_changes();
+        let sample = self.sample.clone();
         let is_too_thin = sample.lock().is_too_thin();
         // The lock only makes the iterator `Sync`.
         let all = is_too_thin.then(|| Mutex::new(self.machine.snapshot()));

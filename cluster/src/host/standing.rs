@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_link_that_keeps_failing_changes_the_service_only_three_times() {
-        let (mut relapses, start) = (Relapses::default(), Instant::now());
+        let mut relapses = Relapses::default();
+        let start = Instant::now();
         let mut serves = |second: u64, is_linked: bool| {
             let now = start + Duration::from_secs(second);
             relapses.note(if is_linked { Standing::WithMajority } else { Standing::CutOff }, now);

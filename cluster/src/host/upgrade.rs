@@ -103,7 +103,8 @@ pub(super) async fn follow_finalized(shared: Arc<Shared>, data_dir: PathBuf, ide
         let Ok(level) = finalized.map(|directory| finalized_level(&directory).min(shared.feature_level)) else {
             return;
         };
-        let (dir, marked) = (data_dir.clone(), NodeIdentity { format_version: format_of(level), ..identity.clone() });
+        let dir = data_dir.clone();
+        let marked = NodeIdentity { format_version: format_of(level), ..identity.clone() };
         match shared.env.blocking.call(move || write_identity(&dir, &marked)).await {
             Some(Ok(())) => {
                 tracing::info!(level, "the upgrade is final, so the previous program can no longer open this data")

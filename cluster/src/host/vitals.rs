@@ -133,7 +133,8 @@ impl Shared {
 
     /// The vitals of the other nodes that can hold shards.
     fn vitals_beside(&self, node: NodeId) -> Vec<Vitals> {
-        let (directory, all) = (self.directory.borrow().clone(), self.vitals.0.read());
+        let directory = self.directory.borrow().clone();
+        let all = self.vitals.0.read();
         let others = all.iter().filter(|(other, _)| **other != node && directory.nodes.contains_key(other));
         others.map(|(_, known)| known.vitals).collect()
     }
@@ -176,7 +177,8 @@ impl Host {
     /// Why this node refuses new campaigns and tracks. A serve-only node that is short of memory refuses only its own.
     pub fn shortage(&self) -> Option<Shortage> {
         let Shared { node_id, directory, vitals, .. } = &**self.shared;
-        let (directory, all) = (directory.borrow().clone(), vitals.0.read());
+        let directory = directory.borrow().clone();
+        let all = vitals.0.read();
         let counts = |node: &NodeId| node == node_id || directory.nodes.contains_key(node);
         let short = all.iter().find(|(node, known)| known.is_memory_short && counts(node));
         self.disk_low().then_some(Shortage::Disk).or(short.map(|(node, _)| Shortage::Memory(*node)))
@@ -201,12 +203,15 @@ impl Host {
 
 /// Runs for ever.
 pub(super) async fn measure(shared: Arc<Shared>) {
-    let (mut times, mut before, mut logged) = (SyncTimes::default(), shared.log.stats(), None);
+    let mut times = SyncTimes::default();
+    let mut before = shared.log.stats();
+    let mut logged = None;
     // Since when a write has been waiting without any sync ending.
     let mut waiting_since: Option<Instant> = None;
     loop {
         let stats = shared.log.stats();
-        let (syncs, micros) = (stats.syncs - before.syncs, stats.sync_micros - before.sync_micros);
+        let syncs = stats.syncs - before.syncs;
+        let micros = stats.sync_micros - before.sync_micros;
         let is_waiting = shared.groups.all().iter().any(|group| group.log.is_writing());
         waiting_since = waiting_since.filter(|_| syncs == 0 && is_waiting);
         times.add(syncs, micros, waiting_since.map_or(Duration::ZERO, |since| since.elapsed()));

@@ -50,7 +50,8 @@ pub(super) fn append_request(call: AppendCall) -> io::Result<AppendEntriesReques
     if let Some((entry, _)) = entries.iter().zip(first..).find(|(entry, index)| entry.log_id.index != *index) {
         return Err(damaged(format_args!("log entry {} is stored at the wrong index", entry.log_id.index)));
     }
-    let (vote, leader_commit) = (vote(call.vote.as_ref())?, log_id(call.leader_commit.as_ref()));
+    let vote = vote(call.vote.as_ref())?;
+    let leader_commit = log_id(call.leader_commit.as_ref());
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
@@ -138,11 +139,13 @@ pub(super) fn transfer_response(
     answer: &TransferLeaderAnswer,
 ) -> TransferLeaderResponse<TypeConfig> {
     if let Some(actual) = &answer.vote_changed {
-        let (expected, actual) = (*request.from_leader(), vote_from_proto(actual));
+        let expected = *request.from_leader();
+        let actual = vote_from_proto(actual);
         return Err(TransferLeaderError::VoteChanged { expected, actual });
     }
     if answer.not_flushed {
-        let (expected, actual) = (request.last_log_id().copied(), log_id(answer.flushed.as_ref()));
+        let expected = request.last_log_id().copied();
+        let actual = log_id(answer.flushed.as_ref());
         return Err(TransferLeaderError::LogNotFlushed { expected, actual });
     }
     Ok(())

@@ -23,7 +23,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_mi
 
 /// Opens a session whenever there is none, until the link is closed.
 pub(super) async fn dial(inner: Arc<Inner>, link: Arc<Link>, handler: Arc<dyn PeerHandler>) {
-    let (mut backoff, mut logged) = (RETRY, String::new());
+    let mut backoff = RETRY;
+    let mut logged = String::new();
     while !link.is_closed() {
         let why = match open(&inner, &link, &handler).await {
             // The session was open until now.

@@ -154,7 +154,8 @@ mod tests {
     /// What a caller hears when it is refused.
     async fn refused(why: &str, superseded: Option<SupersededBy>) -> io::Error {
         let (here, there) = tokio::io::duplex(64);
-        let (mut here, mut there): (Box<dyn Io>, Box<dyn Io>) = (Box::new(here), Box::new(there));
+        let mut here: Box<dyn Io> = Box::new(here);
+        let mut there: Box<dyn Io> = Box::new(there);
         let hello = hello(CLUSTER, 2, 1);
         let refusing = async {
             assert_eq!(receive(&mut there).await.expect("received"), hello);
@@ -185,7 +186,8 @@ mod tests {
             start = crate::peer::marked(start);
         }
         let (here, there) = tokio::io::duplex(64);
-        let (mut here, mut there): (Box<dyn Io>, Box<dyn Io>) = (Box::new(here), Box::new(there));
+        let mut here: Box<dyn Io> = Box::new(here);
+        let mut there: Box<dyn Io> = Box::new(there);
         let hello = Hello { start: Some(start.clone()), claimed_by: 1, ..hello(CLUSTER, u64::MAX, u64::MAX) };
         let answering = async {
             receive(&mut there).await.expect("received");

@@ -193,7 +193,8 @@ impl Inner {
     /// Opens and closes links to match the address book.
     fn update_links(self: &Arc<Self>) {
         let nodes: BTreeSet<NodeId> = self.connector.addresses.lock().all().into_keys().collect();
-        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut removed = Vec::new();
         {
             let mut links = self.links.write();
             links.retain(|node, link| {
@@ -229,7 +230,8 @@ impl Inner {
         if link.dialed.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (inner, closed) = (self.clone(), self.connector.closed.clone());
+        let inner = self.clone();
+        let closed = self.connector.closed.clone();
         let dial = async move {
             // Dropped with its connections when the node stops.
             let _ended = closed.run_until_cancelled(dial::dial(inner, link, handler)).await;

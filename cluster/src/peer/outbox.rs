@@ -48,7 +48,8 @@ impl Outbox {
     /// The next message: frames of up to [`BATCH_BYTES`], or a single bigger one; empty if the queue is. Entries whose
     /// call is no longer `pending` are dropped: on a slow link they would be sent again and again.
     pub(super) fn next_batch(&mut self, pending: impl Fn(u64) -> bool) -> Vec<Frame> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.urgent.front().map(size)
             && (bytes == 0 || bytes + next <= BATCH_BYTES)
         {

@@ -86,7 +86,8 @@ impl Inner {
         let closed = connector.closed.clone();
         tokio::spawn(async move {
             let _permit = permit;
-            let ((from_caller, to_caller), (from_target, to_target)) = (split(caller), split(onward));
+            let (from_caller, to_caller) = split(caller);
+            let (from_target, to_target) = split(onward);
             tokio::select! {
                 _ = pass_on(from_caller, to_target) => {}
                 _ = pass_on(from_target, to_caller) => {}

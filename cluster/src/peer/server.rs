@@ -114,7 +114,10 @@ async fn accept(inner: Arc<Inner>, mut incoming: Box<dyn Incoming>, tx: mpsc::Se
                 }
             },
         };
-        let (inner, anonymous, tx, refusals) = (inner.clone(), anonymous.clone(), tx.clone(), refusals.clone());
+        let inner = inner.clone();
+        let anonymous = anonymous.clone();
+        let tx = tx.clone();
+        let refusals = refusals.clone();
         tokio::spawn(async move {
             let _permit = permit;
             let welcomed = timeout(HANDSHAKE_TIMEOUT, welcome(&inner, io, &anonymous)).await;
@@ -204,7 +207,8 @@ async fn welcome(inner: &Inner, io: Box<dyn Io>, anonymous: &Arc<Semaphore>) -> 
         return inner.relay(io, hello.relay_to).await.map(|()| None);
     }
     hello::accept(&mut io, connector.starts.own()).await?;
-    let (stats, closed) = (inner.stats.clone(), connector.closed.child_token());
+    let stats = inner.stats.clone();
+    let closed = connector.closed.child_token();
     let Some(node) = caller.node else {
         let permit =
             anonymous.clone().try_acquire_owned().map_err(|_| io::Error::other("too many anonymous connections"))?;
@@ -279,7 +283,8 @@ mod tests {
 
     #[test]
     fn repeated_refusals_are_logged_rarely_with_their_number() {
-        let (mut logged, start) = (Logged::default(), Instant::now());
+        let mut logged = Logged::default();
+        let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let due = [0, 1, 2, 9, 10, 11, 30].map(|seconds| logged.due(after(seconds)));
         assert_eq!(due, [Some(0), None, None, None, Some(3), None, Some(1)]);

@@ -201,7 +201,9 @@ async fn append(
     group: GroupId,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Result<AppendEntriesResponse<TypeConfig>, String> {
-    let (is_empty, vote, matched) = (request.entries.is_empty(), request.vote, request.prev_log_id);
+    let is_empty = request.entries.is_empty();
+    let vote = request.vote;
+    let matched = request.prev_log_id;
     let confirms = async {
         sleep(CONFIRM_AFTER).await;
         handler.confirms(group, vote, matched).await

@@ -168,8 +168,10 @@ impl Inner {
         let chunks = head.chain(self.clone().chunks(peer.group, reader.clone(), progress));
         let mut client = PeerServiceClient::new(channel);
         let mut call = std::pin::pin!(client.install_snapshot(chunks));
-        let (end, stall) = (Instant::now() + limit, *self.stall.lock());
-        let (listed, begun) = (Listed(self, (peer.group, peer.node)), Instant::now());
+        let end = Instant::now() + limit;
+        let stall = *self.stall.lock();
+        let listed = Listed(self, (peer.group, peer.node));
+        let begun = Instant::now();
         // Ends with the call, or when the transfer has made no progress for too long.
         let answered = loop {
             let sent_bytes = *sent.borrow_and_update();
@@ -221,7 +223,8 @@ impl Inner {
     ) -> impl Stream<Item = InstallSnapshotRequest> + Send + 'static {
         stream::unfold((self, reader, 0_u64, progress), move |(inner, reader, at, progress)| async move {
             let late = is_late(reader.staleness(), at, reader.info().size_bytes);
-            let (from, bytes) = (reader.clone(), inner.with_rate(group, late, |rate| rate.chunk_bytes()));
+            let from = reader.clone();
+            let bytes = inner.with_rate(group, late, |rate| rate.chunk_bytes());
             let read = inner.connector.env.blocking.call(move || from.read_chunk(at, bytes)).await;
             let chunk = match read {
                 Some(Ok(chunk)) if chunk.is_empty() => return None,
@@ -266,7 +269,8 @@ impl Inner {
         let first = timeout(stall, chunks.next()).await.map_err(stalled)?;
         let head = first.transpose()?.and_then(|first| first.head);
         let head = head.ok_or_else(|| Status::invalid_argument("a snapshot arrived without its header"))?;
-        let (group, vote) = (GroupId(head.group), convert::vote(head.vote.as_ref()).map_err(invalid)?);
+        let group = GroupId(head.group);
+        let vote = convert::vote(head.vote.as_ref()).map_err(invalid)?;
         let applied = applied_from_proto(head.applied.unwrap_or_default()).map_err(invalid)?;
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
         let busy = |_| Status::resource_exhausted("this node is already installing other snapshots");
@@ -300,7 +304,8 @@ impl Inner {
             _ => Status::internal(format!("the snapshot could not be written: {e}")),
         };
         let gone = || Status::unavailable("this node is stopping");
-        let (blocking, installer) = (&self.connector.env.blocking, handler.clone());
+        let blocking = &self.connector.env.blocking;
+        let installer = handler.clone();
         // The file, and its records once more. A disk that gets full meanwhile would end the node.
         let written_bytes = head.size_bytes.saturating_mul(2);
         let begin = move || {
@@ -378,7 +383,8 @@ mod tests {
 
     #[test]
     fn at_the_lowest_rate_transfers_to_all_nodes_at_once_do_not_look_stalled() {
-        let (mut rate, now) = (Rate::new(BYTES_PER_SECOND_MIN), Instant::now() + Duration::from_secs(1_000));
+        let mut rate = Rate::new(BYTES_PER_SECOND_MIN);
+        let now = Instant::now() + Duration::from_secs(1_000);
         assert!(rate.take(rate.burst_bytes(), now) <= now);
         assert_eq!(rate.burst_bytes(), BYTES_PER_SECOND_MIN / 4, "a change of the rate lets hardly anything through");
         for _ in 1..MAX_NODES {
@@ -390,7 +396,8 @@ mod tests {
 
     #[test]
     fn transfers_share_the_rate() {
-        let (mut rate, now) = (Rate::new(1 << 20), Instant::now() + Duration::from_secs(1_000));
+        let mut rate = Rate::new(1 << 20);
+        let now = Instant::now() + Duration::from_secs(1_000);
         assert!(rate.take(rate.burst_bytes(), now) <= now);
         let waits = [1, 2, 3].map(|_| rate.take(1 << 20, now).duration_since(now).as_millis());
         assert_eq!(waits, [1_000, 2_000, 3_000]);

@@ -214,7 +214,8 @@ impl Starts {
             "" => "an unknown address".to_owned(),
             address => address.to_owned(),
         };
-        let (here, there) = (at(start), at(&by));
+        let here = at(start);
+        let there = at(&by);
         let why = match runs {
             true => format!(
                 "node {node} runs at {there}; the process at {here} has a copy of its data and is refused. To make it \
@@ -336,7 +337,8 @@ mod tests {
     fn of_two_starts_with_equal_data_the_second_waits_for_the_end_of_the_first() {
         let starts = Starts::new(1);
         let before = marked(first(10));
-        let (one, other) = (next(&before, 20), next(&before, 30));
+        let one = next(&before, 20);
+        let other = next(&before, 30);
         let admitted = |replaces| Admission::Admitted { replaces };
         let doubted = |by: &NodeStart| Admission::Doubted { by: by.clone(), data_is_equal: true };
         assert_eq!(starts.admit(NODE, &before, None), admitted(false));
@@ -359,7 +361,8 @@ mod tests {
     #[test]
     fn a_late_greeting_takes_nothing_back() {
         let starts = Starts::new(1);
-        let (early, late) = (first(10), marked(first(10)));
+        let early = first(10);
+        let late = marked(first(10));
         starts.admit(NODE, &late, None);
         assert_eq!(starts.admit(NODE, &early, None), Admission::Admitted { replaces: false });
         assert_eq!(starts.latest()[&NODE], late);

@@ -30,7 +30,8 @@ pub(super) fn assign(jobs: &[Job], workers: usize, aim: u64) -> Vec<usize> {
         }
     }
     // A binary search for the lowest limit that can be kept, which tries the aim first.
-    let (mut lowest, mut limit) = (aim, aim);
+    let mut lowest = aim;
+    let mut limit = aim;
     while lowest < best.most() {
         match best.within(limit) {
             Some(better) => best = better,

@@ -101,7 +101,8 @@ impl Balancer {
 
     /// The mean loads of each part of the period.
     fn parts(&self) -> Vec<Loads> {
-        let (all, count) = (Vec::from_iter(self.loads.iter().map(|(_, loads)| loads)), PARTS.min(self.loads.len()));
+        let all = Vec::from_iter(self.loads.iter().map(|(_, loads)| loads));
+        let count = PARTS.min(self.loads.len());
         let mean = |values: Vec<u64>| values.iter().sum::<u64>() / values.len() as u64;
         (0..count).map(|part| combine(&all[part * all.len() / count..(part + 1) * all.len() / count], mean)).collect()
     }
@@ -228,7 +229,8 @@ fn busiest_of_parts(observed: &PlanInput, steps: &[Step], parts: &[Loads]) -> Ve
     let mut then = after(observed, steps);
     let of_part = |loads: &Loads| {
         then.loads.clone_from(loads);
-        let (busiest, all) = (Busiest::of(&then), loads.values().map(|load| load.work_per_s).sum::<u64>());
+        let busiest = Busiest::of(&then);
+        let all = loads.values().map(|load| load.work_per_s).sum::<u64>();
         (busiest, busiest.work as f64 / all.max(1) as f64)
     };
     parts.iter().map(of_part).collect()

@@ -43,7 +43,8 @@ impl<'a> Draft<'a> {
             replicas.iter().filter(|(_, here)| is_so(here)).map(|(shard, _)| *shard).collect()
         };
         let is_away = |node| nodes.get(&node).is_none_or(|place| !place.leads);
-        let (settled, stuck) = (which(&Replicas::settled), which(&|here| !here.has_quorum(*has_standbys, is_away)));
+        let settled = which(&Replicas::settled);
+        let stuck = which(&|here| !here.has_quorum(*has_standbys, is_away));
         let mut counts: BTreeMap<NodeId, usize> = nodes.keys().map(|node| (*node, 0)).collect_map();
         let mut targets = BTreeMap::new();
         for (shard, replicas) in replicas {
@@ -64,7 +65,8 @@ impl<'a> Draft<'a> {
 
     /// The targets of such pairs, as far as they can change.
     fn pairs(&mut self) -> impl Iterator<Item = &mut Vec<NodeId>> {
-        let (stuck, has_standbys) = (&self.stuck, self.has_standbys);
+        let stuck = &self.stuck;
+        let has_standbys = self.has_standbys;
         let movable = self.targets.iter_mut().filter(move |(shard, _)| !stuck.contains(shard));
         movable.map(|(_, target)| target).filter(move |target| has_standbys && target.len() == 2)
     }
@@ -105,7 +107,8 @@ impl<'a> Draft<'a> {
 
     /// A standby that is gone makes room for another node: two replicas become three only together.
     fn drop_lost_standbys(&mut self) {
-        let (nodes, mut dropped) = (self.nodes, Vec::new());
+        let nodes = self.nodes;
+        let mut dropped = Vec::new();
         for pair in self.pairs() {
             let has_successor = nodes.iter().any(|(node, place)| place.takes && !pair.contains(node));
             // The voter is there: otherwise the shard could not change.

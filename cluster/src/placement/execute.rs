@@ -236,7 +236,8 @@ fn obstacle(
 /// Why an operation is still open although all its steps are over, in words; `None`: some are not, or it is not
 /// running.
 pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String> {
-    let (node, empties) = (operation.node_id, operation.empties_node());
+    let node = operation.node_id;
+    let empties = operation.empties_node();
     if operation.state() != OperationState::Running || operation.steps.iter().any(OperationStep::is_open) {
         return None;
     }
@@ -308,7 +309,9 @@ fn failure(operation: &Operation) -> String {
 }
 
 fn end(operation: &Operation, seen: &Observation, state: OperationState, result: String) -> Option<Command> {
-    let (operation_id, state, now_ms) = (operation.operation_id, state.into(), seen.now_ms);
+    let operation_id = operation.operation_id;
+    let state = state.into();
+    let now_ms = seen.now_ms;
     Some(Command::EndOperation(EndOperation { operation_id, state, result, now_ms }))
 }
 
@@ -338,7 +341,10 @@ const CONFIRMED: &str = "each confirmed by its shard's leader";
 
 /// All steps are over: verifies their result and ends the operation, or plans failed steps anew.
 fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> Option<Command> {
-    let (id, node, total, made) = (operation.operation_id, operation.node_id, operation.steps.len(), made(operation));
+    let id = operation.operation_id;
+    let node = operation.node_id;
+    let total = operation.steps.len();
+    let made = made(operation);
     let end = |state, result| end(operation, seen, state, result);
     if operation.state() == OperationState::Cancelling {
         return end(OperationState::Cancelled, format!("cancelled: {made}"));

@@ -120,8 +120,10 @@ mod tests {
 
     #[test]
     fn slow_disks_and_failing_links_count_only_beside_better_ones() {
-        let (well, failing) = (syncing(2), Vitals { has_failing_link: true, ..syncing(2) });
-        let (full, damaged) = (Vitals { is_disk_full: true, ..well }, Vitals { has_other_data: true, ..well });
+        let well = syncing(2);
+        let failing = Vitals { has_failing_link: true, ..syncing(2) };
+        let full = Vitals { is_disk_full: true, ..well };
+        let damaged = Vitals { has_other_data: true, ..well };
         for (own, others, expected) in [
             (well, [well, failing], None),
             (syncing(99), [well, well], None),
@@ -140,14 +142,16 @@ mod tests {
 
     #[test]
     fn a_node_with_a_failing_link_serves_only_if_it_knows_that_the_others_fail_too() {
-        let (well, failing) = (syncing(2), Vitals { has_failing_link: true, ..syncing(2) });
+        let well = syncing(2);
+        let failing = Vitals { has_failing_link: true, ..syncing(2) };
         assert!(should_leave_service(&[]) && should_leave_service(&[well]) && should_leave_service(&[well, well]));
         assert!(!should_leave_service(&[failing]) && !should_leave_service(&[well, failing]));
     }
 
     #[test]
     fn a_disk_is_slow_however_few_syncs_end_but_not_after_a_single_slow_one() {
-        let (mut times, second) = (SyncTimes::default(), Duration::from_secs(1));
+        let mut times = SyncTimes::default();
+        let second = Duration::from_secs(1);
         (0..9).for_each(|_| times.add(100, 200_000, Duration::ZERO));
         times.add(1, 900_000, Duration::ZERO);
         assert_eq!(times.get(), Duration::from_millis(2));

@@ -129,7 +129,8 @@ mod tests {
     fn a_leadership_goes_to_the_preferred_node_when_that_can_take_over() {
         let away = progress(&[(2, 1_000, 5_000)]);
         let far = progress(&[(2, 500, 50)]);
-        let (soon, recent) = (Duration::from_secs(1), Some(Duration::from_secs(10)));
+        let soon = Duration::from_secs(1);
+        let recent = Some(Duration::from_secs(10));
         let at_once = Led { led_for: Duration::ZERO, preferred_up_for: Some(soon), is_asked: true, ..led() };
         let table: [(&str, Led, Option<NodeId>); 13] = [
             ("close", led(), Some(2)),

@@ -71,7 +71,8 @@ impl Electorate {
         let nodes = directory.nodes.keys().copied().collect();
         let zoned = directory.nodes.iter().filter(|(_, info)| !info.zone.is_empty());
         let zones = zoned.map(|(node, info)| (*node, info.zone.clone())).collect_map();
-        let (requested, replication) = (requested_voters(directory, &gone), directory.replication());
+        let requested = requested_voters(directory, &gone);
+        let replication = directory.replication();
         let serve_only = directory.serve_only.keys().copied().collect();
         Self { nodes, serve_only, leaving: directory.leaving(), gone, requested, zones, replication }
     }

@@ -89,12 +89,14 @@ impl PlanInput {
     /// The state of the directory at a time (UTC milliseconds) when some nodes are away, and the disks of some are nearly full.
     pub fn of(directory: &Directory, now_ms: u64, away: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Self {
         let place = |(id, node): (&NodeId, &NodeInfo)| {
-            let (leads, is_full) = (!away.contains(id), full.contains(id));
+            let leads = !away.contains(id);
+            let is_full = full.contains(id);
             let takes = leads && !is_full && !node.is_cordoned(now_ms);
             (*id, Place { zone: node.zone.clone(), takes, leads, is_full, ..Place::default() })
         };
         let nodes = directory.nodes.iter().map(place).collect_map();
-        let (replicas, has_standbys) = (directory.replicas.clone(), directory.has_standbys());
+        let replicas = directory.replicas.clone();
+        let has_standbys = directory.has_standbys();
         Self { nodes, replicas, loads: Loads::new(), has_standbys, replication_factor: directory.replication() }
     }
 }

@@ -160,7 +160,8 @@ fn balance(observed: &PlanInput) -> Vec<Step> {
     draft.fill();
     let are_known = draft.weigh(&observed.loads);
     draft.balance();
-    let (by_count, mut for_work) = (draft.targets.clone(), BTreeSet::new());
+    let by_count = draft.targets.clone();
+    let mut for_work = BTreeSet::new();
     // An exchange may allow a move that the zones forbade before.
     for _ in 0..if are_known { ROUNDS } else { 0 } {
         let before = draft.targets.clone();
@@ -275,7 +276,8 @@ fn no_successor(observed: &PlanInput, shard: ShardId, node: NodeId, shrinks: boo
     };
     let barred: Vec<String> = others.map(|(other, place)| format!("node {other} {}", place.why_not())).collect();
     let barred = if barred.is_empty() { "there are no other nodes".to_owned() } else { barred.join(", ") };
-    let (left, had) = (target.len().saturating_sub(1), target.len());
+    let left = target.len().saturating_sub(1);
+    let had = target.len();
     format!("without node {node} shard {} would have {left} replicas instead of {had}: {barred}; {help}", shard.0)
 }
 
@@ -325,6 +327,7 @@ fn lead(observed: &PlanInput, shard: ShardId, node: NodeId) -> Result<Vec<Step>,
         let why = "only a shard with three replicas can change its leader";
         return Err(format!("node {node} is a standby of {name}: {why}"));
     }
-    let (from, to) = (here.target.clone(), first(&here.target, node));
+    let from = here.target.clone();
+    let to = first(&here.target, node);
     Ok(vec![Step { shard, from, to, why: format!("requested: node {node} leads it") }])
 }

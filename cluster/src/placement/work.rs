@@ -174,7 +174,9 @@ impl Draft<'_> {
             return BTreeSet::new();
         }
         let gain = (now.mean * COPY_GAIN_PERCENT / 100).max(WORK_LEAST / 2);
-        let (mut trial, mut copied, mut kept) = (self.clone(), BTreeSet::new(), BTreeSet::new());
+        let mut trial = self.clone();
+        let mut copied = BTreeSet::new();
+        let mut kept = BTreeSet::new();
         // Several nodes may be equally busy, so the first copies can be worth keeping only together with later ones.
         for _ in 0..self.targets.len() {
             let Some(Relief { shard, from, to, back }) = trial.next_relief(loads, gain) else { break };
@@ -233,7 +235,8 @@ impl Draft<'_> {
             let others = self.movable().filter(|(_, other)| may_return(other)).map(|(other, _)| Some(*other));
             let alone = (stored[&from].1 > stored[&to].1).then_some(None);
             let fits = |back: &Option<ShardId>| {
-                let (given, taken) = (size(shard), back.map_or(0, size));
+                let given = size(shard);
+                let taken = back.map_or(0, size);
                 (stored[&to].0 + given - taken).max(stored[&from].0 + taken - given) <= ceiling
             };
             let back = alone.into_iter().chain(others).filter(fits).min_by_key(|back| back.map(size))?;

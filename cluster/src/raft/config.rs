@@ -71,7 +71,8 @@ mod tests {
     /// openraft does not know the longer ticks, so it can't check this.
     #[test]
     fn timers_tolerate_a_late_tick_and_a_lost_heartbeat() {
-        let (election_min, probe) = (ELECTION_MIN, Duration::from_millis(QUORUM_LOSS_PROBE_MS));
+        let election_min = ELECTION_MIN;
+        let probe = Duration::from_millis(QUORUM_LOSS_PROBE_MS);
         assert!(HEARTBEAT < TICK, "each tick sends one");
         assert!(election_min > TICK + HEARTBEAT && election_min < LEASE);
         // A late tick, one without a heartbeat, and an answer as late as it may be.

@@ -157,7 +157,8 @@ impl Flusher {
                 replica.log_flushed(last.index).await?;
             }
         }
-        let (state, pass_since) = (self.state.clone(), self.pass_since.clone());
+        let state = self.state.clone();
+        let pass_since = self.pass_since.clone();
         let written = self.blocking.call_in_background(move || {
             let mut written = Vec::new();
             for (replica, Cut { changes, applied }) in cuts {

@@ -327,7 +327,8 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             Err(io::Error::other("the log store stopped before it had saved this node's Raft vote"))
         });
         result.inspect_err(|e| self.0.fatal.fail(format_args!("vote of {} is not durable: {e}", self.0.group)))?;
-        let (mut ids, now) = (self.0.ids.lock(), Instant::now());
+        let mut ids = self.0.ids.lock();
+        let now = Instant::now();
         (ids.vote, ids.is_voting, ids.elected_by) = (Some(*vote), false, Some(now + ELECTION_MIN + (now - begun)));
         Ok(())
     }

@@ -96,7 +96,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         // openraft reads it at a start, and each time that a peer needs it.
-        let (stores, replica) = (self.stores.clone(), self.replica.clone());
+        let stores = self.stores.clone();
+        let replica = self.replica.clone();
         let found = self.stores.blocking.call(move || snapshot::outgoing(&*stores.snapshots, replica));
         found.await.unwrap_or_else(|| Err(io::Error::other("reading the snapshot panicked")))
     }

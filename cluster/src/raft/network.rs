@@ -253,7 +253,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let heartbeat = self.purpose == Purpose::Heartbeats;
-        let (peer, transport) = (self.peer.clone(), self.transport.clone());
+        let peer = self.peer.clone();
+        let transport = self.transport.clone();
         let calls =
             input.map(move |request| append(peer.clone(), transport.clone(), heartbeat, request, option.clone()));
         let mut continues = true;

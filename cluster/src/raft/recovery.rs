@@ -77,7 +77,8 @@ pub(crate) fn check(
         Err(e) => return Err(e),
     };
     let records = records.last.map(|id| id.index);
-    let (purged, last) = (log.purged().map(|id| id.index), log.last().map(|id| id.index));
+    let purged = log.purged().map(|id| id.index);
+    let last = log.last().map(|id| id.index);
     let newest = records.max(snapshot);
     if let Some(to) = purged
         && newest < purged

@@ -213,7 +213,8 @@ impl Replica {
 
     /// Whether the log has grown by so many bytes that a snapshot is due. Once for each.
     pub(super) fn is_log_long(&self) -> bool {
-        let (applied, before) = (&self.applied_bytes, &self.snapshot_bytes);
+        let applied = &self.applied_bytes;
+        let before = &self.snapshot_bytes;
         let grown = applied.load(Ordering::Relaxed).saturating_sub(before.load(Ordering::Relaxed));
         let is_long = grown >= SNAPSHOT_EVERY_BYTES;
         if is_long {

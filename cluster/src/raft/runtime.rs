@@ -114,7 +114,8 @@ mod tests {
         for phase in 0..PHASES {
             let first = *ORIGIN + TICK / PHASES * phase;
             for micros in [0, 1, 74_999, 75_000, 150_001, 299_999, 300_000, 300_001, 3_000_000] {
-                let (now, deadline) = (*ORIGIN + TICK, *ORIGIN + 2 * TICK + Duration::from_micros(micros));
+                let now = *ORIGIN + TICK;
+                let deadline = *ORIGIN + 2 * TICK + Duration::from_micros(micros);
                 let woken = aligned(deadline, now, phase);
                 assert!(woken >= deadline && woken < deadline + TICK, "{micros} us, phase {phase}");
                 assert_eq!((woken - first).as_nanos() % TICK.as_nanos(), 0, "{micros} us, phase {phase}");

@@ -149,7 +149,8 @@ impl SnapshotBuilder {
     async fn try_build(&self) -> io::Result<io::Result<Snapshot>> {
         let panicked = || io::Error::other("building the snapshot panicked");
         let _permit = self.replica.or_stopped(self.stores.permits.acquire()).await??;
-        let (replica, blocking) = (self.replica.clone(), &self.stores.blocking);
+        let replica = self.replica.clone();
+        let blocking = &self.stores.blocking;
         replica.begin_snapshot();
         let view = blocking.call(move || replica.view()).await.ok_or_else(panicked)??;
         if let Some(last) = view.applied.last {
@@ -159,7 +160,8 @@ impl SnapshotBuilder {
             self.replica.flush_records(last.index).await?;
         }
         let _publishing = self.replica.publishing().await?;
-        let (replica, stores) = (self.replica.clone(), self.stores.clone());
+        let replica = self.replica.clone();
+        let stores = self.stores.clone();
         let built = blocking.call_in_background(move || publish(&*stores.snapshots, &replica, view));
         built.await.ok_or_else(panicked)
     }
@@ -167,7 +169,8 @@ impl SnapshotBuilder {
     /// Waits until no peer needs the log before the entry at `last`. On a disk without room for another snapshot of
     /// `size_bytes` the log is not kept for anybody.
     async fn outlast_transfers(&self, last: u64, size_bytes: u64) -> io::Result<()> {
-        let (replica, mut has_room) = (&self.replica, true);
+        let replica = &self.replica;
+        let mut has_room = true;
         while replica.transfers.need_log_before(last, replica.position(), has_room) {
             replica.or_stopped(sleep(CHECK_TRANSFERS)).await?;
             let stores = self.stores.clone();
@@ -255,7 +258,9 @@ pub(super) async fn install(
     let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
     let marker = codec::encode_applied(&applied);
     let _publishing = replica.publishing().await?;
-    let (on_thread, announced, group) = (stores.clone(), marker.clone(), replica.group());
+    let on_thread = stores.clone();
+    let announced = marker.clone();
+    let group = replica.group();
     let read = stores.blocking.call_in_background(move || {
         let store = &*on_thread.snapshots;
         match data {
@@ -332,7 +337,8 @@ mod tests {
         let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());
         let (machine, _) = DirectoryMachine::new();
         let replica = flusher.add(group, Box::new(machine), Applied::default(), FlushGate::new(None));
-        let (snapshots, permits) = (Arc::new(memory.snapshots.open()), SnapshotPermits::default());
+        let snapshots = Arc::new(memory.snapshots.open());
+        let permits = SnapshotPermits::default();
         (replica, Arc::new(GroupStores { state, snapshots, blocking, flusher, permits }))
     }
 

@@ -78,7 +78,8 @@ struct State {
 
 impl Transfers {
     fn begin(&self) -> u64 {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         state.sent.retain(|sent| !sent.is_over(now));
         state.last_id += 1;
         let id = state.last_id;
@@ -97,7 +98,8 @@ impl Transfers {
     /// Whether a peer needs entries before this index. One whose snapshot is too old is given up; without `room` for a
     /// long log, all are.
     pub(super) fn need_log_before(&self, index: u64, applied: Position, room: bool) -> bool {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         state.sent.retain(|sent| !sent.is_over(now));
         for sent in state.sent.iter_mut().filter(|sent| sent.is_before(index)) {
             sent.given_up |= !room || sent.staleness(applied) >= 1.0;
@@ -177,7 +179,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_log_after_a_snapshot_is_kept_until_its_peer_has_caught_up() {
-        let (transfers, now) = (Transfers::default(), at(500, 0));
+        let transfers = Transfers::default();
+        let now = at(500, 0);
         assert!(!transfers.need_log_before(500, now, true), "nothing is sent");
         let opening = transfers.begin();
         assert!(transfers.need_log_before(500, now, true), "it may become any snapshot");

@@ -277,11 +277,13 @@ mod tests {
 
     #[test]
     fn a_damaged_authority_is_not_used() {
-        let (one, other) = (Authority::generate([5; 16], NOW_MS), Authority::generate([5; 16], NOW_MS));
+        let one = Authority::generate([5; 16], NOW_MS);
+        let other = Authority::generate([5; 16], NOW_MS);
         let record = |authority: Result<Authority, _>| {
             AuthorityRecord::decode(authority.expect("authority").encode().as_slice()).expect("decodes")
         };
-        let (one, other) = (record(one), record(other));
+        let one = record(one);
+        let other = record(other);
         let mixed = AuthorityRecord { key: other.key, ..one.clone() };
         let nameless = AuthorityRecord { cluster_id: Bytes::new(), ..one };
         for value in [mixed.encode_to_vec(), nameless.encode_to_vec(), vec![], vec![0xff; 40]] {

@@ -157,7 +157,9 @@ mod tests {
     #[test]
     fn invalid_names_and_those_of_nodes_are_refused() {
         let node = node_name([5; 16], 1);
-        let (shouted, dotted, any) = (node.to_uppercase(), format!("{node}."), format!("*{}", &node[6..]));
+        let shouted = node.to_uppercase();
+        let dotted = format!("{node}.");
+        let any = format!("*{}", &node[6..]);
         for name in [&node, &shouted, &dotted, &any, "with space", "", "10.1.2.3:80", "*", "ümlaut.example"] {
             assert!(matches!(issue(&[name]), Err(SecurityError::Refused(_))), "{name}");
         }

@@ -29,7 +29,8 @@ pub(super) const ANY_NODE: &str = "any-node.andante";
 
 /// Connects to any node of the cluster whose authority the token pins, and verifies it. Has no timeout.
 pub async fn connect_for_join(io: Box<dyn Io>, token: &JoinToken, clock: &Arc<dyn Clock>) -> io::Result<Box<dyn Io>> {
-    let (provider, time) = (provider(), Arc::new(ClockTime(clock.clone())));
+    let provider = provider();
+    let time = Arc::new(ClockTime(clock.clone()));
     let pinned = Pinned { fingerprints: vec![token.authority_fingerprint], provider: provider.clone() };
     let builder = ClientConfig::builder_with_details(provider, time).with_protocol_versions(&[&TLS13]);
     let builder = builder.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(Arc::new(pinned));

@@ -105,7 +105,8 @@ impl JoinSecrets {
         }
         let mut secret = [0; 32];
         rng.fill(&mut secret);
-        let (sha256, expires_ms) = (Sha256::digest(secret).into(), now_ms.saturating_add(life.as_millis() as u64));
+        let sha256 = Sha256::digest(secret).into();
+        let expires_ms = now_ms.saturating_add(life.as_millis() as u64);
         let authority_sha256 = authority.fingerprint().to_vec().into();
         self.secrets.push(Secret { sha256, created_ms: now_ms, expires_ms, authority_sha256 });
         Ok(JoinToken { authority_fingerprint: authority.fingerprint(), secret })

@@ -179,7 +179,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_token_with_a_changed_character_is_refused(at in any::<prop::sample::Index>(), other in "[ -~é]?") {
-            let (mut text, original) = (token().encode(), token().encode());
+            let mut text = token().encode();
+            let original = token().encode();
             let at = at.index(text.len());
             text.replace_range(at..=at, &other);
             prop_assert_eq!(JoinToken::parse(&text).is_ok(), text == original);

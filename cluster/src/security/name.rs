@@ -14,7 +14,8 @@ pub(super) fn node_name(cluster_id: [u8; 16], node_id: NodeId) -> String {
 pub(super) fn parse_node_name(name: &str) -> Option<([u8; 16], NodeId)> {
     let (node, rest) = name.strip_prefix("node-")?.split_once('.')?;
     let cluster = rest.strip_suffix(".andante")?;
-    let (node_id, cluster_id) = (node.parse().ok()?, u128::from_str_radix(cluster, 16).ok()?.to_be_bytes());
+    let node_id = node.parse().ok()?;
+    let cluster_id = u128::from_str_radix(cluster, 16).ok()?.to_be_bytes();
     (node_name(cluster_id, node_id) == name).then_some((cluster_id, node_id))
 }
 
@@ -90,7 +91,8 @@ mod tests {
         let name = node_name(cluster, 7);
         assert_eq!(name, "node-7.0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a.andante");
         assert_eq!(parse_node_name(&name), Some((cluster, 7)));
-        let (zeros, hex) = ("0".repeat(32), hex(cluster));
+        let zeros = "0".repeat(32);
+        let hex = hex(cluster);
         for other in [
             String::new(),
             format!("node-07.{hex}.andante"),

@@ -77,9 +77,12 @@ impl NodeCertificate {
         let (_, root) = parse_x509_certificate(&authority).map_err(|e| unusable(&e))?;
         let (_, leaf) = parse_x509_certificate(&certificate).map_err(|e| unusable(&e))?;
         leaf.verify_signature(Some(root.public_key())).map_err(|_| unusable(&"another authority signed it"))?;
-        let (not_before_ms, not_after_ms) = (contents.not_before_ms, contents.not_after_ms);
-        let (certificate, authority) = (certificate.into(), CertificateDer::from(authority));
-        let (trusted, authorities) = (vec![authority.clone()], None);
+        let not_before_ms = contents.not_before_ms;
+        let not_after_ms = contents.not_after_ms;
+        let certificate = certificate.into();
+        let authority = CertificateDer::from(authority);
+        let trusted = vec![authority.clone()];
+        let authorities = None;
         Ok(Self { node_id, cluster_id, key, certificate, authority, trusted, authorities, not_before_ms, not_after_ms })
     }
 
@@ -302,10 +305,13 @@ mod tests {
 
     #[test]
     fn key_certificate_and_authority_must_belong_together() {
-        let (ours, theirs) = (Authority::generate([5; 16], NOW_MS), Authority::generate([5; 16], NOW_MS));
-        let (ours, theirs) = (ours.expect("authority"), theirs.expect("authority"));
+        let ours = Authority::generate([5; 16], NOW_MS);
+        let theirs = Authority::generate([5; 16], NOW_MS);
+        let ours = ours.expect("authority");
+        let theirs = theirs.expect("authority");
         let request = |key: &NodeKey| key.signing_request().expect("request");
-        let (one, other) = (NodeKey::generate().expect("key"), NodeKey::generate().expect("key"));
+        let one = NodeKey::generate().expect("key");
+        let other = NodeKey::generate().expect("key");
         let signed = ours.sign(&request(&one), 3, NOW_MS).expect("signed");
         assert!(NodeCertificate::new(other, signed.clone(), ours.certificate_der().to_vec()).is_err());
         assert!(NodeCertificate::new(one, signed, theirs.certificate_der().to_vec()).is_err());

@@ -75,7 +75,9 @@ impl Authorities {
     /// Encodes them as the value of [`Authority::SETTING`]. It contains the keys, so never log it.
     pub fn encode(&self) -> Vec<u8> {
         let other = self.other.as_ref().map(Authority::record).unwrap_or_default();
-        let (other_certificate, other_key, stage) = (other.certificate, other.key, self.stage.into());
+        let other_certificate = other.certificate;
+        let other_key = other.key;
+        let stage = self.stage.into();
         AuthorityRecord { other_certificate, other_key, stage, ..self.signer.record() }.encode_to_vec()
     }
 

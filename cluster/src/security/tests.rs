@@ -88,7 +88,8 @@ async fn talk(a: &mut Box<dyn Io>, b: &mut Box<dyn Io>) {
 #[tokio::test]
 async fn two_nodes_of_a_cluster_know_each_other() {
     let authority = authority(OURS);
-    let (one, two) = (node(&authority, 1), node(&authority, 2));
+    let one = node(&authority, 1);
+    let two = node(&authority, 2);
     for (client, client_id, server, server_id) in [(&one, 1, &two, 2), (&two, 2, &one, 1)] {
         let (connected, accepted) = shake(client, server_id, server).await;
         let (mut there, verified) = accepted.expect("accepted");
@@ -100,12 +101,14 @@ async fn two_nodes_of_a_cluster_know_each_other() {
 #[tokio::test]
 async fn nothing_readable_passes_the_wire() {
     let authority = authority(OURS);
-    let (one, two) = (node(&authority, 1), node(&authority, 2));
+    let one = node(&authority, 1);
+    let two = node(&authority, 2);
     let (here, mut near) = pipe();
     let (mut far, there) = pipe();
     let relay = tokio::spawn(async move {
         let mut seen: Vec<u8> = Vec::new();
-        let (mut up, mut down) = ([0; 4 << 10], [0; 4 << 10]);
+        let mut up = [0; 4 << 10];
+        let mut down = [0; 4 << 10];
         loop {
             tokio::select! {
                 n = near.read(&mut up) => match n {
@@ -120,7 +123,8 @@ async fn nothing_readable_passes_the_wire() {
         }
     });
     let (connected, accepted) = tokio::join!(one.connect(here, 2), two.accept(there));
-    let (mut connected, (mut accepted, _)) = (connected.expect("connected"), accepted.expect("accepted"));
+    let mut connected = connected.expect("connected");
+    let (mut accepted, _) = accepted.expect("accepted");
     talk(&mut connected, &mut accepted).await;
     drop((connected, accepted));
     let seen = relay.await.expect("relay");
@@ -149,7 +153,8 @@ async fn a_connection_to_any_node_names_the_node_and_refuses_other_clusters() {
     assert_eq!((connected.expect("connected").1, accepted.expect("accepted").1), (Some(2), Some(1)));
     // Even one that claims the same cluster id, with an authority of its own.
     for foreign in [authority([6; 16]), authority(OURS)] {
-        let ((here, there), foreign) = (pipe(), node(&foreign, 2));
+        let (here, there) = pipe();
+        let foreign = node(&foreign, 2);
         let (connected, _) = tokio::join!(one.connect_any(here), foreign.accept(there));
         let heard = why(connected);
         assert!(heard.contains("belongs to another cluster"), "{heard}");
@@ -158,7 +163,8 @@ async fn a_connection_to_any_node_names_the_node_and_refuses_other_clusters() {
 
 #[tokio::test]
 async fn nodes_of_another_cluster_are_refused_on_both_sides() {
-    let (ours, theirs) = (authority(OURS), authority([6; 16]));
+    let ours = authority(OURS);
+    let theirs = authority([6; 16]);
     // Even one that claims the same cluster id, with an authority of its own.
     for foreign in [theirs, authority(OURS)] {
         let (connected, accepted) = shake(&node(&ours, 1), 2, &node(&foreign, 2)).await;
@@ -171,7 +177,8 @@ async fn nodes_of_another_cluster_are_refused_on_both_sides() {
 
 #[tokio::test]
 async fn a_server_refuses_clients_of_another_cluster_that_would_trust_it() {
-    let (ours, theirs) = (authority(OURS), authority([6; 16]));
+    let ours = authority(OURS);
+    let theirs = authority([6; 16]);
     // This client accepts the server, but presents a certificate of its own cluster.
     let request = NodeKey::generate().expect("key");
     let foreign = theirs.sign(&request.signing_request().expect("request"), 1, NOW_MS).expect("signed");
@@ -199,7 +206,8 @@ async fn expired_certificates_and_those_of_the_future_are_refused_with_their_dat
     let later = NOW_MS + 30 * DAY_MS + 1_000;
     let earlier = NOW_MS - DAY_MS - 1_000;
     for (clock_ms, words) in [(later, "expired at 2027-02-14"), (earlier, "not valid before 2027-01-14")] {
-        let (right, off) = (node(&authority, 1), node_at(&authority, 2, clock_ms));
+        let right = node(&authority, 1);
+        let off = node_at(&authority, 2, clock_ms);
         // The side with the wrong clock refuses; the other side receives the reason.
         let (connected, accepted) = shake(&off, 1, &right).await;
         let heard = why(connected);
@@ -252,7 +260,8 @@ async fn a_joining_node_accepts_any_node_of_the_pinned_cluster() {
     let issued = JoinSecrets::default().issue(&authority, &SystemRng, NOW_MS, JoinSecrets::LIFE);
     let token = issued.expect("token");
     for node_id in [1, 17] {
-        let (server, clock) = (node(&authority, node_id), at(NOW_MS));
+        let server = node(&authority, node_id);
+        let clock = at(NOW_MS);
         let (here, there) = pipe();
         let (connected, accepted) = tokio::join!(connect_for_join(here, &token, &clock), server.accept(there));
         let (mut there, verified) = accepted.expect("accepted");
@@ -263,7 +272,8 @@ async fn a_joining_node_accepts_any_node_of_the_pinned_cluster() {
 
 #[tokio::test]
 async fn a_joining_node_refuses_clusters_that_the_token_does_not_pin() {
-    let (ours, theirs) = (authority(OURS), authority(OURS));
+    let ours = authority(OURS);
+    let theirs = authority(OURS);
     let token = |authority: &Authority| JoinToken { authority_fingerprint: authority.fingerprint(), secret: [1; 32] };
     let join = async |token: JoinToken, server: PeerSecurity, clock_ms| {
         let (here, there) = pipe();
@@ -289,7 +299,8 @@ async fn a_joining_node_refuses_clusters_that_the_token_does_not_pin() {
         .expect("config");
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let (here, there) = pipe();
-    let (token, clock) = (token(&ours), at(NOW_MS));
+    let token = token(&ours);
+    let clock = at(NOW_MS);
     let (connected, accepted) = tokio::join!(connect_for_join(here, &token, &clock), acceptor.accept(there));
     assert!(accepted.is_err());
     let heard = why(connected);
@@ -312,9 +323,11 @@ async fn a_joined_node_is_identified_by_its_new_certificate() {
 #[tokio::test]
 async fn connections_stay_open_while_the_certificate_is_replaced() {
     let authority = authority(OURS);
-    let (one, two) = (node(&authority, 1), node(&authority, 2));
+    let one = node(&authority, 1);
+    let two = node(&authority, 2);
     let (connected, accepted) = shake(&one, 2, &two).await;
-    let (mut connected, mut accepted) = (connected.expect("connected"), accepted.expect("accepted").0);
+    let mut connected = connected.expect("connected");
+    let mut accepted = accepted.expect("accepted").0;
     for security in [&one, &two] {
         let PeerSecurity::Mutual(mutual) = security else { unreachable!() };
         let old = mutual.certificate().expect("certificate");
@@ -341,7 +354,8 @@ async fn a_certificate_is_issued_renewed_and_follows_the_authority() {
     let clock = Arc::new(At(AtomicU64::new(NOW_MS)));
     let mutual = MutualTls::new(OURS, clock.clone());
     let (tell, directories) = watch::channel(Arc::new(Directory::default()));
-    let (data_dir, blocking) = (dir.path().to_owned(), Arc::new(OsThreads));
+    let data_dir = dir.path().to_owned();
+    let blocking = Arc::new(OsThreads);
     let task = tokio::spawn(keep_fresh(mutual.clone(), data_dir, directories, 3, clock.clone(), blocking));
     let another_than = async |old: Option<&NodeCertificate>| loop {
         match mutual.certificate() {
@@ -427,7 +441,8 @@ async fn nodes_of_neighbouring_stages_connect_and_the_old_authority_is_refused_i
         for pair in settings.windows(2) {
             assert!(can_connect(&pair[0], &pair[1]).await && can_connect(&pair[1], &pair[0]).await, "{steps:?}");
         }
-        let (prepared, last) = (&settings[1], &settings[changes]);
+        let prepared = &settings[1];
+        let last = &settings[changes];
         assert_eq!(can_connect(prepared, last).await, !is_replaced, "{steps:?}");
         assert_eq!(can_connect(last, prepared).await, !is_replaced, "{steps:?}");
         assert_eq!(last.value == settings[0].value, !is_replaced);

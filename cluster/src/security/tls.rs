@@ -103,8 +103,10 @@ impl MutualTls {
         for authority in certificate.trusted() {
             roots.add(authority.clone()).map_err(|e| unusable(&e))?;
         }
-        let (roots, provider) = (Arc::new(roots), provider());
-        let (chain, key) = (certificate.chain(), || certificate.key().private_key());
+        let roots = Arc::new(roots);
+        let provider = provider();
+        let chain = certificate.chain();
+        let key = || certificate.key().private_key();
 
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .allow_unauthenticated()
@@ -132,7 +134,9 @@ impl MutualTls {
         let pinned = Pinned { fingerprints, provider };
         client_of_any.dangerous().set_certificate_verifier(Arc::new(pinned));
 
-        let (server, client, client_of_any) = (Arc::new(server), Arc::new(client), Arc::new(client_of_any));
+        let server = Arc::new(server);
+        let client = Arc::new(client);
+        let client_of_any = Arc::new(client_of_any);
         self.in_use.store(Some(Arc::new(InUse { certificate: Arc::new(certificate), server, client, client_of_any })));
         Ok(())
     }

@@ -61,7 +61,8 @@ pub(super) struct BatchBytes<'a> {
 pub(super) fn parse_batch(bytes: &[u8], file: u64, version: Version) -> Option<BatchBytes<'_>> {
     let (head, rest) = bytes.split_first_chunk::<8>()?;
     let head = u64::from_be_bytes(*head);
-    let (compression, len) = (head & 0xff, usize::try_from(head >> 8).ok()?);
+    let compression = head & 0xff;
+    let len = usize::try_from(head >> 8).ok()?;
     let items_at = usize::try_from(u64::from_be_bytes(*rest.first_chunk::<8>()?)).ok()?;
     if compression != 0 || items_at < BATCH_HEADER || len <= items_at.checked_add(CRC)? || len > bytes.len() {
         return None;

@@ -59,9 +59,12 @@ impl Helpers {
         *shared.reader.lock() = Some(sender);
         // Dropped on an error, it ends what was started.
         let helpers = Self { reader: shared.reader.clone(), purger: Some(purger) };
-        let (log, ended) = (engine.clone(), shared.clone());
+        let log = engine.clone();
+        let ended = shared.clone();
         blocking.spawn("log-read".to_owned(), Box::new(move || read_loop(log, &requests, &ended)))?;
-        let (log, ended, watch) = (engine.clone(), shared.clone(), watch.clone());
+        let log = engine.clone();
+        let ended = shared.clone();
+        let watch = watch.clone();
         blocking.spawn("log-purge".to_owned(), Box::new(move || purge_loop(log, &nudges, &ended, &watch)))?;
         Ok(helpers)
     }

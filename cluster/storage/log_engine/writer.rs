@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn votes_that_come_about_as_often_as_the_witness_is_due_store_it_alone() {
-        let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(Hand::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(Hand::default());
         let store = EngineLogStore::open(dir.path(), &LogEngineConfig::default(), clock.clone(), &OsThreads).unwrap();
         let synced = |write: &dyn Fn(OnFlush)| {
             let (done, result) = channel();

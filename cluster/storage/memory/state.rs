@@ -115,7 +115,8 @@ impl MemoryStateDisk {
     /// A copy of the disk: opened, it has the synced data; after a crash, a part of the unsynced data too.
     pub fn image(&self) -> Self {
         let disk = self.0.lock();
-        let (durable, unsynced) = (disk.durable.clone(), disk.unsynced.clone());
+        let durable = disk.durable.clone();
+        let unsynced = disk.unsynced.clone();
         Self(Arc::new(Mutex::new(Disk { durable, unsynced, ..Disk::default() })))
     }
 

@@ -116,7 +116,8 @@ impl<'a> Head<'a> {
         let cut_off = || invalid_data("a record is cut off");
         let (hash, rest) = value.split_first_chunk().ok_or_else(cut_off)?;
         let (length, beginning) = rest.split_first_chunk().ok_or_else(cut_off)?;
-        let (hash, length) = (u64::from_le_bytes(*hash), u32::from_le_bytes(*length) as usize);
+        let hash = u64::from_le_bytes(*hash);
+        let length = u32::from_le_bytes(*length) as usize;
         if beginning.len() != length.min(IN_HEAD_BYTES) {
             return Err(invalid_data("a record's length is damaged"));
         }

@@ -134,7 +134,8 @@ impl StateStore for SledState {
                 Totals::default()
             }
         };
-        let (mut batch, mut bytes) = (Batch::default(), held.record_bytes.load(Ordering::Relaxed));
+        let mut batch = Batch::default();
+        let mut bytes = held.record_bytes.load(Ordering::Relaxed);
         for (key, value) in last_of_key {
             let head_key = layout::head_key(group, key);
             let mut old_chunks = 0;
@@ -177,7 +178,8 @@ impl StateStore for SledState {
         let held = self.group(group);
         let _loading = held.lock.lock();
         let Some(marker) = self.marker(group)? else { return Ok(()) };
-        let (mut totals, mut bytes) = (Totals::default(), 0);
+        let mut totals = Totals::default();
+        let mut bytes = 0;
         let mut heads = self.db.read(|sled| Ok(sled.scan_prefix(layout::heads_prefix(group))))?;
         while let Some((head_key, head)) = self.db.read(|_| heads.next().transpose())? {
             let head = Head::decode(&head)?;

@@ -81,7 +81,8 @@ async fn what_arrives_during_a_sync_is_the_next_batch_and_callbacks_come_after_i
 
 #[tokio::test(start_paused = true)]
 async fn sync_times_are_drawn_between_their_limits_and_the_same_for_the_same_seed() {
-    let (min, max) = (Duration::from_millis(3), Duration::from_millis(9));
+    let min = Duration::from_millis(3);
+    let max = Duration::from_millis(9);
     let mut histories = Vec::new();
     for seed in [7, 7, 8] {
         let stores = MemoryStores::default();
@@ -198,7 +199,8 @@ fn a_crash_leaves_a_drawn_number_of_the_first_unsynced_steps_of_the_state_store(
             write(&state, number).unwrap();
         }
         let crash = stores.crash(&Drawn(durable.into()));
-        let (state_written, state_lost) = (durable.into(), 3 - usize::from(durable));
+        let state_written = durable.into();
+        let state_lost = 3 - usize::from(durable);
         assert_eq!(crash, Crash { log_batch: None, state_written, state_lost });
         assert_eq!(written(&stores.state.open()), 1 + durable);
     }
@@ -208,7 +210,9 @@ fn a_crash_leaves_a_drawn_number_of_the_first_unsynced_steps_of_the_state_store(
 async fn stores_that_were_open_in_a_crash_or_a_wipe_fail_for_ever_and_reach_no_disk() {
     for wiped in [false, true] {
         let stores = MemoryStores::default();
-        let (log, state, snapshots) = (stores.log.open(), stores.state.open(), stores.snapshots.open());
+        let log = stores.log.open();
+        let state = stores.state.open();
+        let snapshots = stores.snapshots.open();
         publish(&snapshots, b"old").unwrap();
         let reader = snapshots.open_reader(G1).unwrap().unwrap();
         let mut install = snapshots.begin_install(G1).unwrap();
@@ -218,7 +222,9 @@ async fn stores_that_were_open_in_a_crash_or_a_wipe_fail_for_ever_and_reach_no_d
         } else {
             stores.crash(&Drawn(0));
         }
-        let (new_log, new_state, new_snapshots) = (stores.log.open(), stores.state.open(), stores.snapshots.open());
+        let new_log = stores.log.open();
+        let new_state = stores.state.open();
+        let new_snapshots = stores.snapshots.open();
         let left = if wiped { None } else { Some(b"old".to_vec()) };
 
         assert!(log.read(G1, 0..1, 1).is_err() && log.close().is_err(), "also before any write has failed");
@@ -296,7 +302,9 @@ fn a_publication_whose_sync_failed_leaves_the_older_snapshot_or_the_new_one() {
 async fn each_store_fails_alone() {
     let stores = MemoryStores::default();
     for store in [Store::Log, Store::State, Store::Snapshots] {
-        let (log, state, snapshots) = (stores.log.open(), stores.state.open(), stores.snapshots.open());
+        let log = stores.log.open();
+        let state = stores.state.open();
+        let snapshots = stores.snapshots.open();
         stores.fail_next_sync(store, Unsynced::Lost);
         assert_eq!(save_vote(&*log, G1, b"vote").await.is_err(), store == Store::Log);
         assert_eq!(write(&state, 1).and_then(|()| state.sync()).is_err(), store == Store::State);
@@ -309,7 +317,9 @@ async fn each_store_fails_alone() {
 async fn a_full_disk_ends_log_and_state_store_and_refuses_snapshots_while_it_is_full() {
     let stores = MemoryStores::default();
     stores.set_free_bytes(77);
-    let (log, state, snapshots) = (stores.log.open(), stores.state.open(), stores.snapshots.open());
+    let log = stores.log.open();
+    let state = stores.state.open();
+    let snapshots = stores.snapshots.open();
     append(&*log, G1, entries(1..3, "a")).await.unwrap();
     write(&state, 1).and_then(|()| state.sync()).unwrap();
     publish(&snapshots, b"old").unwrap();
@@ -354,7 +364,8 @@ fn a_state_store_whose_disk_gets_full_before_its_sync_ends() {
 async fn a_wiped_disk_is_empty_and_as_good_as_new() {
     let stores = slow();
     let (log, waits) = syncing(&stores).await;
-    let (state, snapshots) = (stores.state.open(), stores.snapshots.open());
+    let state = stores.state.open();
+    let snapshots = stores.snapshots.open();
     write(&state, 1).and_then(|()| state.sync()).unwrap();
     publish(&snapshots, b"old").unwrap();
     stores.crash(&Drawn(1));
@@ -411,7 +422,8 @@ impl DiskObserver for Notes {
 }
 
 fn observed() -> (MemoryStores, Arc<Notes>) {
-    let (stores, notes) = (slow(), Arc::new(Notes::default()));
+    let stores = slow();
+    let notes = Arc::new(Notes::default());
     stores.observe(notes.clone());
     (stores, notes)
 }
@@ -463,7 +475,8 @@ async fn an_observer_hears_of_what_is_durable_though_never_acknowledged_and_of_n
 #[test]
 fn an_observer_hears_of_records_and_snapshots() {
     let (stores, notes) = observed();
-    let (state, snapshots) = (stores.state.open(), stores.snapshots.open());
+    let state = stores.state.open();
+    let snapshots = stores.snapshots.open();
     write(&state, 1).unwrap();
     assert!(notes.take().is_empty(), "not durable yet");
     state.replace(G1, &mut std::iter::empty(), b"m").unwrap();

@@ -68,7 +68,8 @@ async fn closed_log() -> Files {
 #[tokio::test]
 async fn a_flipped_bit_anywhere_in_synced_data_is_refused_and_nothing_changed() {
     let good = closed_log().await;
-    let (append, rewrite) = (log_files(&good, ".raftlog"), log_files(&good, ".rewrite"));
+    let append = log_files(&good, ".raftlog");
+    let rewrite = log_files(&good, ".rewrite");
     assert!(append.len() > 1 && rewrite.iter().any(|path| good[*path].len() > 200), "{append:?} {rewrite:?}");
     for path in append.into_iter().chain(rewrite).chain(log_files(&good, "witness")) {
         let len = good[path].len();
@@ -357,7 +358,8 @@ impl FileSystem for FailingFiles {
 }
 
 fn open_failing(dir: &Path) -> (EngineLogStore, FailingFiles) {
-    let (files, clock) = (FailingFiles::default(), Arc::new(SystemClock::default()));
+    let files = FailingFiles::default();
+    let clock = Arc::new(SystemClock::default());
     (EngineLogStore::open_on(dir, &small_files(), clock, &OsThreads, files.clone()).unwrap(), files)
 }
 

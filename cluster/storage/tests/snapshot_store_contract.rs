@@ -397,7 +397,8 @@ fn the_twin_and_files_cannot_be_told_apart() {
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig { cases: 40, ..Default::default() });
     runner
         .run(&prop::collection::vec(step(), 1..30), |steps| {
-            let (twin, folder) = (CrashingDisk::default(), Folder::default());
+            let twin = CrashingDisk::default();
+            let folder = Folder::default();
             let disks = [&twin as &dyn Disk, &folder];
             let mut stores = disks.map(Disk::open);
             for (n, step) in steps.iter().enumerate() {

@@ -56,7 +56,8 @@ impl SlateBid {
     /// [place](Offer::place). The result is `None` if it cannot win.
     #[inline]
     pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, position: (u32, u32), campaign: u64) -> Option<Offer> {
-        let (Self { score, price_micros, .. }, (candidate, place)) = (*self, position);
+        let Self { score, price_micros, .. } = *self;
+        let (candidate, place) = position;
         self.can_win(terms).then(|| Offer {
             candidate,
             place,
@@ -92,7 +93,9 @@ impl SlateBid {
 
     /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
     pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, terms: SlateTerms, cost: f64) -> SlateCost {
-        let (mut is_lowered, mut sum_micros, mut prices) = (false, 0.0, 0u32);
+        let mut is_lowered = false;
+        let mut sum_micros = 0.0;
+        let mut prices = 0u32;
         for bid in bids {
             is_lowered |= bid.score < bid.wanted;
             // A price that its campaign never has to pay must not move the usual price.
@@ -166,8 +169,10 @@ impl Cell {
             false if wanted > need(relevance, terms.cutoff) => self.check_delivery(query, &view).err(),
             false => None,
         };
-        let (cap, price_micros) = (view.weights.boost_cap, view.settings.price_micros);
-        let (money_micros, is_opt_in) = (view.settings.money(price_micros), view.settings.goal == GoalKind::OptIn);
+        let cap = view.weights.boost_cap;
+        let price_micros = view.settings.price_micros;
+        let money_micros = view.settings.money(price_micros);
+        let is_opt_in = view.settings.goal == GoalKind::OptIn;
         Ok(SlateBid {
             relevance,
             factor,
@@ -264,7 +269,8 @@ impl Cell {
         (track, relevance): (u64, f64),
     ) -> (f64, u64, impl Fn(f64) -> f64 + use<'a>) {
         let view = self.view.load();
-        let (quality, price_micros) = (view.qualities.get(track), view.settings.price_micros);
+        let quality = view.qualities.get(track);
+        let price_micros = view.settings.price_micros;
         let is_disliked = quality.is_held_back(query.skip_margin);
         let (admitted, quality) =
             if is_disliked { (view.weights.probe_chance, 1.0) } else { (1.0, quality.factor.into()) };

@@ -63,7 +63,8 @@ impl<'a> Follower<'a> {
     }
 
     fn step(self, holder: Holder, at: Moment) -> Report {
-        let (tokens, schedule) = (self.0.tokens(), self.0.schedule());
+        let tokens = self.0.tokens();
+        let schedule = self.0.schedule();
         let may_hold = self.may_hold(&self.0.view().settings);
         if tokens.block().is_some_and(|block| at.now_ms > block.issue_until_ms || !may_hold) {
             tokens.seal();

@@ -35,9 +35,12 @@ impl<'a> FrequencyCap<'a> {
             return Err(TakeRefused::FrequencyCap);
         }
         let Some(sequence) = block.take(query.now_ms) else { return Ok(None) };
-        let (listener, number, at_ms) = (query.listener, block.number, query.now_ms);
+        let listener = query.listener;
+        let number = block.number;
+        let at_ms = query.now_ms;
         filter.hand_out(listener, (number, sequence), at_ms);
-        let (campaign, incarnation) = (self.0.key, self.0.incarnation);
+        let campaign = self.0.key;
+        let incarnation = self.0.incarnation;
         self.0.shard.queue_issued(IssuedToken { campaign, incarnation, number, sequence, listener, at_ms });
         Ok(Some(sequence))
     }

@@ -15,7 +15,8 @@ pub struct Funds {
 impl Funds {
     /// Takes over the campaign's ledger. Returns whether the budget has become exhausted or is no longer.
     pub fn follow_book(&self, campaign: &CampaignState) -> bool {
-        let (ledger, price_micros) = (campaign.ledger, campaign.spec.price_micros);
+        let ledger = campaign.ledger;
+        let price_micros = campaign.spec.price_micros;
         self.set_nothing_free(campaign.free_micros() < price_micros);
         self.set_exhausted(ledger.free_micros() < price_micros && ledger.open_micros() == 0)
     }

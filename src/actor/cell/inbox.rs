@@ -65,7 +65,8 @@ impl<'a> Inbox<'a> {
         at: Moment,
     ) -> LeaderAnswer {
         let guidance = self.state().guidance.lock();
-        let (quiet_ms, is_refused) = (guidance.quiet_ms, guidance.refused.contains(&report.holder.node_id));
+        let quiet_ms = guidance.quiet_ms;
+        let is_refused = guidance.refused.contains(&report.holder.node_id);
         drop(guidance);
         self.0.tokens().add_shrinks(shrinks);
         // A refused node would not fetch a grant, so its request does not count.

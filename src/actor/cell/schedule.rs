@@ -147,7 +147,8 @@ impl<'a> Schedule<'a> {
         self.begin_quiet(Quiet::default());
         self.state().is_requested.store(false, Ordering::Relaxed);
         let traffic = self.0.traffic().drain();
-        let (opportunities, flight_ms) = (self.weigh(&traffic) + reported, self.0.view().settings.flight_ms());
+        let opportunities = self.weigh(&traffic) + reported;
+        let flight_ms = self.0.view().settings.flight_ms();
         let cadence = self.cadence().after_step(self.0.shard.site(), monotonic_ms, opportunities, flight_ms);
         self.state().last_step_ms.store(cadence.last_step_ms, Ordering::Relaxed);
         self.state().interval_ms.store(cadence.interval_ms, Ordering::Relaxed);
@@ -213,12 +214,14 @@ impl<'a> Schedule<'a> {
     }
 
     pub(super) fn outlook(self, block: Option<&Block>) -> Outlook {
-        let (site, takes) = (self.0.shard.site(), self.0.traffic().takes());
+        let site = self.0.shard.site();
+        let takes = self.0.traffic().takes();
         Outlook { site, cadence: self.cadence(), takes, supply: block.map(Block::supply) }
     }
 
     fn backlog(self) -> Backlog {
-        let (cell, follower) = (self.0, self.0.follower());
+        let cell = self.0;
+        let follower = self.0.follower();
         Backlog {
             opportunities: self.opportunities(),
             is_urgent: cell.tokens().has_shrinks()

@@ -185,7 +185,8 @@ impl Cell {
     ) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
         let Admitted { quality, is_held_back, .. } = self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let (value, price_micros) = (quality * query.value(self.key, track, relevance), view.settings.price_micros);
+        let value = quality * query.value(self.key, track, relevance);
+        let price_micros = view.settings.price_micros;
         self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
         if is_held_back {
             return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));

@@ -233,7 +233,8 @@ fn a_market_may_be_named_by_either_of_its_codes() {
 
 #[test]
 fn candidates_off_target_are_told_for_a_while() {
-    let (markets, surfaces) = (vec!["SE".into()], vec!["mix".into()]);
+    let markets = vec!["SE".into()];
+    let surfaces = vec!["mix".into()];
     let cell = cell_of(Spec { markets, surfaces, ..Spec::default() });
     let track = track_key("track");
     let asked = |now_ms, market, surface| ScoreQuery { now_ms, market, surface, ..query(0) };
@@ -250,7 +251,8 @@ fn candidates_off_target_are_told_for_a_while() {
 
 #[test]
 fn a_dry_run_bids_like_a_preview_and_is_not_counted() {
-    let (cell, preview) = (served(0), ScoreQuery { intent: Intent::Preview, ..query(0) });
+    let cell = served(0);
+    let preview = ScoreQuery { intent: Intent::Preview, ..query(0) };
     let tried = cell.bid_as(&preview, track_key("track"), 1.0, true);
     assert_eq!(cell.traffic().drain(), StepInput::default());
     assert!(tried.is_ok() && tried == cell.bid(&preview, track_key("track"), 1.0));

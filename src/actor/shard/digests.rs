@@ -98,7 +98,9 @@ mod tests {
 
     #[test]
     fn the_first_entry_of_each_period_gets_a_digest_of_the_book_as_it_was_then() {
-        let (digests, mut book, mut expected) = (Digests::new(ShardId(0)), Book::new(), Vec::new());
+        let digests = Digests::new(ShardId(0));
+        let mut book = Book::new();
+        let mut expected = Vec::new();
         for period in 1..=3 {
             set_time(&digests, &mut book, 2 * period, period * PERIOD_MS);
             expected.insert(0, BookDigest { shard: 0, index: 2 * period, digest: book.digest() });
@@ -112,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_is_removed_during_the_computation_reports_nothing() {
-        let (digests, mut book) = (Digests::new(ShardId(3)), Book::new());
+        let digests = Digests::new(ShardId(3));
+        let mut book = Book::new();
         set_time(&digests, &mut book, 1, PERIOD_MS);
         let (index, digest) = digests.begin().unwrap();
         digests.clear();

@@ -152,7 +152,8 @@ impl Machine for BookMachine {
             shard.observer.leaving(shard.id);
         }
         // Readers use the old book until the new one is complete. The lock is taken only for the swap.
-        let (mut known, mut new) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut new = Vec::new();
         let mut prepare = |campaign: &CampaignState| match shard.cell_of(campaign) {
             Some(cell) => known.push(cell.key),
             None => new.push((shard.new_cell(campaign), campaign.updated_ms)),

@@ -219,7 +219,8 @@ async fn propose(target: &Target, batch: Batch, urgent: usize) -> (usize, Durati
 
 async fn settle_all(target: &Target, mut batch: Batch) {
     let Target { host, shard, clock, metrics, surfaces } = target;
-    let (shard, usual_skips) = (shard.id, &shard.usual_skips);
+    let usual_skips = &shard.usual_skips;
+    let shard = shard.id;
     let mut retried = false;
     let mut backoff = RETRY;
     while let Some(last) = batch.deadline() {

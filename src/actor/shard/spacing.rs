@@ -94,7 +94,11 @@ mod tests {
     /// The entries and the reports of a minute.
     fn play(callers: Callers, outcomes: usize, timeout_ms: u32, scores_arrive: bool) -> (usize, usize) {
         let start = Instant::now();
-        let (mut spacing, mut waiting, mut entries, mut reports, mut again_ms) = (Spacing::new(start), 0, 0, 0, 0);
+        let mut spacing = Spacing::new(start);
+        let mut waiting = 0;
+        let mut entries = 0;
+        let mut reports = 0;
+        let mut again_ms = 0;
         for ms in 0..60_000 {
             let now = start + MS * ms;
             let arriving = match callers {

@@ -243,7 +243,8 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
     let incarnation = stage.shard.book().campaign(key).expect("it is there").incarnation;
     // Its last token has expired 25 s ago.
     let now_ms = stage.clock.now_ms() - 40_000;
-    let (holder, issue_until_ms) = (Some(OTHER), now_ms + 5_000);
+    let holder = Some(OTHER);
+    let issue_until_ms = now_ms + 5_000;
     let grants = vec![Grant { campaign: key, incarnation, number: 1, n: 10, holder, issue_until_ms, day: None }];
     stage.apply(command::Kind::Tick(andante_campaign::proto::Tick { now_ms, grants, ..Default::default() })).await;
     assert_eq!(stage.open_micros(key), 10 * PRICE_MICROS);
@@ -287,7 +288,8 @@ async fn a_supervisor_that_ends_seals_the_cells_it_holds() {
 #[tokio::test]
 async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     let stage = Stage::start().await;
-    let (with_actor, without) = (stage.campaign("a1", true).await, stage.campaign("a2", true).await);
+    let with_actor = stage.campaign("a1", true).await;
+    let without = stage.campaign("a2", true).await;
     let others = stage.open_micros(with_actor);
     stage.lead(1).await;
     stage.tick();
@@ -403,7 +405,8 @@ async fn outcomes_that_share_a_command_are_as_many_writes() {
 #[tokio::test]
 async fn a_takeover_grants_nothing_to_a_campaign_in_quarantine() {
     let stage = Stage::start().await;
-    let (good, bad) = (stage.campaign("a1", true).await, stage.campaign("a2", true).await);
+    let good = stage.campaign("a1", true).await;
+    let bad = stage.campaign("a2", true).await;
     stage.lead(1).await;
     stage.until("it hands out", || stage.take(bad).is_ok()).await;
     stage.tick();
@@ -430,7 +433,8 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
     let key = stage.campaign("a1", false).await;
     for round in 0..30 {
         stage.lead(round + 1).await;
-        let (now_ms, monotonic_ms) = (stage.clock.now_ms(), stage.clock.monotonic_ms());
+        let now_ms = stage.clock.now_ms();
+        let monotonic_ms = stage.clock.monotonic_ms();
         let query = ScoreQuery {
             now_ms,
             monotonic_ms,
@@ -527,7 +531,8 @@ async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
 #[tokio::test]
 async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
     let stage = Stage::start().await;
-    let (good, bad) = (stage.campaign("long1", true).await, stage.campaign("long2", true).await);
+    let good = stage.campaign("long1", true).await;
+    let bad = stage.campaign("long2", true).await;
     let others = stage.open_micros(good);
     stage.lead(1).await;
     stage.until_parked(2).await;

@@ -449,7 +449,8 @@ fn the_checked_in_code_is_that_of_the_proto_files() {
         let checked_in = root.join(module.folder).join("generated");
         for file in fs::read_dir(out.path()).expect("lists") {
             let file = file.expect("a file").path();
-            let (name, new) = (file.file_name().expect("a name"), fs::read(&file).expect("reads"));
+            let name = file.file_name().expect("a name");
+            let new = fs::read(&file).expect("reads");
             // Of packages that are another module's only an empty file is written.
             let old = checked_in.join(name);
             if new.is_empty() || fs::read(&old).is_ok_and(|old| old == new) {

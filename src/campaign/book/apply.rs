@@ -363,7 +363,8 @@ impl Book {
         }
         // The feed has every change, even one without a caller.
         let is_logged = asked.caller.is_some() || self.feed.has_readers();
-        let (revision, before) = (state.revision, is_logged.then(|| state.clone()));
+        let revision = state.revision;
+        let before = is_logged.then(|| state.clone());
         let current = Version { incarnation: state.incarnation, revision };
         // An operator can pause, resume and delete a carrier.
         let is_bound = asked.caller.is_some_and(|caller| !caller.owners.is_empty());
@@ -375,7 +376,8 @@ impl Book {
             let detail = format!("the campaign has changed: its revision is {revision}, not {}", expected.revision);
             Err(Refused::new(Refusal::StaleRevision, detail))
         } else {
-            let (current, expected) = (current.incarnation, expected.incarnation);
+            let current = current.incarnation;
+            let expected = expected.incarnation;
             let detail =
                 format!("another campaign of this name exists now: its incarnation is {current}, not {expected}");
             Err(Refused::new(Refusal::StaleRevision, detail))
@@ -423,7 +425,8 @@ impl Book {
     fn after_change(&mut self, at: u32) -> Reply {
         self.mark(at, Part::Ledger);
         let state = self.state(at);
-        let (key, incarnation) = (state.key, state.incarnation);
+        let key = state.key;
+        let incarnation = state.incarnation;
         if state.revision == 1 {
             self.mark(at, Part::Settings);
         }

@@ -221,7 +221,8 @@ impl Archive {
 
     /// The history of a campaign.
     pub(super) fn records(&self, (campaign, incarnation): CampaignId) -> Records {
-        let (mut records, key) = (Records::default(), |section| Key::History(campaign, incarnation, section));
+        let mut records = Records::default();
+        let key = |section| Key::History(campaign, incarnation, section);
         for (key, bytes) in self.range(key(Section::Past)..=key(Section::LAST)) {
             match key {
                 Key::History(.., Section::Period(span)) => records.periods.push((span, bytes.clone())),

@@ -107,7 +107,8 @@ impl CampaignState {
     pub fn from_backup(backup: &CampaignBackup) -> Result<Self, String> {
         let mut record = backup.campaign.clone().ok_or("it is empty")?;
         let spec = record.spec.take().ok_or("it has no settings")?;
-        let (control, history) = (record.control.take(), Records::from_backup(&record)?);
+        let control = record.control.take();
+        let history = Records::from_backup(&record)?;
         if let Some(control) = &control
             && (!control.mu.is_finite() || control.estimates.len() > ESTIMATES_BYTES_MAX)
         {
@@ -249,7 +250,8 @@ impl Book {
         let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
         self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
         for (mut state, history) in states.into_values() {
-            let (key, incarnation) = (state.key, self.next_incarnation);
+            let key = state.key;
+            let incarnation = self.next_incarnation;
             state.incarnation = incarnation;
             self.next_incarnation += 1;
             let open: Vec<u32> = state.open.keys().copied().collect();
@@ -279,7 +281,8 @@ impl Book {
             let ledger = proto::Campaign { archive: Vec::new(), periods: Vec::new(), ..removed.clone() };
             self.final_ledgers.add(ledger, &mut self.changes);
         }
-        let (id, history) = ((removed.key, removed.incarnation), history_of(removed));
+        let id = (removed.key, removed.incarnation);
+        let history = history_of(removed);
         if !history.is_empty() && self.archive.records(id).is_empty() {
             let read = removed_history(id, &history).expect(VALID);
             let forgotten = self.removed.add(&read.campaign, &mut self.archive);

@@ -156,6 +156,7 @@ fn logged(before: &[Bar], after: &[Bar]) -> FieldChange {
     let lifted = before.iter().filter(|bar| find(after, &bar.track).is_none()).map(|bar| bar.track.clone());
     let new = after.iter().filter(|bar| find(before, &bar.track) != Some(bar));
     let new = new.map(|bar| format!("{} ({})", bar.track, bar.why()));
-    let (before, after) = (listed(lifted.collect()), listed(new.collect()));
+    let before = listed(lifted.collect());
+    let after = listed(new.collect());
     FieldChange { field: "barred_tracks".into(), before, after, before_hash: 0 }
 }

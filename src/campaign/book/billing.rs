@@ -79,7 +79,8 @@ impl Book {
         else {
             return refused(Refusal::Invalid, "the tokens are missing, or there are too many");
         };
-        let (rules, mut reply) = (self.rules(tokens, Some(reverse)), Reply::default());
+        let rules = self.rules(tokens, Some(reverse));
+        let mut reply = Reply::default();
         for outcome in &tokens.outcomes {
             // Nothing can be credited to a campaign that was removed, even while its deletion is remembered.
             let status = match self.position(outcome.campaign, outcome.incarnation) {

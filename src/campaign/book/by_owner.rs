@@ -50,7 +50,8 @@ impl ByOwner {
 
     /// The first `limit` names of these owners after `after`.
     fn after(&self, owners: &[String], after: &str, limit: usize) -> Vec<&Arc<str>> {
-        let (after, mut names): (Arc<str>, Vec<_>) = (after.into(), Vec::new());
+        let after: Arc<str> = after.into();
+        let mut names: Vec<_> = Vec::new();
         for owner in owners.iter().map(|owner| xxh3_64(owner.as_bytes())) {
             let later = self.names.range((Bound::Excluded((owner, after.clone())), Bound::Unbounded));
             names.extend(later.take_while(|(of, _)| *of == owner).take(limit).map(|(_, name)| name));

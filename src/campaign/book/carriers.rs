@@ -267,7 +267,8 @@ impl NextMonth {
 
 /// Whether new settings add no track and keep the targets, in this month and the next.
 fn only_withdraws(old: &Spec, new: &Spec, now_ms: u64) -> bool {
-    let (mut old, mut new) = (old.clone(), new.clone());
+    let mut old = old.clone();
+    let mut new = new.clone();
     if old.next_month().is_some_and(|next| next.from_ms <= now_ms) {
         old.renew();
     }

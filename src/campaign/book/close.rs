@@ -77,9 +77,11 @@ impl Book {
         let closed_ms = self.shard_time_ms.max(1);
         let state = self.state_mut(at);
         let mut allowance = state.open.remove(&number).expect("only open allowances close");
-        let (key, incarnation) = (state.key, state.incarnation);
+        let key = state.key;
+        let incarnation = state.incarnation;
         let closing = Due::closing(key, &allowance);
-        let (expired, price_micros) = (allowance.outstanding(), allowance.price_micros);
+        let expired = allowance.outstanding();
+        let price_micros = allowance.price_micros;
         let late_micros = (allowance.late_window_ms > 0).then(|| allowance.outstanding_micros());
         let silent = if allowance.late_window_ms > 0 { expired - allowance.skipped() } else { 0 };
         let issued_ms = allowance.granted_ms.midpoint(allowance.issue_until_ms.min(closed_ms));
@@ -118,7 +120,8 @@ impl Book {
         let at = self.by_key[&due.campaign];
         let state = self.state_mut(at);
         let allowance = state.closed.remove(&due.number).expect("only closed allowances are forgotten");
-        let (incarnation, min_stream_ms) = (state.incarnation, state.spec.min_stream_ms);
+        let incarnation = state.incarnation;
+        let min_stream_ms = state.spec.min_stream_ms;
         if allowance.late_window_ms > 0 && allowance.n > 0 {
             let remembered = allowance.remembered(min_stream_ms, self.silences.is_some());
             self.tails.add((due.campaign, incarnation), remembered, &mut self.archive);
@@ -174,7 +177,8 @@ impl Book {
             let is_open = state.open.contains_key(&number);
             let allowances = if is_open { &mut state.open } else { &mut state.closed };
             let allowance = Arc::make_mut(allowances.get_mut(&number).expect("listed above"));
-            let (closing, forgetting) = (Due::closing(key, allowance), Due::forgetting(key, allowance));
+            let closing = Due::closing(key, allowance);
+            let forgetting = Due::forgetting(key, allowance);
             if allowance.granted_ms > now_ms {
                 allowance.issue_until_ms -= allowance.granted_ms - now_ms;
                 allowance.granted_ms = now_ms;
@@ -182,7 +186,8 @@ impl Book {
             if !is_open {
                 allowance.closed_ms = allowance.closed_ms.min(now_ms.max(1));
             }
-            let (closing_now, forgetting_now) = (Due::closing(key, allowance), Due::forgetting(key, allowance));
+            let closing_now = Due::closing(key, allowance);
+            let forgetting_now = Due::forgetting(key, allowance);
             if is_open {
                 self.closings.remove(&closing);
                 self.closings.insert(closing_now);

@@ -68,7 +68,9 @@ impl Book {
 
     /// The free money that a campaign's late plays could still bill. This may read its whole tail.
     pub(super) fn awaited_micros(&self, state: &CampaignState) -> u64 {
-        let (free_micros, mut allowances, mut micros) = (state.money().free_micros(), self.awaited(state), 0);
+        let free_micros = state.money().free_micros();
+        let mut allowances = self.awaited(state);
+        let mut micros = 0;
         while micros < free_micros
             && let Some(allowance) = allowances.next()
         {
@@ -98,7 +100,8 @@ impl Book {
     /// An earlier end and a shorter late window count as cuts of the budget. The first makes pacing spend the budget
     /// before the late plays can come, and the second lowers the late reserve.
     pub(super) fn cut_reserves_after(&self, state: &CampaignState, new: &Spec) -> Vec<CutReserve> {
-        let (old, mut reserves) = (&state.spec, state.cut_reserves.clone());
+        let old = &state.spec;
+        let mut reserves = state.cut_reserves.clone();
         if old.counts_plays {
             return reserves;
         }

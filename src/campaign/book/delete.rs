@@ -53,7 +53,8 @@ impl Book {
             if book.state(at).is_locked_for(asked) {
                 return Err(Refused::new(Refusal::WrongState, PAUSE_LOCKED));
             }
-            let (now_ms, shard_time_ms) = (book.time(*now_ms), book.shard_time_ms);
+            let now_ms = book.time(*now_ms);
+            let shard_time_ms = book.shard_time_ms;
             let accepted_loss_micros = asked.accepted_loss_micros();
             if let Some(accepted_micros) = accepted_loss_micros {
                 Refused::unless_accepted(book.loss_by_removal(book.state(at)), accepted_micros)?;

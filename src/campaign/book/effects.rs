@@ -148,7 +148,8 @@ impl Effects {
 impl Book {
     /// Returns the entry that sums the latest command's outcomes for the campaign at this position.
     pub(super) fn delta(&mut self, at: u32) -> &mut OutcomeDelta {
-        let (key, incarnation) = (self.state(at).key, self.state(at).incarnation);
+        let key = self.state(at).key;
+        let incarnation = self.state(at).incarnation;
         let slot = self.slots[at as usize].as_mut().expect("indexes point at campaigns");
         let outcomes = &mut self.effects.outcomes;
         if outcomes.get(slot.delta as usize).is_none_or(|delta| delta.key != key) {

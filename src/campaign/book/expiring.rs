@@ -98,7 +98,8 @@ impl<T: Expiring> ExpiringMap<T> {
 
     /// Adds or replaces an entry that is already on disk.
     pub(super) fn load(&mut self, entry: T) {
-        let (key, time_ms) = (entry.key(), entry.time_ms());
+        let key = entry.key();
+        let time_ms = entry.time_ms();
         self.weight += entry.weight();
         if let Some(replaced) = self.entries.insert(key, Arc::new(entry)) {
             self.by_age.remove(&(replaced.time_ms(), key));
@@ -142,7 +143,8 @@ impl<T: Expiring> ExpiringMap<T> {
                 return Err(format!("the {name} with the key {key:x?} is invalid"));
             }
         }
-        let (count, weight) = (self.entries.len(), self.iter().map(|entry| entry.weight()).sum());
+        let count = self.entries.len();
+        let weight = self.iter().map(|entry| entry.weight()).sum();
         if (count, weight) != (self.by_age.len(), self.weight) {
             return Err(format!("the index of the {name}s does not match them"));
         }

@@ -42,7 +42,8 @@ impl Feed {
     /// Checks a stored feed.
     pub(super) fn load(state: FeedState, archive: &Archive) -> Result<Self, String> {
         let count = |bytes: &[u8]| FeedChunk::decode(bytes).ok().map(|chunk| chunk.rows.len() as u64);
-        let (mut end, mut archived_bytes) = (Some(0), 0);
+        let mut end = Some(0);
+        let mut archived_bytes = 0;
         for (first, bytes) in chunks(archive, 0) {
             end = end.filter(|end| *end <= first).and_then(|_| first.checked_add(count(bytes)?));
             archived_bytes += bytes.len() as u64;

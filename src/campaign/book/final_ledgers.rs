@@ -144,7 +144,9 @@ mod tests {
         }
 
         fn close(&mut self, now_ms: u64) {
-            let (skew_margin_ms, retry_window_ms, purge_after_ms) = (5_000, 600_000, DAY_MS);
+            let skew_margin_ms = 5_000;
+            let retry_window_ms = 600_000;
+            let purge_after_ms = DAY_MS;
             let close = CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
             self.apply(command::Kind::CloseExpired(close));
         }

@@ -45,7 +45,8 @@ impl Book {
         let state = self.state_mut(at);
         let limit = FrequencyLimit::from(&*state.spec);
         let page = state.heard.add(play, limit, recording.overflows);
-        let (key, after) = (state.key, state.forgets_listeners_ms());
+        let key = state.key;
+        let after = state.forgets_listeners_ms();
         if before != after {
             self.listener_expiries.extend(after.map(|at_ms| (at_ms, key)));
             if let Some(at_ms) = before {
@@ -61,7 +62,8 @@ impl Book {
         let state = self.state_mut(at);
         let heard = state.heard.with_page_bits(bits);
         let pages: Vec<u16> = heard.pages().map(|(page, _)| page).collect();
-        let (key, old) = (state.key, mem::replace(&mut state.heard, heard));
+        let key = state.key;
+        let old = mem::replace(&mut state.heard, heard);
         self.changes.remove_heard(key, &old);
         pages.into_iter().for_each(|page| self.mark_heard(at, page));
     }
@@ -69,7 +71,8 @@ impl Book {
     /// Removes the recorded plays that have left their frequency windows. A campaign whose plays are not in pages keeps
     /// them until the latest one has left.
     pub(super) fn forget_listeners(&mut self) {
-        let (now_ms, mut work) = (self.shard_time_ms, 0);
+        let now_ms = self.shard_time_ms;
+        let mut work = 0;
         while work < CLOSINGS_PER_COMMAND_MAX
             && let Some((at_ms, key)) = self.listener_expiries.first().copied()
             && at_ms <= now_ms
@@ -94,7 +97,8 @@ impl Book {
     /// Removes older plays of a campaign that also has a later one. Returns how many plays it has visited.
     fn forget_plays(&mut self, at: u32, from_ms: u64, plays_max: usize) -> usize {
         let state = self.state_mut(at);
-        let (key, (pages, visited)) = (state.key, state.heard.forget_before(from_ms, plays_max));
+        let key = state.key;
+        let (pages, visited) = state.heard.forget_before(from_ms, plays_max);
         for page in pages {
             if self.state(at).heard.page(page).is_some() {
                 self.mark_heard(at, page);

@@ -190,7 +190,8 @@ impl Book {
         begins_ms: Option<u64>,
     ) {
         let state = self.slots[at as usize].as_ref().expect("indexes point at campaigns").unpacked();
-        let (id, owner) = (state.id(), other_owner.unwrap_or(&state.spec.owner));
+        let id = state.id();
+        let owner = other_owner.unwrap_or(&state.spec.owner);
         let added = self.archive.recent_mut(id).map(|recent| (recent.add(owner, entry), recent.pending.is_full()));
         match (added, begins_ms) {
             (Some((Some(older), _)), _) => {
@@ -248,7 +249,8 @@ impl Book {
     /// Enters a change of settings or state in the change log. `before` is the campaign without the change.
     pub(super) fn record_change(&mut self, at: u32, before: &CampaignState, caller: &Caller) {
         let after = self.state(at).clone();
-        let (id, at_ms) = (after.id(), after.updated_ms);
+        let id = after.id();
+        let at_ms = after.updated_ms;
         if !before.tally().is_empty() {
             // The opening row must name the owner before the change.
             self.begin_history(before, before.tally(), at_ms);

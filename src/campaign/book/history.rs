@@ -116,7 +116,8 @@ impl History {
                 until_ms: None,
             },
         };
-        let (recent, mut rows) = (recent.unwrap_or_default(), Rows::decode(&past.rows)?);
+        let recent = recent.unwrap_or_default();
+        let mut rows = Rows::decode(&past.rows)?;
         rows.merge(&recent.rows);
         let opening = Some(opening).filter(|opening| !opening.tally.is_empty());
         Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks, by_span })

@@ -126,7 +126,8 @@ fn unseen(is_complete: bool, served_longer: bool, is_overdue: bool) -> Option<Un
 fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Vec<HeldBack>), RestoreError> {
     let now_ms = book.shard_time_ms();
     let delivering = |key: u64| book.campaign(key).filter(|state| can_deliver(state));
-    let (mut records, mut reserves) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut reserves = Vec::new();
     for Record { key, value } in book.snapshot() {
         let value = match key[0] {
             META => {
@@ -192,7 +193,8 @@ fn reserve_number(ledger: &Campaign) -> u32 {
 
 /// Returns the money that the lost replicas may have reserved for a campaign.
 fn unseen_micros(state: &CampaignState, unseen: Unseen, now_ms: u64) -> u64 {
-    let (free_micros, price_micros) = (state.ledger.free_micros(), state.spec.price_micros);
+    let free_micros = state.ledger.free_micros();
+    let price_micros = state.spec.price_micros;
     match unseen {
         _ if spends_until_ms(state) <= now_ms => 0,
         Unseen::Everything => free_micros,
@@ -230,7 +232,8 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
     counters.expired += dropped().map(|allowance| u64::from(allowance.outstanding())).sum::<u64>();
     let reserve = (price_micros > 0).then(|| {
         counters.granted += 1;
-        let (campaign, incarnation) = (state.key, state.incarnation);
+        let campaign = state.key;
+        let incarnation = state.incarnation;
         let issue_until_ms = issue_until_ms(state, state.spec.hold_ms);
         let allowance = Allowance {
             campaign,
@@ -365,7 +368,9 @@ mod tests {
     }
 
     fn close(book: &mut Book, now_ms: u64) -> u64 {
-        let (skew_margin_ms, retry_window_ms, purge_after_ms) = (5_000, 600_000, END_MS);
+        let skew_margin_ms = 5_000;
+        let retry_window_ms = 600_000;
+        let purge_after_ms = END_MS;
         let close = CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
         apply(book, command::Kind::CloseExpired(close)).closed
     }
@@ -432,10 +437,8 @@ mod tests {
         ] {
             let mut book = created();
             grant(&mut book, 20, 1_000);
-            let (digest, loss) = (
-                book.digest(),
-                Loss { is_complete, served_longer, overdue_before_ms, lost_ms: None, uncommitted_feed_rows: 0 },
-            );
+            let digest = book.digest();
+            let loss = Loss { is_complete, served_longer, overdue_before_ms, lost_ms: None, uncommitted_feed_rows: 0 };
             let RecoveredBook { book, was_behind, held_back } = book.hold_back(loss).expect("holds");
             assert_eq!(state(&book).ledger.open_micros(), reserved_micros, "{loss:?}");
             assert_eq!(was_behind, reserved_micros == BUDGET, "{loss:?}");

@@ -66,7 +66,8 @@ impl LateCounts {
         let longest_ms = spec.hold_ms + spec.late_window_ms;
         let mut older: f64 = self.on_time.iter().map(|count| *count as f64).sum();
         // Both are multiples of the punctual plays.
-        let (mut all_late, mut after_the_end) = (0.0, 0.0);
+        let mut all_late = 0.0;
+        let mut after_the_end = 0.0;
         for (age, (on_time, late)) in (0..=longest_ms.div_ceil(PERIOD_MS)).zip(self.on_time.iter().zip(&self.late)) {
             older -= *on_time as f64;
             // The tokens of exactly this age have shown about half of their plays with this delay.

@@ -380,7 +380,9 @@ impl Book {
     #[inline]
     fn change_money<T>(&mut self, at: u32, change: impl FnOnce(&mut CampaignState) -> T) -> T {
         let state = self.state_mut(at);
-        let (before, result, after) = (state.money(), change(state), state.money());
+        let before = state.money();
+        let result = change(state);
+        let after = state.money();
         self.totals.remove(before);
         self.totals.add(after);
         result
@@ -422,8 +424,11 @@ impl Book {
     /// Enters a campaign in the indexes by time.
     fn index(&mut self, at: u32) {
         let state = self.state(at);
-        let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
-        let (removal, carrier_due) = (state.removal(), state.carrier_due());
+        let key = state.key;
+        let over_since_ms = state.over_since_ms();
+        let forgets_ms = state.forgets_listeners_ms();
+        let removal = state.removal();
+        let carrier_due = state.carrier_due();
         self.removals.extend(removal);
         self.carriers_due.extend(carrier_due);
         self.purges.insert((over_since_ms, key));
@@ -433,8 +438,11 @@ impl Book {
     /// Removes a campaign from the indexes by time. Call it before changing a value on which they depend.
     fn unindex(&mut self, at: u32) {
         let state = self.state(at);
-        let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
-        let (removal, carrier_due) = (state.removal(), state.carrier_due());
+        let key = state.key;
+        let over_since_ms = state.over_since_ms();
+        let forgets_ms = state.forgets_listeners_ms();
+        let removal = state.removal();
+        let carrier_due = state.carrier_due();
         if let Some(removal) = removal {
             self.removals.remove(&removal);
         }
@@ -467,7 +475,9 @@ impl Book {
         self.record_removal(state);
         self.unlist_unused([state.spec.name.as_str().into()]);
         self.tails.remove(state.id(), &mut self.archive);
-        let (key, incarnation, spec) = (state.key, state.incarnation, state.spec.clone());
+        let key = state.key;
+        let incarnation = state.incarnation;
+        let spec = state.spec.clone();
         self.effects.events.push(Effect::Removed { key, incarnation, spec });
     }
 }

@@ -42,7 +42,8 @@ impl Book {
     #[cold]
     pub(super) fn enter_pending(&mut self, id: CampaignId) {
         let Some(recent) = self.archive.recent_mut(id).filter(|recent| !recent.pending.is_empty()) else { return };
-        let (pending, today) = (mem::take(&mut recent.pending), self.shard_day());
+        let pending = mem::take(&mut recent.pending);
+        let today = self.shard_day();
         for (span, days) in pending.by_span().into_iter().filter(|(span, _)| span.is_kept_on(today)) {
             let record = self.archive.get(key(id, span)).cloned().unwrap_or_default();
             self.archive.put(id, Section::Period(span), &period::enter(&record, span, &days));

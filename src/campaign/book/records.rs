@@ -187,7 +187,8 @@ impl Book {
         let state = self.state_mut(at);
         let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
         let allowance = Arc::make_mut(allowance.expect("the caller has found it"));
-        let (result, fresh) = (change(allowance), mem::replace(&mut allowance.dirty_in, generation) != generation);
+        let result = change(allowance);
+        let fresh = mem::replace(&mut allowance.dirty_in, generation) != generation;
         let dirty = self.dirty(at);
         dirty.ledger = true;
         if fresh {
@@ -333,7 +334,8 @@ impl Book {
                 self.insert(state.clone());
                 continue;
             };
-            let (key, mut closed_expiries) = (state.key, Vec::new());
+            let key = state.key;
+            let mut closed_expiries = Vec::new();
             let own = self.state_mut(at);
             for (number, allowance) in state.closed.iter().filter(|_| own.incarnation == state.incarnation) {
                 if !own.open.contains_key(number) && !own.closed.contains_key(number) {

@@ -138,7 +138,9 @@ pub(super) struct Register {
 impl Register {
     /// Checks the pages and builds their indexes.
     pub(super) fn load(stamp: u64, archive: &Archive) -> Result<Self, String> {
-        let (mut ranges, mut texts, mut len) = (Vec::new(), Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut texts = Vec::new();
+        let mut len = 0;
         for (number, page) in pages(archive) {
             let damaged = || format!("page {number} of the track register is damaged");
             let text = std::str::from_utf8(page).map_err(|_| damaged())?;
@@ -294,7 +296,8 @@ impl Book {
             let count = rest.partition_point(|(_, change)| end.is_none_or(|(end, _)| *change.id < *end));
             let page = page.map(|(_, number)| number);
             let old = page.into_iter().flat_map(|number| lines(self.register_page(number)));
-            let (mut lines, mut has_changed): (Vec<String>, _) = (old.map(Into::into).collect(), false);
+            let mut lines: Vec<String> = old.map(Into::into).collect();
+            let mut has_changed = false;
             for (position, change) in &rest[..count] {
                 let found = |lines: &[String]| {
                     let at = lines.binary_search_by(|line| id_of(line).cmp(&change.id)).ok();
@@ -333,7 +336,8 @@ impl Book {
     }
 
     pub(super) fn check_register(&self) -> Result<(), String> {
-        let (Register { len, firsts, texts, .. }, own) = (Register::load(0, &self.archive)?, &self.register);
+        let Register { len, firsts, texts, .. } = Register::load(0, &self.archive)?;
+        let own = &self.register;
         let is_same = len == own.len && firsts == own.firsts && texts == own.texts;
         if is_same { Ok(()) } else { Err("the indexes of the track register do not match the archive".into()) }
     }

@@ -90,9 +90,11 @@ impl Asked<'_> {
 
     /// Why it is refused: its id belongs to another request.
     pub(super) fn clash(self, operation: Operation, other: &Request) -> String {
-        let (id, revision) = (self.id, other.revision);
+        let id = self.id;
+        let revision = other.revision;
         let way = if operation == other.operation() { " in another way" } else { "" };
-        let (before, this) = (doing(other.operation()), doing(operation));
+        let before = doing(other.operation());
+        let this = doing(operation);
         format!(
             "request id {id:?} was used before, for {before} the campaign (revision {revision}); {this} it{way} needs \
              an id of its own"
@@ -117,7 +119,8 @@ impl Content {
     /// as the request.
     fn is_same(&self, other: &Self) -> bool {
         let is_same_time = |time: fn(&Self) -> u64| {
-            let (one, two) = (time(self), time(other));
+            let one = time(self);
+            let two = time(other);
             let apart = |time: u64, content: &Self| i128::from(time) - i128::from(content.asked_ms);
             let differ_by = (apart(one, self) - apart(two, other)).unsigned_abs();
             one == two || one > 0 && two > 0 && differ_by <= u128::from(ASKED_TIMES_APART_MS)

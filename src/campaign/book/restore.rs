@@ -129,8 +129,10 @@ impl Reader {
             return Err(format!("format {} is unknown", meta.format));
         }
         let ShardMeta { shard_time_ms, next_incarnation, restoration, feed, late, .. } = meta;
-        let (archive, late) = (Archive::load(self.archived), late.unwrap_or_default());
-        let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
+        let archive = Archive::load(self.archived);
+        let late = late.unwrap_or_default();
+        let feed = Feed::load(feed.unwrap_or_default(), &archive)?;
+        let tails = Tails::load(&archive)?;
         let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
         book.fence = meta.fence;
         book.opt_in_fences = meta.opt_in_fences;
@@ -201,7 +203,8 @@ struct Parts {
 
 impl Parts {
     fn read(&mut self, record: &Record) -> Result<(), String> {
-        let (kind, id) = (record.key[0], &record.key[1..]);
+        let kind = record.key[0];
+        let id = &record.key[1..];
         match kind {
             SETTINGS => {
                 let spec: Spec = decode(&record.value)?;

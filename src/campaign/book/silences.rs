@@ -48,7 +48,8 @@ impl Silences {
     pub(super) fn end(&mut self, report: Report, issued_ms: u64, now_ms: u64) {
         self.advance(now_ms);
         let (age, weight) = age_and_weight(self.period, issued_ms);
-        let (played, dropped) = (&mut self.played[age], &mut self.dropped[age]);
+        let played = &mut self.played[age];
+        let dropped = &mut self.dropped[age];
         match report {
             Report::Played => *played = played.saturating_add(weight),
             Report::Dropped => *dropped = dropped.saturating_add(weight),

@@ -105,7 +105,8 @@ fn first_end_s(allowances: &[Remembered]) -> u64 {
 impl Tails {
     /// Checks the tails in an archive and indexes them.
     pub(super) fn load(archive: &Archive) -> Result<Self, String> {
-        let (mut index, mut previous) = (Vec::new(), None);
+        let mut index = Vec::new();
+        let mut previous = None;
         for (key, bytes) in archive.range(Key::Tail(0, 0, 0)..Key::Feed(0)) {
             let Key::Tail(campaign, incarnation, first) = key else { continue };
             let is_in_order = |allowances: &Vec<Remembered>| allowances[0].number >= first && previous < Some(key);

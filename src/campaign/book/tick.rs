@@ -125,7 +125,9 @@ impl Book {
         state.late_reserve = late_reserve;
         state.next_allowance += 1;
         state.counters.granted += u64::from(n);
-        let (key, incarnation, number) = (state.key, state.incarnation, grant.number);
+        let key = state.key;
+        let incarnation = state.incarnation;
+        let number = grant.number;
         let reply = allowance.to_proto(key, incarnation);
         let due = Due::closing(key, &allowance);
         state.open.insert(number, Arc::new(allowance));
@@ -158,7 +160,9 @@ impl Book {
         let complete = allowance.outstanding() == 0;
         let price_micros = allowance.price_micros;
         state.counters.shrunk += u64::from(tokens);
-        let (key, incarnation, number) = (state.key, state.incarnation, shrink.number);
+        let key = state.key;
+        let incarnation = state.incarnation;
+        let number = shrink.number;
         self.change_ledger(at, |ledger| ledger.give_back(tokens, price_micros));
         self.mark_allowance(at, number);
         self.effects.events.push(Effect::Shrunk { key, incarnation, number, tokens });

@@ -65,7 +65,9 @@ impl CampaignState {
 
     /// Records the terms of a new allowance. The campaign's tail has no allowance below `first_in_tail`.
     pub(super) fn record_terms(&mut self, allowance: &Allowance, first_in_tail: u32) {
-        let (day, last_day, spec) = (allowance.first_day(), allowance.day_of(u64::MAX), &self.spec);
+        let day = allowance.first_day();
+        let last_day = allowance.day_of(u64::MAX);
+        let spec = &self.spec;
         let late_until_ms = late_until_ms(allowance.promised_until_ms(), allowance.late_window_ms);
         let is_crowded = self.token_terms.len() >= TOKEN_TERMS_MAX / 2;
         let fits = |last: &&mut TokenTerms| {

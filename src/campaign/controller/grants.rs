@@ -47,7 +47,8 @@ pub(super) fn money(
             settled_micros,
             holds: Holds { late_micros: late.today_micros, ..holds(campaign, currents.clone(), Some(day.number)) },
         });
-    let (settled_micros, open_micros) = (campaign.ledger.settled_micros(), campaign.ledger.open_micros());
+    let settled_micros = campaign.ledger.settled_micros();
+    let open_micros = campaign.ledger.open_micros();
     let holds = Holds { late_micros: late.micros, ..holds(campaign, currents, None) };
     StepInput { settled_micros, open_micros, holds, day, ..traffic }
 }

@@ -267,7 +267,8 @@ impl Controller {
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         let grants = self.plan_grants(time, campaign, need);
-        let (quiet_ms, token_throttle) = (self.quiet_ms(now_ms, campaign), self.pacer.token_throttle());
+        let quiet_ms = self.quiet_ms(now_ms, campaign);
+        let token_throttle = self.pacer.token_throttle();
         Decision {
             weights,
             qualities,
@@ -345,7 +346,8 @@ impl Controller {
             (self.revision, self.revision_since_ms) = (campaign.revision, time.now_ms);
             self.pacer.set(Settings::from(campaign));
         }
-        let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
+        let before = std::mem::replace(&mut self.counters, campaign.counters);
+        let after = campaign.counters;
         self.pacer.set_paid_plays(paid_plays(campaign));
         self.pacer.set_nodes(self.sharing.nodes(), self.quiet_ms(time.now_ms, campaign));
         let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
@@ -455,7 +457,8 @@ impl Controller {
     }
 
     fn quiet_ms(&self, now_ms: u64, campaign: &CampaignState) -> u64 {
-        let (start_ms, end_ms) = (campaign.spec.start_ms, campaign.spec.end_ms);
+        let start_ms = campaign.spec.start_ms;
+        let end_ms = campaign.spec.end_ms;
         let steady_ms = now_ms.saturating_sub(self.revision_since_ms.max(start_ms));
         schedule::quiet_ms(end_ms.saturating_sub(start_ms), self.sharing.nodes(), steady_ms)
     }

@@ -111,7 +111,9 @@ impl Sharing {
             }
             let at = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
             let at = at.unwrap_or_else(|| {
-                let (holder, current, newest) = (*holder, *current, *newest);
+                let holder = *holder;
+                let current = *current;
+                let newest = *newest;
                 self.others.push(Other {
                     holder,
                     current,
@@ -191,7 +193,8 @@ impl Sharing {
         let holders = self.nodes() as u64;
         let open_max = (OPEN_PER_HOLDER * self.nodes()).max(OPEN_MIN).min(limits.open_max - OPEN_FOR_LEADER);
         for other in &mut self.others {
-            let (has_reported, asks) = (std::mem::take(&mut other.has_reported), std::mem::take(&mut other.asks));
+            let has_reported = std::mem::take(&mut other.has_reported);
+            let asks = std::mem::take(&mut other.asks);
             if !(has_reported && (asks || other.is_refused)) {
                 continue;
             }
@@ -360,7 +363,8 @@ mod tests {
     #[test]
     fn a_node_that_is_lost_is_forgotten_when_its_allowance_closes() {
         let (mut book, pacer) = campaign(1_000_000);
-        let (mut sharing, now_ms) = (Sharing::default(), DAY_MS / 2);
+        let mut sharing = Sharing::default();
+        let now_ms = DAY_MS / 2;
         sharing.learn(saw(10), &[report(2, 20)]);
         let state = book.campaigns().next().expect("it was created");
         let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);

@@ -69,7 +69,8 @@ impl Stage {
 
     /// Applies a decision's grants and checkpoint, as the shard's supervisor would.
     fn commit(&mut self, now_ms: u64, decision: &Decision) -> Reply {
-        let (grants, checkpoints) = (decision.grants.clone(), Vec::from_iter(decision.checkpoint.clone()));
+        let grants = decision.grants.clone();
+        let checkpoints = Vec::from_iter(decision.checkpoint.clone());
         self.controller.entry_done();
         self.apply(command::Kind::Tick(Tick {
             now_ms,
@@ -86,7 +87,8 @@ fn at(now_ms: u64) -> StepTime {
 }
 
 fn traffic(opportunities: u64) -> StepInput {
-    let (value_sum, price_sum_micros) = (opportunities as f64, (opportunities * PRICE_MICROS) as f64);
+    let value_sum = opportunities as f64;
+    let price_sum_micros = (opportunities * PRICE_MICROS) as f64;
     StepInput { opportunities, value_sum, price_sum_micros, ratios: [0.1; _], ..StepInput::default() }
 }
 
@@ -136,7 +138,9 @@ fn a_quiet_opt_in_has_no_plan_and_one_small_allowance_an_hour_on_its_leader() {
 
 #[test]
 fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues() {
-    let (mut stage, mut now_ms, mut sizes) = (opt_in(), START_MS, vec![0]);
+    let mut stage = opt_in();
+    let mut now_ms = START_MS;
+    let mut sizes = vec![0];
     for _ in 0..8 {
         let takes = u64::from(sizes[sizes.len() - 1]);
         let seen = StepInput { takes, floor_due: takes as f64 + 1.0, ..traffic(100) };
@@ -147,7 +151,8 @@ fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues(
     }
     assert!(sizes.windows(2).all(|pair| pair[1] >= 2 * pair[0]) && sizes[8] > 10_000, "{sizes:?}");
 
-    let (weights, checkpoint) = (stage.controller.pacer.weights(), stage.controller.checkpoint(now_ms));
+    let weights = stage.controller.pacer.weights();
+    let checkpoint = stage.controller.checkpoint(now_ms);
     let settings = Settings::from(stage.campaign());
     let next = Pacer::restore(settings, Arc::new(Shape::flat()), &checkpoint.control.expect("has one"));
     assert!(
@@ -162,7 +167,9 @@ fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues(
 #[test]
 fn the_first_step_grants_seals_and_wakes_as_the_table_says() {
     let now_ms = START_MS + HOUR_MS;
-    let (later_ms, soon_ms, early_ms) = (now_ms + 9_000, START_MS - GRANT_AHEAD_MS, START_MS - GRANT_AHEAD_MS - 1);
+    let later_ms = now_ms + 9_000;
+    let soon_ms = START_MS - GRANT_AHEAD_MS;
+    let early_ms = START_MS - GRANT_AHEAD_MS - 1;
     let mut sealed = stocked_cell(1, later_ms, false);
     sealed.allowance.as_mut().expect("it has one").is_sealed = true;
     for (case, now_ms, seen, grants, seal, wake_ms) in [
@@ -286,7 +293,8 @@ fn pauses_between_candidates_count_for_what_blocks_and_long_silences_for_missing
         (120, losing(RelevanceFloor, 50), false, NoTraffic),
         (120, losing(RelevanceFloor, 1), true, NoTraffic),
     ] {
-        let (mut stage, gap_ms) = (Stage::new(1_000, START_MS), minutes * 60_000);
+        let mut stage = Stage::new(1_000, START_MS);
+        let gap_ms = minutes * 60_000;
         for now_ms in (START_MS..END_MS).step_by(gap_ms as usize) {
             stage.step(now_ms, &seen);
             // The actor also takes one step without candidates. If it restarts, that is its last step.
@@ -492,7 +500,8 @@ fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
         last.weights.mu
     };
     // The plan needs 2.3 placements a second. These are the best 2.3 % of the candidates, or the best 46 %.
-    let (always, seldom) = (mu(20, 0), mu(1, 0));
+    let always = mu(20, 0);
+    let seldom = mu(1, 0);
     assert!(always > 1.4 && (0.9..1.15).contains(&seldom), "{always} {seldom}");
     assert!(mu(1, 19) > 1.4, "a claim that the leader refuses is a claim");
 }

@@ -123,7 +123,8 @@ impl Diagnosis {
     /// Finds the stages that block.
     fn judge_traffic(&mut self, money: &Money, unbilled: LostReason) {
         let funnel = self.funnel;
-        let (candidates, needed) = (funnel.candidates(), funnel.needed());
+        let candidates = funnel.candidates();
+        let needed = funnel.needed();
         let placeable = candidates * funnel.placeable_share(money.is_behind());
         let reach = if needed > 0.0 { placeable * money.billable_share / needed } else { 1.0 };
         let lost_share =
@@ -301,7 +302,8 @@ mod tests {
         for (seconds_ago, money, expected) in
             [(30, BEHIND, None), (300, ON_PLAN, None), (300, BEHIND, Some(RelevanceFloor))]
         {
-            let (mut funnel, mut step) = (Funnel::default(), StepInput::default());
+            let mut funnel = Funnel::default();
+            let mut step = StepInput::default();
             step.lost[RelevanceFloor] = 5;
             for second in (0..400).rev() {
                 (step.now_ms, step.opportunities) = (step.now_ms + 1_000, u64::from(second == seconds_ago));

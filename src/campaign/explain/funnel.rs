@@ -72,7 +72,8 @@ impl Funnel {
     /// Returns the reason that has removed most candidates before they could become opportunities. It is `None` if
     /// there were no candidates, or if any of them became an opportunity.
     pub(super) fn loss_of_all(&self) -> Option<LostReason> {
-        let (floor, organic) = (LostReason::RelevanceFloor, LostReason::Organic);
+        let floor = LostReason::RelevanceFloor;
+        let organic = LostReason::Organic;
         let reason = if self.lost(organic) > self.lost(floor) { organic } else { floor };
         (self.opportunities == 0.0 && self.lost(reason) > 0.0).then_some(reason)
     }

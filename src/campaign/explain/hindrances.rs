@@ -155,7 +155,8 @@ mod tests {
     fn a_checkpoint_keeps_them_and_one_of_an_earlier_release_claims_nothing() {
         let control =
             |estimates: PacingEstimates| Control { estimates: estimates.encode_to_vec(), ..Control::default() };
-        let (older, newer) = (hindered(&[(NoSlot, 1)]), hindered(&[(NoSlot, 1), (SharedTrack, 2)]));
+        let older = hindered(&[(NoSlot, 1)]);
+        let newer = hindered(&[(NoSlot, 1), (SharedTrack, 2)]);
         let stored = |hindrances: Hindrances| control(hindrances.store(PacingEstimates::default()));
         assert_eq!([older.or_newer(Some(&stored(newer))), newer.or_newer(Some(&stored(older)))], [Some(newer); 2]);
         let none = Hindrances::default();

@@ -83,7 +83,8 @@ impl Interval {
     }
 
     fn with(self, other: Self, combine: impl Fn(f64, f64) -> f64) -> Self {
-        let (low, high) = (combine(self.low, other.low), combine(self.high, other.high));
+        let low = combine(self.low, other.low);
+        let high = combine(self.high, other.high);
         Self { low, expected: combine(self.expected, other.expected), high }
     }
 
@@ -137,7 +138,8 @@ impl Delivery {
         if recent_ms <= 0.0 || left_ms <= 0.0 {
             return forecast.map(|forecast| (forecast, Basis::Forecast));
         }
-        let (own, wanted) = (self.at_own_rate(), left * recent_ms / left_ms);
+        let own = self.at_own_rate();
+        let wanted = left * recent_ms / left_ms;
         let is_long = self.elapsed_ms >= (FLIGHT_SHARE_ENOUGH * (self.elapsed_ms + left_ms)).min(HOUR_MS as f64);
         let says_enough = match forecast {
             Some(offered) if offered.expected < left => recent >= PLAYS_OVERRULING,
@@ -199,12 +201,14 @@ impl Observed<'_> {
         if split_ms <= from_ms {
             return (self.billed + self.awaited, week.mass(from_ms, now_ms));
         }
-        let (early_ms, late_ms) = (week.mass(from_ms, split_ms), week.mass(split_ms, now_ms));
+        let early_ms = week.mass(from_ms, split_ms);
+        let late_ms = week.mass(split_ms, now_ms);
         let of_late = self.hours.iter().filter(|(number, _)| u64::from(*number) >= hour);
         let late = of_late.map(|(_, plays)| plays).sum::<f64>() + if late_ms > 0.0 { self.awaited } else { 0.0 };
         let early = (self.billed + self.awaited - late).max(0.0);
         let as_before = early * late_ms / early_ms.max(1.0);
-        let (fewer, more) = (late.min(as_before), late.max(as_before));
+        let fewer = late.min(as_before);
+        let more = late.max(as_before);
         let differs = fewer < 0.5 * more && more - fewer > 4.0 * more.sqrt();
         let outdated = OUTDATED_PLAYS / early.max(self.planned).max(OUTDATED_PLAYS);
         let weight = if is_edited || differs { outdated } else { EARLIER_WEIGHT };
@@ -222,8 +226,12 @@ mod tests {
 
     /// A limited campaign of 1,000 plays that has billed these at this share of its flight.
     fn at(share: f64, billed: f64) -> Delivery {
-        let (elapsed_ms, left_ms) = (share * FLIGHT_MS, (1.0 - share) * FLIGHT_MS);
-        let (most, recent, recent_ms, is_limited) = (1_000.0, billed, elapsed_ms, true);
+        let elapsed_ms = share * FLIGHT_MS;
+        let left_ms = (1.0 - share) * FLIGHT_MS;
+        let most = 1_000.0;
+        let recent = billed;
+        let recent_ms = elapsed_ms;
+        let is_limited = true;
         Delivery { most, billed, recent, recent_ms, elapsed_ms, left_ms, is_limited, ..Delivery::default() }
     }
 
@@ -281,11 +289,13 @@ mod tests {
 
     #[test]
     fn the_latest_day_decides_after_an_edit_or_a_collapse() {
-        let (from_ms, now_ms) = (100 * DAY_MS, 110 * DAY_MS);
+        let from_ms = 100 * DAY_MS;
+        let now_ms = 110 * DAY_MS;
         for (last_day, edited_ms, expected) in
             [(100.0, 0, 100.0), (90.0, 0, 98.0), (10.0, 0, 12.0), (150.0, now_ms - DAY_MS, 149.0)]
         {
-            let (hours, billed) = (&[(109 * 24 + 5, last_day)][..], 900.0 + last_day);
+            let hours = &[(109 * 24 + 5, last_day)][..];
+            let billed = 900.0 + last_day;
             let observed = Observed { time: from_ms..now_ms, billed, awaited: 0.0, planned: 1_000.0, hours, edited_ms };
             let (plays, ms) = observed.weighted(&Shape::flat());
             assert_eq!((plays / ms * DAY_MS as f64).round(), expected, "{last_day} plays");
@@ -296,8 +306,10 @@ mod tests {
     fn a_quiet_weekend_does_not_lower_the_projection() {
         let week = Shape::from_weights(&std::array::from_fn(|hour| if hour < 5 * 24 { 1.0 } else { 0.25 }));
         // 3 January 1970 was a Saturday. A working day brings 400 plays.
-        let (time, end_ms) = (2 * DAY_MS..4 * DAY_MS, 9 * DAY_MS);
-        let (left_ms, hours) = (week.mass(time.end, end_ms), &[(3 * 24, 100.0)][..]);
+        let time = 2 * DAY_MS..4 * DAY_MS;
+        let end_ms = 9 * DAY_MS;
+        let left_ms = week.mass(time.end, end_ms);
+        let hours = &[(3 * 24, 100.0)][..];
         let observed = Observed { time, billed: 200.0, awaited: 0.0, planned: 900.0, hours, edited_ms: 0 };
         let (recent, recent_ms) = observed.weighted(&week);
         let delivery = Delivery { most: 9_900.0, recent, recent_ms, left_ms, ..at(0.1, 200.0) };

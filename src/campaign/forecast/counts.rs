@@ -133,7 +133,8 @@ impl CountedWindow {
 
     /// Both windows together. Only the times of `other` are multiplied by `share`.
     pub(super) fn joined(&self, other: &Self, share: f64) -> Self {
-        let (own_ms, other_ms) = (self.observed_ms(), other.observed_ms() * share);
+        let own_ms = self.observed_ms();
+        let other_ms = other.observed_ms() * share;
         Self {
             hours: self.hours.iter().zip(&other.hours).map(|(own, other)| own + other * share).collect(),
             center_ms: (self.center_ms * own_ms + other.center_ms * other_ms) / (own_ms + other_ms).max(1e-9),
@@ -177,11 +178,13 @@ impl CountedTraffic {
         else {
             return;
         };
-        let (gap, middle_ms) = (gap_ms as f64, (before_ms + gap_ms / 2) as f64);
+        let gap = gap_ms as f64;
+        let middle_ms = (before_ms + gap_ms / 2) as f64;
         window.center_ms += (middle_ms - window.center_ms) * gap / (window.observed_ms() + gap);
         window.until_ms = now_ms;
         for hour in before_ms / HOUR_MS..=now_ms / HOUR_MS {
-            let (from_ms, until_ms) = (before_ms.max(hour * HOUR_MS), now_ms.min((hour + 1) * HOUR_MS));
+            let from_ms = before_ms.max(hour * HOUR_MS);
+            let until_ms = now_ms.min((hour + 1) * HOUR_MS);
             window.hours[hour_of_week(from_ms)] += (until_ms - from_ms) as f64;
         }
         let kept = (-gap / RECENT_MS).exp();
@@ -312,7 +315,9 @@ impl Counts {
         let kept = (-(request.now_ms.abs_diff(self.traffic.until_ms) as f32) / DEMAND_MS).exp();
         self.demand = kept * (self.demand + requests as f32 * CANDIDATES_PER_REQUEST.min(request.tracks.len() as f32));
         let (source, is_kept) = self.count_request(request, weight.into(), requests);
-        let (market, cutoff, has_slate) = (market_code(request.market), organic.cutoff(), organic.has_slate());
+        let market = market_code(request.market);
+        let cutoff = organic.cutoff();
+        let has_slate = organic.has_slate();
         let value = |relevance: f64| (relevance / typical_relevance).min(1e30) as f32;
         let mut slate = is_kept.then(|| {
             let inside = organic.slate().map(|(at, relevance)| (request.tracks[at as usize], value(relevance)));
@@ -382,7 +387,8 @@ impl Counts {
         window.weight_squares += weight * weight;
         traffic.listeners.get_or_insert_with(RepeatSketch::empty).add(request.listener, 0);
 
-        let (has_slate, has_offers) = (request.organic.has_slate(), request.has_offers);
+        let has_slate = request.organic.has_slate();
+        let has_offers = request.has_offers;
         let key = chance(surface_hash(request.surface), u64::from(has_slate) + 2 * u64::from(has_offers));
         if traffic.sources.len() >= SOURCES_MAX && !traffic.sources.contains_key(&key) {
             let smallest = traffic.sources.iter().min_by(|one, other| one.1.weight().total_cmp(&other.1.weight()));
@@ -468,7 +474,8 @@ impl Counts {
             return None;
         }
         let noise = earlier.sample_weight() / earlier.weight + later.sample_weight() / later.weight;
-        let (mut sum, mut weights) = (0.0f64, 0.0f64);
+        let mut sum = 0.0f64;
+        let mut weights = 0.0f64;
         for row in self.inspected() {
             let [before, after] = [row.windows[0], row.windows[1] + row.windows[2]].map(f64::from);
             let share = (before + after) / (earlier.weight + later.weight);

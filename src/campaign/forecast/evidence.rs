@@ -83,7 +83,8 @@ impl Evidence {
     /// Adds the rows of a node that have these positions.
     pub fn add_rows(&mut self, rows: &CountedRows, first: usize, count: usize) {
         for (track, bytes) in rows.tracks.iter().zip(rows.rows.as_chunks::<ROW_BYTES>().0).skip(first).take(count) {
-            let (row, sources) = (Row::read(bytes), self.tracks.entry(*track).or_default());
+            let row = Row::read(bytes);
+            let sources = self.tracks.entry(*track).or_default();
             let at = sources.iter().position(|counts| counts.source == row.key).unwrap_or_else(|| {
                 sources.reserve_exact(1);
                 sources.push(TrackCounts { source: row.key, ..TrackCounts::default() });
@@ -206,7 +207,8 @@ impl Evidence {
         }
         let observed_ms = self.observed_ms() as f64;
         let level = |window: &CountedWindow| window.weight / mass(window, week, observed_ms / PATTERN_MS).max(1.0);
-        let (earlier, later) = (&windows[0], windows[1].joined(&windows[2], 1.0));
+        let earlier = &windows[0];
+        let later = windows[1].joined(&windows[2], 1.0);
         let mut history = History { now_ms, observed_ms, scale: 1.0, ..History::default() };
         let weights: f64 = self.nodes.iter().map(|node| node.drift_weight).sum();
         if earlier.weight > 0.0 && later.weight > 0.0 {
@@ -303,7 +305,8 @@ impl History {
 
     /// Averages the rates of the windows. The faster the traffic changes, the more weight the recent windows get.
     pub(super) fn level(&self, counts: [f32; WINDOWS], period: &Period) -> Level {
-        let (counts, times) = (counts.map(f64::from), period.windows);
+        let counts = counts.map(f64::from);
+        let times = period.windows;
         let rate = counts.iter().sum::<f64>() / times.iter().sum::<f64>().max(1.0);
         if rate <= 0.0 {
             return Level::default();
@@ -323,7 +326,8 @@ impl History {
             if times[at] >= 1.0 { 1.0 / variance } else { 0.0 }
         });
         let sum = weights.iter().sum::<f64>().max(f64::MIN_POSITIVE);
-        let (mut level, mut variance) = (Level::default(), f64::MIN_POSITIVE);
+        let mut level = Level::default();
+        let mut variance = f64::MIN_POSITIVE;
         for (at, weight) in weights.map(|weight| weight / sum).into_iter().enumerate() {
             level.count += weight * counts[at] / times[at].max(1.0) * period.flight;
             variance += weight * weight * noise(at);

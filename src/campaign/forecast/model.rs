@@ -141,7 +141,8 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     if market.asked == 0 {
         return Answer::default();
     }
-    let (solver, asked) = (Solver::new(evidence, market), &market.campaigns[..market.asked]);
+    let solver = Solver::new(evidence, market);
+    let asked = &market.campaigns[..market.asked];
     let is_booking = market.question == Question::Booking;
     let has_others = market.campaigns.len() > market.asked || !market.bystanders.is_empty();
     let without = (is_booking && has_others).then(|| solver.solve(Scenario::Without, None, None));
@@ -183,7 +184,8 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
 }
 
 fn bystander_loss(solver: &Solver, without: &Solution, with: &Solution) -> f64 {
-    let (market, yields) = (solver.market, &solver.supplies[0].yields);
+    let market = solver.market;
+    let yields = &solver.supplies[0].yields;
     let flights = market.campaigns[..market.asked].iter().map(|campaign| &campaign.bidder);
     let (start_ms, end_ms) =
         flights.fold((u64::MAX, 0), |(from, to), one| (from.min(one.start_ms), to.max(one.end_ms)));
@@ -214,8 +216,10 @@ fn ratio(part: f64, whole: f64) -> f64 {
 }
 
 fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic: bool) -> Prediction {
-    let (campaign, supply) = (&solver.market.campaigns[number], &solver.supplies[number]);
-    let (standing, above_floor) = (&solution.standings[number], solver.replay.above_floor[number]);
+    let campaign = &solver.market.campaigns[number];
+    let supply = &solver.supplies[number];
+    let standing = &solution.standings[number];
+    let above_floor = solver.replay.above_floor[number];
     let new = |(&(samples, is_like), &is_new): (&(f64, bool), &bool)| TrackPrediction {
         is_new: is_new && !is_like,
         is_seen: samples > 0.0,
@@ -231,13 +235,15 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
         false => tracks.is_empty().then_some(Limit::Blocked),
     };
     if stopped.is_some() || !is_known {
-        let (limit, supply) = (stopped.unwrap_or(Limit::TooLittleTraffic), stopped.map(|_| Interval::default()));
+        let limit = stopped.unwrap_or(Limit::TooLittleTraffic);
+        let supply = stopped.map(|_| Interval::default());
         return Prediction { limit, supply, deliverable_plays: 0.0, tracks };
     }
 
     let mut sums = Sums::default();
     for one in &supply.tracks {
-        let (yielded, highest) = (supply.yields[one.source], standing.highest[one.source]);
+        let yielded = supply.yields[one.source];
+        let highest = standing.highest[one.source];
         let cap = if solver.sources[one.source].counted.has_slate { campaign.bidder.boost_cap as f32 } else { TOP };
         let [all, within_cap, reached] = [TOP, cap, highest].map(|boost| f64::from(solver.alone.of(&one.bands, boost)));
         let billed = yielded.claimed * yielded.billable;

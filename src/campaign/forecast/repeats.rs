@@ -131,7 +131,9 @@ fn allowed_share(cap: u32, mean: f64) -> f64 {
         return 1.0;
     }
     let cap = f64::from(cap);
-    let (sharpness, low, high) = (1.5 * cap.sqrt(), mean.min(cap), mean.max(cap));
+    let sharpness = 1.5 * cap.sqrt();
+    let low = mean.min(cap);
+    let high = mean.max(cap);
     low / mean / (1.0 + (low / high).powf(sharpness)).powf(1.0 / sharpness)
 }
 

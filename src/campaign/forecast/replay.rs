@@ -90,7 +90,8 @@ fn outside(sampled: &SampledSlate, has_slate: bool) -> impl Iterator<Item = (u64
 
 impl Replay {
     pub(super) fn new(market: &Market, sources: &[Source], supplies: &[Supply]) -> Self {
-        let (bidders, campaigns) = (market.bidders(), market.campaigns.len());
+        let bidders = market.bidders();
+        let campaigns = market.campaigns.len();
         let mut holders: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
         for (number, bidder) in bidders.iter().enumerate() {
             let uses_like =
@@ -106,12 +107,14 @@ impl Replay {
         for (number, source) in sources.iter().enumerate() {
             let has_slate = source.counted.has_slate;
             let band = |sampled: &SampledSlate, value: f32| band_of(step(need(has_slate, value, sampled.cutoff)));
-            let (mut counts, mut seen) = ([0usize; BANDS], [0usize; BANDS]);
+            let mut counts = [0usize; BANDS];
+            let mut seen = [0usize; BANDS];
             for sampled in &source.counted.slates {
                 outside(sampled, has_slate).for_each(|(_, value)| counts[band(sampled, value)] += 1);
             }
             for sampled in &source.counted.slates {
-                let (seed, flight) = (replay.slates.len() as u64, bidders[replay.slates.len() % market.asked]);
+                let seed = replay.slates.len() as u64;
+                let flight = bidders[replay.slates.len() % market.asked];
                 let length_ms = flight.end_ms.saturating_sub(flight.start_ms);
                 let at_ms = flight.start_ms + (f64::from(draw(seed, 0)) * length_ms as f64) as u64;
                 let takes_part = |number: &usize| {
@@ -124,7 +127,8 @@ impl Replay {
                 let holders_of = |track: u64| holders.get(&track).into_iter().flatten().copied().filter(takes_part);
                 let mut slate = Slate::new(number, has_slate, sampled, |track| holders_of(track).collect());
                 for (candidate, (track, value)) in (0..).zip(outside(sampled, has_slate)) {
-                    let (needed, band) = (need(has_slate, value, sampled.cutoff), band(sampled, value));
+                    let needed = need(has_slate, value, sampled.cutoff);
+                    let band = band(sampled, value);
                     slate.outside.push(value);
                     seen[band] += 1;
                     if seen[band].is_multiple_of(counts[band].div_ceil(PROBES_MAX)) {
@@ -162,7 +166,8 @@ impl Replay {
             if bidder.relevance_floor <= 0.0 && bidder.relative_floor <= 0.0 {
                 return 1.0;
             }
-            let (mut all_probes, mut passed_probes) = (f32::MIN_POSITIVE, 0.0f32);
+            let mut all_probes = f32::MIN_POSITIVE;
+            let mut passed_probes = 0.0f32;
             for &(source, needed, value, typical_relevance, stride) in &probed {
                 let is_in_reach = !sources[source].counted.has_slate || f64::from(needed) < bidder.boost_cap;
                 if is_in_reach && bidder.has_surface(sources[source].surface) {
@@ -202,7 +207,8 @@ pub(super) struct Played {
 
 impl Slate {
     fn new(source: usize, has_slate: bool, sampled: &SampledSlate, holders: impl Fn(u64) -> Vec<usize>) -> Self {
-        let (room, length) = (sampled.room as usize, sampled.length as usize);
+        let room = sampled.room as usize;
+        let length = sampled.length as usize;
         let named = sampled.tracks.iter().zip(&sampled.values).take(sampled.organic as usize);
         let unnamed = if has_slate { length.saturating_sub(named.len()) } else { room };
         let mut inside: Vec<(f32, Vec<usize>)> = vec![(sampled.cutoff, Vec::new()); unnamed];
@@ -282,7 +288,8 @@ impl Slate {
             let hurdles = &played.hurdles[..played.hurdles.len().min(self.room - earlier)];
             let contenders = &played.winners[earlier..];
             let entering = contenders.iter().zip(hurdles).take_while(|(bid, hurdle)| bid.0 > hurdle.0).count();
-            let (mut best_out, mut lost) = (contenders.get(entering).map_or(0.0, |bid| bid.0), 0.0f32);
+            let mut best_out = contenders.get(entering).map_or(0.0, |bid| bid.0);
+            let mut lost = 0.0f32;
             last_in = f32::INFINITY;
             for (&(strength, at), &(hurdle, is_spared)) in contenders.iter().zip(hurdles).take(entering) {
                 let candidate = self.bids[at].candidate as usize;
@@ -329,7 +336,8 @@ impl Needs {
 
     pub(super) fn reach(&self, alone: &Reach) -> Reach {
         Reach(std::array::from_fn(|band| {
-            let (all, mut below) = (self.0[band].iter().sum::<f32>(), 0.0f32);
+            let all = self.0[band].iter().sum::<f32>();
+            let mut below = 0.0f32;
             let prior = ALONE_PRIOR * ALONE_PRIOR / (ALONE_PRIOR + all);
             std::array::from_fn(|step| {
                 let share = (below + prior * alone.0[band][step]) / (all + prior);

@@ -84,7 +84,8 @@ impl Dial {
 
     /// Moves the value, and returns by how much its logarithm has changed.
     fn turn(&mut self, target: f64, measured: f64, (lowest, highest): (f32, f32)) -> f32 {
-        let (error, before) = (((target.max(1e-12) / measured.max(1e-12)).ln() as f32).clamp(-3.0, 1.5), self.value);
+        let error = ((target.max(1e-12) / measured.max(1e-12)).ln() as f32).clamp(-3.0, 1.5);
+        let before = self.value;
         if error * self.error < 0.0 {
             self.gain /= 2.0;
         } else if self.error != 0.0 && error.abs() > self.error.abs() / 2.0 {
@@ -169,9 +170,11 @@ pub(super) struct Solver<'a> {
 
 impl<'a> Solver<'a> {
     pub(super) fn new(evidence: &'a Evidence, market: &'a Market) -> Self {
-        let (history, sources) = (evidence.history(market.now_ms, &market.week), Source::all(evidence));
+        let history = evidence.history(market.now_ms, &market.week);
+        let sources = Source::all(evidence);
         let supplies = Supply::of_all(evidence, &history, &sources, market);
-        let (replay, bidders) = (Replay::new(market, &sources, &supplies), market.bidders());
+        let replay = Replay::new(market, &sources, &supplies);
+        let bidders = market.bidders();
         let paid = replay.slates.iter().flat_map(|slate| &slate.bids).map(|bid| bidders[bid.bidder].price_micros);
         let (sum, count) =
             paid.filter(|price| *price > 0).fold((0.0f64, 0.0f64), |(sum, n), price| (sum + price as f64, n + 1.0));
@@ -183,7 +186,8 @@ impl<'a> Solver<'a> {
             let first = sources.iter().position(|other| other.surface == source.surface).unwrap_or_default();
             (first, market.cost_limits.get(&source.surface).copied())
         };
-        let (prices, surfaces) = (bidders.iter().map(price).collect(), sources.iter().map(surface).collect());
+        let prices = bidders.iter().map(price).collect();
+        let surfaces = sources.iter().map(surface).collect();
         let contested = if market.cost_limits.is_empty() { CONTESTED_SHARE_WITHOUT_LIMIT } else { CONTESTED_SHARE };
         let mut is_protected = Vec::new();
         for (campaign, supply) in market.campaigns.iter().zip(&supplies) {
@@ -218,7 +222,8 @@ impl<'a> Solver<'a> {
             state.ceilings = similar.ceilings.iter().map(|dials| dials.map(|dial| Dial::at(dial.value))).collect();
         }
         let is_large = self.supplies.iter().map(|supply| supply.lots.len()).sum::<usize>() > LARGE.0;
-        let (mut passes, passes_max) = (0, if is_large { LARGE.1 } else { PASSES_MAX });
+        let mut passes = 0;
+        let passes_max = if is_large { LARGE.1 } else { PASSES_MAX };
         loop {
             let pass = self.pass(&state);
             let (standings, mut moved) = self.pace(scenario, &pass, &mut state);
@@ -238,7 +243,8 @@ impl<'a> Solver<'a> {
 
     /// What a bidder's ceiling and cap leave of a boost in a source. The `spread` applies between the two.
     fn limited(&self, state: &State, (bidder, source): (usize, usize), boost: f32, spread: f32) -> f32 {
-        let (Bidder { boost_cap, is_opt_in, .. }, (surface, limit)) = (self.bidders[bidder], self.surfaces[source]);
+        let Bidder { boost_cap, is_opt_in, .. } = self.bidders[bidder];
+        let (surface, limit) = self.surfaces[source];
         let [paid, opt_ins] = state.ceilings[surface];
         match (self.sources[source].counted.has_slate, *is_opt_in) {
             (false, false) => boost,
@@ -250,7 +256,8 @@ impl<'a> Solver<'a> {
 
     fn pass(&self, state: &State) -> Pass {
         let Market { asked, question, protects_rivals, .. } = *self.market;
-        let (campaigns, rounds) = (self.market.campaigns.len(), 1 + u8::from(self.bidders[0].is_opt_in));
+        let campaigns = self.market.campaigns.len();
+        let rounds = 1 + u8::from(self.bidders[0].is_opt_in);
         // Suggested tracks are promoted one at a time, so they change nothing.
         let acts = |bidder: usize| state.is_present[bidder] && (question != Question::Suggestion || bidder >= asked);
         let round = |bidder: usize| 1 + u8::from(self.bidders[bidder].is_opt_in);
@@ -272,7 +279,8 @@ impl<'a> Solver<'a> {
             wins_per_request: vec![0.0; self.bidders.len()],
             bystanders: [0.0; 2],
         };
-        let (mut needs, mut played) = (vec![Needs::NONE; self.sources.len()], Played::default());
+        let mut needs = vec![Needs::NONE; self.sources.len()];
+        let mut played = Played::default();
         for slate in &self.replay.slates {
             let source = &self.sources[slate.source];
             let limited = |bid: &Bid, boost: f32| self.limited(state, (bid.bidder, slate.source), boost, bid.spread);
@@ -336,7 +344,8 @@ impl<'a> Solver<'a> {
 
     /// Moves the campaigns' boosts. Returns what each campaign gets in this pass, and the largest change.
     fn pace(&self, scenario: Scenario, pass: &Pass, state: &mut State) -> (Vec<Standing>, f32) {
-        let (mut standings, mut moved) = (Vec::new(), 0.0f32);
+        let mut standings = Vec::new();
+        let mut moved = 0.0f32;
         for (number, campaign) in self.market.campaigns.iter().enumerate() {
             if !state.is_present[number] {
                 standings.push(Standing::default());
@@ -378,17 +387,22 @@ impl<'a> Solver<'a> {
 
     /// What a campaign gets while the others keep their boosts, with its plays by its own boost.
     fn standing(&self, number: usize, pass: &Pass, state: &State) -> (Standing, Curve) {
-        let (campaign, supply) = (&self.market.campaigns[number], &self.supplies[number]);
+        let campaign = &self.market.campaigns[number];
+        let supply = &self.supplies[number];
         let highest: Vec<f32> =
             (0..self.sources.len()).map(|source| self.limited(state, (number, source), TOP, 1.0)).collect();
         // The tracks of a campaign can meet more competition than others, above all from each other.
         let bids = self.replay.bids[number].iter();
         let usual: f32 = bids.map(|(source, bands)| pass.reaches[*source].of(bands, highest[*source])).sum();
         let own = (pass.wins[number] + OWN_WINS_PRIOR) / (usual + OWN_WINS_PRIOR);
-        let (mut curve, mut placements) = ([0.0f32; STEPS + 1], 0.0f64);
+        let mut curve = [0.0f32; STEPS + 1];
+        let mut placements = 0.0f64;
         for lot in &supply.lots {
-            let (reached, left) = (pass.reaches[lot.source].curve(&lot.bands), self.left_by_rivals(number, lot, state));
-            let (end, yielded, mut won) = (position(highest[lot.source]), supply.yields[lot.source], 0.0f32);
+            let reached = pass.reaches[lot.source].curve(&lot.bands);
+            let left = self.left_by_rivals(number, lot, state);
+            let end = position(highest[lot.source]);
+            let yielded = supply.yields[lot.source];
+            let mut won = 0.0f32;
             // No luck can win more than all candidates.
             let own = own.min(lot.bands.iter().sum::<f32>() / at(&reached, end).max(f32::MIN_POSITIVE));
             let placed = own * (self.replay.above_floor[number] * yielded.claimed) as f32;
@@ -412,7 +426,8 @@ impl<'a> Solver<'a> {
     /// For each step, the share of a lot's candidates that its rivals leave. A higher price wins wherever its boost is
     /// enough, and equal prices share.
     fn left_by_rivals(&self, number: usize, lot: &Lot, state: &State) -> [f32; STEPS] {
-        let (mut left, mut equals) = ([1.0f32; STEPS], [0.0f32; STEPS]);
+        let mut left = [1.0f32; STEPS];
+        let mut equals = [0.0f32; STEPS];
         for &(rival, share) in lot.rivals.iter().filter(|(rival, _)| state.is_present[*rival]) {
             let end = position(self.limited(state, (rival, lot.source), state.boosts[rival], 1.0));
             let share = share * state.allowed[rival] * self.replay.above_floor[rival] as f32;

@@ -141,14 +141,16 @@ impl Supply {
         let in_markets: Vec<f64> = sources.iter().map(|all| all.weight_for(&[bidder]) / all.weight_for(&[])).collect();
         let excluded = campaign.excluded.iter().flat_map(|track| rows(*track));
         let mut funnel: [f64; 4] = [excluded.map(|row| history.level(row.windows, &period).count).sum(), 0.0, 0.0, 0.0];
-        let (mut tracks, mut samples) = (Vec::new(), Vec::with_capacity(bidder.tracks.len()));
+        let mut tracks = Vec::new();
+        let mut samples = Vec::with_capacity(bidder.tracks.len());
         for (track, &key) in bidder.tracks.iter().enumerate() {
             let own = samples_of(key);
             let like = campaign.like.filter(|like| own < SAMPLES_MIN && samples_of(*like) >= SAMPLES_MIN);
             samples.push((own, like.is_some()));
             for row in rows(like.unwrap_or(key)) {
                 let Ok(source) = sources.binary_search_by_key(&row.source, |source| source.key) else { continue };
-                let (level, all) = (history.level(row.windows, &period), row.bands.iter().sum::<f32>());
+                let level = history.level(row.windows, &period);
+                let all = row.bands.iter().sum::<f32>();
                 let on_surface = f64::from(bidder.has_surface(sources[source].surface));
                 let share = on_surface * market_share(row, bidder, in_markets[source]);
                 for (sum, share) in funnel.iter_mut().zip([1.0, 1.0, on_surface, share]) {
@@ -181,7 +183,8 @@ fn market_share(row: &TrackCounts, bidder: &Bidder, usual: f64) -> f64 {
     if bidder.markets.is_empty() {
         return 1.0;
     }
-    let (mut inside, mut all) = (f64::from(row.anywhere) * usual, f64::from(row.anywhere));
+    let mut inside = f64::from(row.anywhere) * usual;
+    let mut all = f64::from(row.anywhere);
     for &(market, weight) in &row.markets {
         all += f64::from(weight);
         inside += if bidder.has_market(market) { f64::from(weight) } else { 0.0 };

@@ -66,7 +66,8 @@ impl Table {
             row.catch_up(ageing);
             return Some(row);
         }
-        let (new, count) = (Row { key, epoch: ageing.epoch, ..Row::default() }, part.rows.len());
+        let new = Row { key, epoch: ageing.epoch, ..Row::default() };
+        let count = part.rows.len();
         let place = if count < self.part_rows_max {
             if count == part.rows.capacity() {
                 part.rows.reserve_exact(count.max(WAYS).min(self.part_rows_max - count));

@@ -127,7 +127,9 @@ impl World {
     fn count(&mut self, count: u64, rule: SlateRule) {
         let mut uncounted = [0u64; 2];
         self.requests(count, |world, tracks, relevances| {
-            let (node, seed, listener) = (world.seed() as usize % 2, world.seed(), world.seed() % world.listeners);
+            let node = world.seed() as usize % 2;
+            let seed = world.seed();
+            let listener = world.seed() % world.listeners;
             let keys: Vec<u64> = tracks.iter().map(|track| world.keys[*track]).collect();
             let request = Request {
                 now_ms: world.now_ms,
@@ -182,7 +184,8 @@ impl World {
     fn evidence(&self) -> Evidence {
         let mut evidence = Evidence::default();
         for node in &self.nodes {
-            let (traffic, mut rows) = (node.summary(self.now_ms, 20_000), CountedRows::default());
+            let traffic = node.summary(self.now_ms, 20_000);
+            let mut rows = CountedRows::default();
             node.rows(&self.keys, &mut rows);
             evidence.add_sources(traffic.clone());
             evidence.add_windows(traffic);
@@ -193,7 +196,8 @@ impl World {
 
     /// The plays of each track and the mean listener cost, if the `promoted` tracks all have this boost.
     fn run(&mut self, count: u64, promoted: impl Fn(usize) -> bool, boost: f64) -> (Vec<f64>, f64) {
-        let (mut plays, mut cost) = (vec![0.0f64; TRACKS], 0.0f64);
+        let mut plays = vec![0.0f64; TRACKS];
+        let mut cost = 0.0f64;
         self.requests(count, |world, tracks, relevances| {
             let organic = Organic::new(SLATE, relevances);
             let bids = (0..tracks.len() as u32)
@@ -279,7 +283,8 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_displaced_share() {
     for relevance in [0.7, 0.75, 0.78, 0.79] {
         let world = World::of_equal_requests(&[1.0, 0.9, 0.8, relevance]);
-        let (mut market, evidence) = (world.market(vec![world.campaign([3], 200)]), world.evidence());
+        let mut market = world.market(vec![world.campaign([3], 200)]);
+        let evidence = world.evidence();
         let unlimited = expected(&predict(&evidence, &market).predictions[0]);
         market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
         let limited = expected(&predict(&evidence, &market).predictions[0]);
@@ -292,7 +297,8 @@ fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_dis
 fn a_dear_rival_that_wants_few_plays_takes_few_of_the_equal_requests() {
     for relevance in [0.62, 0.66, 0.7, 0.74] {
         let world = World::of_equal_requests(&[1.0, 0.9, 0.8, 0.78, relevance]);
-        let (mut market, evidence) = (world.market(vec![world.campaign([3], 100_000)]), world.evidence());
+        let mut market = world.market(vec![world.campaign([3], 100_000)]);
+        let evidence = world.evidence();
         market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.2, displaced_share: 0.25 });
         let alone = expected(&predict(&evidence, &market).predictions[0]);
         let mut rival = Campaign { goal_plays: 5.0, ..world.campaign([4], 100_000) };
@@ -313,7 +319,8 @@ fn a_dear_rival_that_wants_few_plays_takes_few_of_the_equal_requests() {
 fn a_boost_cap_is_not_named_as_the_limit_while_the_ceiling_is_lower() {
     let mut world = World::new(20, 0.0);
     world.count(4_000, SLATE);
-    let (mut market, evidence) = (world.market(vec![world.campaign((0..TRACKS).step_by(4), 4_000)]), world.evidence());
+    let mut market = world.market(vec![world.campaign((0..TRACKS).step_by(4), 4_000)]);
+    let evidence = world.evidence();
     market.campaigns[0].bidder.boost_cap = 0.05;
     assert_eq!(predict(&evidence, &market).predictions[0].limit, Limit::BoostCap);
     let (_, cost) = world.run(4_000, |track| track.is_multiple_of(4), 0.038);
@@ -326,7 +333,8 @@ fn each_restriction_takes_its_share_and_is_named() {
     let mut world = World::new(20, 0.0);
     world.listeners = 50;
     world.count(4_000, SLATE);
-    let (evidence, usual) = (world.evidence(), world.campaign(0..10, 4_000));
+    let evidence = world.evidence();
+    let usual = world.campaign(0..10, 4_000);
     let forecast = |change: Change| {
         let mut campaign = usual.clone();
         change(&mut campaign);
@@ -363,7 +371,8 @@ fn each_restriction_takes_its_share_and_is_named() {
 fn a_higher_price_takes_a_rivals_plays_and_a_lower_one_gets_the_rest() {
     let mut world = World::new(20, 0.0);
     world.count(4_000, SLATE);
-    let (evidence, usual) = (world.evidence(), world.campaign(0..3, 4_000));
+    let evidence = world.evidence();
+    let usual = world.campaign(0..3, 4_000);
     let all = expected(&predict(&evidence, &world.market(vec![usual.clone()])).predictions[0]);
     // The rival's goal and whether it is replaced, the new price, the new campaign's plays, and the rival's loss.
     for (goal, is_replaced, price_micros, plays, loss) in [
@@ -418,8 +427,8 @@ fn the_interval_of_a_track_that_has_just_come_out_allows_for_its_unknown_start()
     world.popularity[0] = world.popularity[1];
     world.count(350, SLATE);
     let answer = predict(&world.evidence(), &world.market(vec![world.campaign([0], 4_000)]));
-    let (supply, (plays, _)) =
-        (answer.predictions[0].supply.expect("is known"), world.run(4_000, |track| track == 0, 0.3));
+    let supply = answer.predictions[0].supply.expect("is known");
+    let (plays, _) = world.run(4_000, |track| track == 0, 0.3);
     assert!(
         (supply.low..supply.high).contains(&plays[0]) && supply.high > 3.0 * supply.low,
         "{supply:?}, {}",
@@ -429,7 +438,9 @@ fn the_interval_of_a_track_that_has_just_come_out_allows_for_its_unknown_start()
 
 #[test]
 fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_now() {
-    let (mut counts, relevances, organic) = (Counts::new(2_048), [1.0; 40], Organic::default());
+    let mut counts = Counts::new(2_048);
+    let relevances = [1.0; 40];
+    let organic = Organic::default();
     let frequent = |quarter: u64, number: u64| chance(quarter, number % 300);
     let requests: u64 = 365 * 48;
     for number in 0..requests {
@@ -470,7 +481,8 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
 
 #[test]
 fn a_rival_has_no_loss_while_there_is_too_little_traffic_to_tell_the_plays() {
-    let (mut world, mut glimpsed) = (World::new(20, 0.0), 0);
+    let mut world = World::new(20, 0.0);
+    let mut glimpsed = 0;
     world.count(200, SLATE);
     let evidence = world.evidence();
     for track in (0..TRACKS).step_by(8) {
@@ -489,8 +501,11 @@ fn a_rival_has_no_loss_while_there_is_too_little_traffic_to_tell_the_plays() {
 fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
     let world = World::new(1, 0.0);
     let relevances = [1.0; CANDIDATES];
-    let (organic, mut counts) = (Organic::new(SLATE, &relevances), Counts::new(10_000));
-    let (mut requests, mut counted, mut weights) = (0, 0, 0.0);
+    let organic = Organic::new(SLATE, &relevances);
+    let mut counts = Counts::new(10_000);
+    let mut requests = 0;
+    let mut counted = 0;
+    let mut weights = 0.0;
     // 10,000 requests come in each of 60 seconds, and the last 20 seconds are judged.
     for number in 0..600_000 {
         let seed = chance(number, 1);

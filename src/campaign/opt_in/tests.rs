@@ -63,7 +63,8 @@ fn opt_ins_start_below_the_limit_and_meet_it_after_their_tracks_double() {
 
 #[test]
 fn opt_ins_get_what_paid_campaigns_leave_and_take_nothing_from_them() {
-    let (mut alone, mut both) = (Surface::default(), Surface::default());
+    let mut alone = Surface::default();
+    let mut both = Surface::default();
     for (wanted, left) in [(0.3, 0.55), (1.0, 0.0), (0.1, 0.95)] {
         assert_eq!(alone.play(4_000, wanted, 0)[0], both.play(4_000, wanted, 20)[0]);
         let [paid, opt_ins] = both.play(4_000, wanted, 20);
@@ -89,7 +90,8 @@ fn a_limit_that_is_never_reached_does_not_wind_the_ceiling_up() {
 /// Steps once a second. At factor 1, the artist wins this share of what is due, and the wins grow with the square of the
 /// factor. They answer to the factor three steps late. Returns the wins as a share of what was due.
 fn deliver(uptake: &mut Uptake, steps: u64, due: f64, share: f64) -> f64 {
-    let (mut factors, mut wins) = ([uptake.floor_factor(); 3], 0.0f64);
+    let mut factors = [uptake.floor_factor(); 3];
+    let mut wins = 0.0f64;
     for step in 0..steps as usize {
         let before = wins as u64;
         wins += due * share * f64::from(factors[step % 3]).powi(2);

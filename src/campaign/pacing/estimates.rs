@@ -140,7 +140,8 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
 fn bins(stored: &PacingEstimates) -> Option<ratios::Parts> {
     let PacingEstimates { ratio_from, ratio_first, ratio_micros, ratio_places, ratio_count, .. } = stored;
     let used = |micros: &f32| *micros > 0.0;
-    let (from, last) = (ratio_micros.iter().position(used)?, ratio_micros.iter().rposition(used)?);
+    let from = ratio_micros.iter().position(used)?;
+    let last = ratio_micros.iter().rposition(used)?;
     let places = ratio_places.get(from..=last).filter(|_| ratio_places.len() == ratio_micros.len())?;
     let bins = ratio_micros[from..=last].iter().zip(places);
     Some(ratios::Parts {

@@ -42,9 +42,11 @@ impl Odd {
 /// The placements in the minute that begins 30 seconds after the odd requests. Every placement bills at once.
 fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
     let settings = Settings { goal: Goal::Money(86_400 * planned_per_s * PRICE_MICROS), ..tests::settings() };
-    let (mut pacer, mut source) = (Pacer::new(settings, Arc::new(Shape::flat())), SourceScale::default());
+    let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
+    let mut source = SourceScale::default();
     let measured = odd.end() + 30 * REQUESTS_PER_S..odd.end() + 90 * REQUESTS_PER_S;
-    let (mut input, mut placements) = (StepInput::default(), 0);
+    let mut input = StepInput::default();
+    let mut placements = 0;
     for request in 0..measured.end {
         let random = |salt: u64| chance(request, salt) as f64 / 2f64.powi(64);
         let (own_factor, others_factor) = odd.factors(request);

@@ -206,8 +206,8 @@ impl Plan<'_> {
         let last_parts_ms = TAIL * self.pacer.turn_ms() * (1.0 - share) / share;
         let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
         let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
-        let (escrow_ms, flight_ms) =
-            (self.settings.escrow_ms(self.pacer.life_ms()) as f64, self.settings.flight_ms() as f64);
+        let escrow_ms = self.settings.escrow_ms(self.pacer.life_ms()) as f64;
+        let flight_ms = self.settings.flight_ms() as f64;
         let last_plays_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
         // The time for the last plays assumes the worst of each try, so it would often take the whole flight.
         let all_plays = self.pacer.plays(self.settings.goal.amount() as f64);
@@ -233,14 +233,16 @@ impl Plan<'_> {
 
     /// The rate of plays that would spend the rest of the budget by the end of the flight, at this hour of the week.
     fn needed_plays_per_ms(&self) -> f64 {
-        let (shape, now_ms) = (self.pacer.traffic.shape(), self.pacer.last.now_ms);
+        let shape = self.pacer.traffic.shape();
+        let now_ms = self.pacer.last.now_ms;
         let rest = shape.mass(now_ms.max(self.settings.start_ms), self.settings.end_ms);
         self.pacer.plays(self.left_micros()) * shape.weight(hour_of_week(now_ms)) / rest.max(1.0)
     }
 
     fn course(&self, now_ms: u64) -> Course {
         let plays = self.pacer.plays(self.settings.goal.amount().saturating_sub(self.settings.plan_from_micros) as f64);
-        let (shape, from_ms) = (self.pacer.traffic.shape(), self.settings.plan_starts_ms());
+        let shape = self.pacer.traffic.shape();
+        let from_ms = self.settings.plan_starts_ms();
         let whole = shape.mass(from_ms, self.horizon_ms(now_ms));
         let part = if whole > 0.0 { (shape.mass(from_ms, now_ms) / whole).min(1.0) } else { 1.0 };
         Course { plays, due: plays * part, done: plays - self.pacer.plays(self.left_micros()) }
@@ -269,7 +271,8 @@ impl Plan<'_> {
     ///
     /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
     fn surge_throttle(&self, claimed_share: f64) -> Throttle {
-        let (pacer, settings) = (self.pacer, Settings { daily_cap_micros: 0, ..self.settings });
+        let pacer = self.pacer;
+        let settings = Settings { daily_cap_micros: 0, ..self.settings };
         let plays = pacer.plays(settings.goal.amount() as f64);
         let share = pacer.peak_share.at_least(pacer.share.mean());
         // The start of a large campaign is a surge too. It shows only in the learned share.
@@ -277,7 +280,8 @@ impl Plan<'_> {
         if !has_surged || plays <= 1.0 {
             return Throttle::OPEN;
         }
-        let (shape, at_ms) = (pacer.traffic.prior(), pacer.last.now_ms.max(settings.plan_starts_ms()));
+        let shape = pacer.traffic.prior();
+        let at_ms = pacer.last.now_ms.max(settings.plan_starts_ms());
         let planned = pacer.plays(settings.planned_micros(shape, at_ms) as f64);
         // A cell bids while any credit is left, so its last win exceeds the credit by up to one play.
         let allowed = planned + (SURGE_LEAD * plays).max(SURGE_LEAD_PLAYS) - 1.0;

@@ -134,7 +134,8 @@ impl Ratios {
             if micros > 0.0 && above + micros > wanted {
                 // As if it were spread evenly from one end of the bin, so far that its middle is where it is.
                 let middle = (f64::from(bin.places) / micros).clamp(0.0, 1.0);
-                let (from, to) = ((2.0 * middle - 1.0).max(0.0), (2.0 * middle).min(1.0));
+                let from = (2.0 * middle - 1.0).max(0.0);
+                let to = (2.0 * middle).min(1.0);
                 let part = (wanted - above) / micros;
                 return (self.from + WIDTH * (at as f64 + to - part * (to - from))).exp();
             }

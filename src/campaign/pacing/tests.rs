@@ -108,7 +108,8 @@ fn a_campaign_whose_plan_needs_all_opportunities_takes_all() {
 
 #[test]
 fn a_new_owner_lets_as_many_pass_as_the_one_before() {
-    let (before, mut next) = (warm(), pacer());
+    let before = warm();
+    let mut next = pacer();
     assert!(passing(&next) > 0.4);
     next.go_on_from(&before.weights());
     next.step(&idle(60, 0));
@@ -135,7 +136,8 @@ fn lost(reason: LostReason, count: u64) -> Losses {
 fn after_an_outage_the_plan_makes_up_for_it() {
     let rho = |pacer: &Pacer, second: u64| pacer.rho_micros(START_MS + second * 1000).unwrap();
     let pacer = warm();
-    let (before, after) = (rho(&pacer, 60), rho(&pacer, 43_200));
+    let before = rho(&pacer, 60);
+    let after = rho(&pacer, 43_200);
     assert!((after / before - 2.0).abs() < 0.02, "half of the flight is gone, nothing of the money: {before} {after}");
 }
 
@@ -194,7 +196,8 @@ fn a_successor_goes_on_from_a_checkpoint() {
     assert_eq!(successor.billable_share(), pacer.billable_share());
     assert_eq!(successor.checkpoint(), pacer.checkpoint());
     let step = taking(61, 10, 2);
-    let (ours, theirs) = (pacer.step(&step).mu, successor.step(&step).mu);
+    let ours = pacer.step(&step).mu;
+    let theirs = successor.step(&step).mu;
     assert!((ours / theirs - 1.0).abs() < 0.01, "{ours} {theirs}");
 }
 
@@ -304,7 +307,8 @@ fn the_nodes_share_the_lead_that_a_large_budget_may_have() {
 #[test]
 fn a_small_budget_that_is_behind_catches_up_soon_but_not_at_once() {
     let haste = |billed: u64| {
-        let (pacer, now_ms) = (small(12, billed), START_MS + 12 * HOUR_MS);
+        let pacer = small(12, billed);
+        let now_ms = START_MS + 12 * HOUR_MS;
         let even_micros =
             (10 - billed) as f64 * 1_000.0 / pacer.traffic.expected(now_ms, now_ms + 12 * HOUR_MS).unwrap();
         pacer.rho_micros(now_ms).unwrap() / even_micros
@@ -337,7 +341,8 @@ fn opportunities_out_of_reach_lead_to_the_threshold_that_samples_without_value_w
         }
         pacer.mu()
     };
-    let (sampled, counted) = (threshold(true), threshold(false));
+    let sampled = threshold(true);
+    let counted = threshold(false);
     assert!((counted / sampled - 1.0).abs() < 0.01 && counted > MU_BOUNDS.0, "{sampled} {counted}");
 }
 

@@ -91,7 +91,8 @@ mod tests {
         fn the_changes_since_any_earlier_state_lead_to_the_present_one(
             steps in prop::collection::vec(prop::collection::vec((0..24u64, 2..6u8), 0..16), 1..20),
         ) {
-            let (mut log, mut states) = (QualityLog::default(), vec![Qualities::default()]);
+            let mut log = QualityLog::default();
+            let mut states = vec![Qualities::default()];
             for step in steps {
                 let before = states.last().unwrap();
                 let after = before.changed(step.into_iter().map(|(track, quarters)| (track, quality(quarters))));

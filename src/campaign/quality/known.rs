@@ -80,7 +80,8 @@ impl KnownSkips {
     /// keep each count too small to show anything.
     pub fn pool(&mut self, booking: Booking, plays: &[TrackPlays], now_ms: u64) {
         for counts in plays.iter().filter(|counts| counts.plays < OWN_PLAYS as u32 * PLAY) {
-            let (track, owner) = (counts.track, booking.owner);
+            let track = counts.track;
+            let owner = booking.owner;
             let key = (track, owner, booking.campaign);
             let is_new = match self.few_plays.get(&key) {
                 Some(known) => known != counts,

@@ -31,7 +31,8 @@ impl Recent {
 
     /// The counts of several campaigns together. It leaves out those whose usual share of skips is not known.
     pub(super) fn sum(parts: impl Iterator<Item = Self>) -> Self {
-        let (mut sum, mut usual_skips) = (Self::default(), 0.0);
+        let mut sum = Self::default();
+        let mut usual_skips = 0.0;
         for part in parts {
             let Some(usual) = part.usual_skip_share else { continue };
             (sum.plays, sum.skips, sum.saves) =

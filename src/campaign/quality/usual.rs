@@ -93,7 +93,8 @@ impl UsualSkips {
     fn permille(&self, surface: u32, track: u64) -> Option<u32> {
         let surface = self.surfaces.get(&surface).filter(|_| track != 0)?;
         let own = surface.tracks.get(&track).copied().unwrap_or_default();
-        let (plays, skips) = (surface.all.plays - own.plays, surface.all.skips - own.skips);
+        let plays = surface.all.plays - own.plays;
+        let skips = surface.all.skips - own.skips;
         // One assumed skip and one assumed stream keep a few plays from giving a share of 0 or 1.
         (plays >= PLAYS_MIN).then(|| (1_000 * (skips + 1) / (plays + 2)).clamp(1, 999) as u32)
     }

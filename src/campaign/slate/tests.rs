@@ -102,7 +102,8 @@ fn opt_ins_take_only_what_paid_winners_leave() {
 
 /// A relevance, whether the track is protected and whether it is spared, and the scores of a paid bid and an opt-in.
 fn candidate() -> impl Strategy<Value = (u8, [bool; 2], [Option<f64>; 2])> {
-    let (flag, score) = (prop::bool::weighted(0.3), prop::option::of(0.001..2.0f64));
+    let flag = prop::bool::weighted(0.3);
+    let score = prop::option::of(0.001..2.0f64);
     (1..20u8, [flag, flag], [score.clone(), score])
 }
 

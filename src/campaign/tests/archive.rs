@@ -50,11 +50,13 @@ proptest! {
     fn each_billing_is_in_its_day_and_no_grant_exceeds_that_day_s_cap(ops in prop::collection::vec(op(), 1..80)) {
         let mut stage = Stage::new(15 * PRICE_MICROS);
         stage.wait(DAY_MS - 2 * HOUR_MS);
-        let (mut pending, mut billed) = (Vec::<(u32, Outcome)>::new(), BTreeMap::<(u32, String), u64>::new());
+        let mut pending = Vec::<(u32, Outcome)>::new();
+        let mut billed = BTreeMap::<(u32, String), u64>::new();
         for op in ops {
             match op {
                 Op::Grant(n) => {
-                    let (day, tokens) = (Day::in_utc(stage.now_ms).number, stage.grant(n));
+                    let day = Day::in_utc(stage.now_ms).number;
+                    let tokens = stage.grant(n);
                     let on_day = billed.iter().filter(|((of, _), _)| *of == day - FIRST_DAY).map(|(_, micros)| micros);
                     let used_micros = on_day.sum::<u64>() + stage.campaign().open_micros_on(day);
                     prop_assert!(tokens.is_empty() || used_micros <= stage.campaign().spec.daily_cap_micros);
@@ -85,7 +87,8 @@ proptest! {
 #[test]
 fn a_cap_counts_reserved_money_and_a_lowered_one_holds_from_the_next_day() {
     let mut stage = Stage::new(10 * PRICE_MICROS);
-    let (first, second) = (stage.grant(6), stage.grant(6));
+    let first = stage.grant(6);
+    let second = stage.grant(6);
     assert_eq!([first.len(), second.len(), stage.grant(6).len()], [6, 4, 0]);
     stage.settle(first);
     stage.wait(3 * HOUR_MS);
@@ -188,7 +191,8 @@ fn an_owner_s_reads_find_what_it_has_or_had_and_nothing_of_others() {
     }
     let read = |stage: &Stage, owners: &[&str]| {
         let owners = Vec::from_iter(owners.iter().map(|owner| (*owner).to_owned()));
-        let (mut names, mut after) = (String::new(), Some(std::sync::Arc::from("")));
+        let mut names = String::new();
+        let mut after = Some(std::sync::Arc::from(""));
         while let Some(last) = after {
             let (histories, until) = stage.book.histories_after(&owners, &last, 2);
             names.extend(histories.iter().map(|stored| &*stored.name));
@@ -214,7 +218,8 @@ fn an_owner_s_reads_find_what_it_has_or_had_and_nothing_of_others() {
 #[test]
 fn to_a_bound_caller_the_campaign_of_another_owner_is_only_a_name_that_is_taken() {
     let mut stage = Stage::new(0);
-    let (digest, south) = (stage.book.digest(), &["south"]);
+    let digest = stage.book.digest();
+    let south = &["south"];
     let pause = |name: &str| {
         owner_command::Command::SetState(SetState {
             name: name.into(),
@@ -241,7 +246,9 @@ fn a_plan_stands_still_in_a_pause_and_counts_once_however_often_it_is_edited() {
     let first_ms = stage.now_ms;
     let change = |stage: &mut Stage, state: Option<State>| {
         stage.now_ms += HOUR_MS;
-        let (name, now_ms, keeps_plan) = ("a".into(), stage.now_ms, true);
+        let name = "a".into();
+        let now_ms = stage.now_ms;
+        let keeps_plan = true;
         let spec = Some(Spec { display_name: now_ms.to_string(), ..Spec::clone(&stage.campaign().spec) });
         let command = match state.map(i32::from) {
             Some(state) => {
@@ -251,7 +258,10 @@ fn a_plan_stands_still_in_a_pause_and_counts_once_however_often_it_is_edited() {
         };
         assert_eq!(stage.ask(&[], command).refusal(), Refusal::Unspecified);
     };
-    let (edit, pause, resume, end) = (None, Some(State::Paused), Some(State::Active), Some(State::Ended));
+    let edit = None;
+    let pause = Some(State::Paused);
+    let resume = Some(State::Active);
+    let end = Some(State::Ended);
     // Each change takes an hour. The number is the hour that the plan has reached afterwards.
     for (state, hour) in [(edit, 1), (pause, 2), (edit, 2), (edit, 2), (resume, 5), (pause, 6), (edit, 6), (end, 6)] {
         change(&mut stage, state);

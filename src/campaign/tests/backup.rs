@@ -61,7 +61,9 @@ fn money(book: &Book) -> [u64; 3] {
 }
 
 fn book_after(ops: &[Op]) -> (Book, Vec<Command>) {
-    let (mut book, mut maker, mut model) = (Book::new(), Maker::default(), Model::default());
+    let mut book = Book::new();
+    let mut maker = Maker::default();
+    let mut model = Model::default();
     let commands = ops.iter().map(|op| {
         let command = maker.make(op, &model);
         model.apply(&command);

@@ -79,7 +79,9 @@ impl Stage {
         let mut spans = Vec::new();
         for log in self.book.histories_of("a").iter().map(|stored| stored.opt_in_log(self.now_ms)) {
             spans.extend(log.spans().into_iter().map(|span| {
-                let (from, until, markets) = (day(span.from_ms), day(span.until_ms), span.targets.markets.concat());
+                let from = day(span.from_ms);
+                let until = day(span.until_ms);
+                let markets = span.targets.markets.concat();
                 format!("{} {} {from}..{until} {markets}", span.track, span.author).trim().to_owned()
             }));
         }
@@ -207,7 +209,8 @@ fn an_empty_carrier_awaits_its_late_plays_and_its_log_outlasts_it() {
 
 #[test]
 fn a_carrier_stops_growing_after_years_and_still_adds_up() {
-    let (mut stage, mut sizes) = (Stage::without_campaign(), Vec::new());
+    let mut stage = Stage::without_campaign();
+    let mut sizes = Vec::new();
     for month in 0..48 {
         let monthly = format!("u-{month:02}");
         stage.carry("ann", carrier(&[if month == 0 { "t-1" } else { "t-0" }, "t-4", &monthly], None));
@@ -219,7 +222,8 @@ fn a_carrier_stops_growing_after_years_and_still_adds_up() {
         sizes.push((stage.spans().len(), history.periods(Dimension::Day).count(), history.tracks().len()));
     }
     assert_eq!(sizes[24], sizes[47], "{sizes:?}");
-    let (history, spans) = (stage.history(), stage.spans());
+    let history = stage.history();
+    let spans = stage.spans();
     assert_eq!(spans[..2], ["t-0 ann 30..", "t-4 ann 0.."]);
     assert_eq!(history.periods(Dimension::Day).next().map(|day| day.number), Some(FOLDED_DAY));
     let tracks: Vec<_> =

@@ -41,14 +41,16 @@ impl Driver {
 
     /// Book and model have the same campaigns, money and allowances. Invariant 1 holds in the model's own sums.
     fn compare(&self) {
-        let (book, model) = (&self.book, &self.model);
+        let book = &self.book;
+        let model = &self.model;
         assert_eq!(u128::from(book.shard_time_ms()), model.time);
         let names: Vec<&String> = book.campaigns().map(|state| &state.spec.name).collect();
         assert_eq!(names, model.campaigns.keys().collect::<Vec<_>>());
         for (name, expected) in &model.campaigns {
             let state = book.campaign_by_name(name).unwrap();
             assert!(std::ptr::eq(state, book.campaign(state.key).unwrap()));
-            let (settled, open) = (expected.settled_micros(), expected.open_micros());
+            let settled = expected.settled_micros();
+            let open = expected.open_micros();
             assert!(settled + open <= expected.spec.budget_micros.into(), "overspend");
             assert_eq!(u128::from(state.ledger.settled_micros()), settled);
             assert_eq!(u128::from(state.ledger.open_micros()), open);
@@ -191,7 +193,8 @@ fn compare_campaign(state: &CampaignState, expected: &Campaign) {
     assert_eq!(u128::from(counters.expired), blocks.map(|b| b.expired).sum::<u128>());
     assert_eq!(u128::from(counters.refused_closed), expected.refused);
     let billed = expected.settled.len();
-    let (mut impressions, mut streams) = (expected.counted_as("impression"), expected.counted_as("stream"));
+    let mut impressions = expected.counted_as("impression");
+    let mut streams = expected.counted_as("stream");
     match expected.spec.billable {
         1 => impressions += billed,
         _ => streams += billed,
@@ -206,7 +209,8 @@ fn compare_campaign(state: &CampaignState, expected: &Campaign) {
     ]
     .map(|count| count as usize);
     let released = expected.released.len();
-    let (short, skips) = (expected.counted_as("short stream"), expected.counted_as("skip"));
+    let short = expected.counted_as("short stream");
+    let skips = expected.counted_as("skip");
     assert_eq!(counted, [billed, released, impressions, streams, short, skips]);
     assert_eq!(counters.saves as usize, expected.counted_as("save"));
 }

@@ -29,7 +29,8 @@ proptest! {
     fn each_reader_gets_every_billing_once_or_is_told_how_many_it_lost(
         steps in prop::collection::vec((1..200_u32, 0..4_u8, 1..=4_u64), 1..12),
     ) {
-        let (mut stage, mut disk) = (Stage::new(0), BTreeMap::new());
+        let mut stage = Stage::new(0);
+        let mut disk = BTreeMap::new();
         stage.feed("", Action::LimitBytes(FEED_LIMIT_MIN_BYTES));
         let mut readers = ["one", "two"].map(|name| (name, 0, 0));
         readers.iter().for_each(|(name, ..)| drop(stage.feed(name, Action::Create(false))));
@@ -117,7 +118,8 @@ fn only_commands_of_level_5_describe_campaigns() {
     for is_level_5 in [false, true] {
         let mut stage = Stage::new(0);
         let labels: BTreeMap<_, _> = [("order".into(), "PO-7".into())].into();
-        let (display_name, time_zone) = ("Spring".to_owned(), "Europe/Oslo".to_owned());
+        let display_name = "Spring".to_owned();
+        let time_zone = "Europe/Oslo".to_owned();
         let described = Spec { labels: labels.clone(), display_name: display_name.clone(), ..spec(0) };
         let described = Spec { time_zone: time_zone.clone(), ..described };
         let description = is_level_5.then_some(Description { labels, display_name, time_zone });
@@ -149,7 +151,8 @@ fn only_commands_of_level_5_describe_campaigns() {
         let totals = &totals[..if is_level_5 { 2 } else { 1 }];
         assert_eq!(rows(&stage, "late"), totals);
 
-        let (backup, now_ms) = (std::mem::take(&mut stage.book).back_up(), stage.now_ms + HOUR_MS);
+        let backup = std::mem::take(&mut stage.book).back_up();
+        let now_ms = stage.now_ms + HOUR_MS;
         create_reader(&mut stage, "restored");
         let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
         let campaigns = RestoreCampaigns {

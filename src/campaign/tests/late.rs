@@ -84,7 +84,8 @@ proptest! {
         // In the middle of an hour, no allowance crosses midnight unless the campaign has no cap.
         stage.now_ms += HOUR_MS / 2;
         stage.feed("r", Action::Create(false));
-        let (mut tokens, mut unfunded) = (Vec::<Token>::new(), 0);
+        let mut tokens = Vec::<Token>::new();
+        let mut unfunded = 0;
         for op in ops {
             let now_ms = stage.now_ms;
             let position = match op {
@@ -100,14 +101,16 @@ proptest! {
                 Op::Wait { hours } => {
                     for _ in 0..hours {
                         stage.now_ms += HOUR_MS;
-                        let (now_ms, retry_window_ms) = (stage.now_ms, RETRY_WINDOW_MS);
+                        let now_ms = stage.now_ms;
+                        let retry_window_ms = RETRY_WINDOW_MS;
                         let close = CloseExpired { now_ms, retry_window_ms, purge_after_ms: DAY_MS, skew_margin_ms: 0 };
                         stage.book.apply(&andante_campaign::proto::Command { kind: Some(command::Kind::CloseExpired(close)) });
                     }
                     continue;
                 }
                 Op::Restart => {
-                    let (digest, restored) = (stage.book.digest(), Book::restore(stage.book.snapshot()).unwrap());
+                    let digest = stage.book.digest();
+                    let restored = Book::restore(stage.book.snapshot()).unwrap();
                     stage.book = restored;
                     prop_assert_eq!(stage.book.digest(), digest);
                     continue;
@@ -142,8 +145,10 @@ proptest! {
             unfunded += u64::from(status == Unfunded);
         }
         let count = |fates: &[Fate]| tokens.iter().filter(|token| fates.contains(&token.fate)).count() as u64;
-        let (billed, credited) = (count(&[Fate::Paid, Fate::Credited]), count(&[Fate::Credited]));
-        let (ledger, counters) = (stage.campaign().ledger, stage.campaign().counters);
+        let billed = count(&[Fate::Paid, Fate::Credited]);
+        let credited = count(&[Fate::Credited]);
+        let ledger = stage.campaign().ledger;
+        let counters = stage.campaign().counters;
         prop_assert_eq!(
             (ledger.settled_micros(), counters.credited_micros, counters.unfunded),
             (billed * PRICE_MICROS, credited * PRICE_MICROS, unfunded)

@@ -31,7 +31,8 @@ impl Claims {
             Self::WithoutShare => Method::new(0.0, token.number, token.sequence),
             Self::WithShare => Method::new(share, token.number, token.sequence),
         };
-        let (measures_late, hold_out_ppm) = (method.measures_late(), method.hold_out_ppm());
+        let measures_late = method.measures_late();
+        let hold_out_ppm = method.hold_out_ppm();
         let stream = Outcome { listener, hold_out, measured: true, measures_late, hold_out_ppm, ..token };
         let kind = if hold_out { Kind::NotUsed } else { Kind::Claimed }.into();
         (Outcome { kind, last: false, ..stream }, stream)
@@ -48,7 +49,8 @@ impl Stage {
     /// Applies many outcomes without checking the book.
     fn settle_all(&mut self, outcomes: &[Outcome]) {
         for outcomes in outcomes.chunks(4_096) {
-            let (outcomes, now_ms) = (outcomes.to_vec(), self.now_ms);
+            let outcomes = outcomes.to_vec();
+            let now_ms = self.now_ms;
             let settle = Settle { outcomes, one_play: true, now_ms, archives: true, ..Settle::default() };
             self.book.apply(&Command { kind: Some(command::Kind::Settle(settle)) });
         }
@@ -57,7 +59,9 @@ impl Stage {
     /// Lets time pass in a cluster whose retry window is ten minutes.
     fn pass(&mut self, ms: u64) {
         self.now_ms += ms;
-        let (now_ms, retry_window_ms, purge_after_ms) = (self.now_ms, 600_000, 90 * DAY_MS);
+        let now_ms = self.now_ms;
+        let retry_window_ms = 600_000;
+        let purge_after_ms = 90 * DAY_MS;
         let close = CloseExpired { now_ms, retry_window_ms, purge_after_ms, ..CloseExpired::default() };
         self.apply(command::Kind::CloseExpired(close));
     }
@@ -83,12 +87,16 @@ const WAITS_MS: [u64; 3] = [0, 2 * HOUR_MS, 2 * DAY_MS];
 /// Runs a campaign until it has this many plays. Promotion multiplies each listener's chance to stream by `factor`.
 /// Returns its lift and the streams that the promotion has really added.
 fn run(claims: Claims, seed: u64, plays: usize, held_out_share: f64, factor: f64) -> (Lift, f64) {
-    let (mut rng, mut stage) = (StdRng::seed_from_u64(seed), Stage::new(0));
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut stage = Stage::new(0);
     let mut tokens = stage.grant(plays as u32 * 10 + 1_000).into_iter();
-    let (mut outcomes, mut streams, mut added) = (Vec::new(), 0, 0.0);
+    let mut outcomes = Vec::new();
+    let mut streams = 0;
+    let mut added = 0.0;
     while streams < plays {
-        let (listener, hold_out, chance) =
-            (rng.random(), rng.random_bool(held_out_share), 0.6 * rng.random::<f64>().powi(2));
+        let listener = rng.random();
+        let hold_out = rng.random_bool(held_out_share);
+        let chance = 0.6 * rng.random::<f64>().powi(2);
         let placements = (-3.0 * (1.0 - rng.random::<f64>()).ln()).ceil() as usize;
         for _ in 0..placements {
             let (claimed, token) = claims.claim(tokens.next().unwrap(), listener, hold_out, held_out_share);
@@ -121,12 +129,16 @@ const STEADY: Visits = Visits { slates_max: 1, late: 0.0, halves: [(0.25, 0.4); 
 impl Visits {
     /// The estimate, and the streams that the promotion has really added.
     fn run(self, claims: Claims, seed: u64) -> (Estimate, f64) {
-        let (mut rng, mut stage) = (StdRng::seed_from_u64(seed), Stage::with_late_window(7 * DAY_MS));
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut stage = Stage::with_late_window(7 * DAY_MS);
         let mut tokens = stage.grant(1_200 * self.slates_max).into_iter();
-        let (mut reports, mut added) = ([const { Vec::new() }; 3], 0.0);
+        let mut reports = [const { Vec::new() }; 3];
+        let mut added = 0.0;
         for (share, anyway) in self.halves.into_iter().flat_map(|half| [half; 600]) {
-            let (listener, hold_out) = (rng.random(), rng.random_bool(share));
-            let (plays_anyway, streams) = (rng.random_bool(anyway), rng.random_bool(0.7));
+            let listener = rng.random();
+            let hold_out = rng.random_bool(share);
+            let plays_anyway = rng.random_bool(anyway);
+            let streams = rng.random_bool(0.7);
             let slates = if hold_out { rng.random_range(1..=self.slates_max) } else { 1 };
             let claimed =
                 tokens.by_ref().take(slates as usize).map(|token| claims.claim(token, listener, hold_out, share));
@@ -150,7 +162,8 @@ impl Visits {
     fn assert_covered(self, name: &str, claims: Claims) {
         let [before, runs] =
             [Claims::Level4, claims].map(|claims| Vec::from_iter((0..100).map(|seed| self.run(claims, seed))));
-        let ((before, _), (covered, detected)) = (count(&before), count(&runs));
+        let (before, _) = count(&before);
+        let (covered, detected) = count(&runs);
         println!(
             "{name}, {claims:?}: of 100 intervals, {covered} contain the truth ({before} at level 4) and {detected} are above 0"
         );
@@ -219,7 +232,8 @@ fn few_campaigns_without_an_effect_seem_to_have_one() {
 fn small_campaigns_add_up_to_an_estimate_for_their_owner() {
     for claims in [Claims::WithoutShare, Claims::WithShare] {
         let is_covered = |owner: &u64| {
-            let (mut sum, mut truth) = (Lift::default(), 0.0);
+            let mut sum = Lift::default();
+            let mut truth = 0.0;
             for campaign in 0..20 {
                 let (lift, added) =
                     run(claims, 10_000 + owner * 20 + campaign, 40, [0.1, 0.4][campaign as usize % 2], 1.5);

@@ -52,7 +52,8 @@ fn grant(book: &mut Book, name: &str, number: u32, n: u32) -> (GrantStatus, u32)
 
 fn stream(name: &str, number: u32, sequence: u32) -> Outcome {
     let campaign = campaign_key(name);
-    let (kind, stream_ms) = (Kind::Stream as i32, u64::MAX);
+    let kind = Kind::Stream as i32;
+    let stream_ms = u64::MAX;
     Outcome { campaign, incarnation: 1, number, sequence, kind, stream_ms, ..Outcome::default() }
 }
 
@@ -64,7 +65,8 @@ fn settle(outcomes: Vec<Outcome>) -> command::Kind {
 fn close_allowances(book: &mut Book, name: &str) -> u32 {
     let mut number = 1;
     while grant(book, name, number, 1).0 == GrantStatus::Granted {
-        let (campaign, incarnation) = (campaign_key(name), book.campaign_by_name(name).unwrap().incarnation);
+        let campaign = campaign_key(name);
+        let incarnation = book.campaign_by_name(name).unwrap().incarnation;
         let shrink = Shrink { campaign, incarnation, number, issued: 0, holder: Some(Holder::default()) };
         apply(book, command::Kind::Tick(Tick { shrinks: vec![shrink], ..Tick::default() }));
         number += 1;
@@ -153,7 +155,8 @@ fn the_latest_16_requests_are_remembered() {
 fn the_latest_4096_deletions_are_remembered() {
     let mut book = Book::new();
     let delete = |book: &mut Book, i: usize| {
-        let (request_id, name) = (format!("r{i}"), format!("c{i}"));
+        let request_id = format!("r{i}");
+        let name = format!("c{i}");
         let delete = Delete { request_id, name, now_ms: NOW_MS + i as u64, ..Delete::default() };
         apply(book, command::Kind::Delete(delete))
     };

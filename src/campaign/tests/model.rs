@@ -505,7 +505,9 @@ impl Model {
 
     fn close_expired(&mut self, close: &proto::CloseExpired) -> Answer {
         self.time = self.time.max(u128::from(close.now_ms).min(253_402_300_799_999));
-        let (time, margin, retry) = (self.time, u128::from(close.skew_margin_ms), u128::from(close.retry_window_ms));
+        let time = self.time;
+        let margin = u128::from(close.skew_margin_ms);
+        let retry = u128::from(close.retry_window_ms);
         self.gone.retain(|gone| gone.at + margin + retry > time);
         let mut closed = 0;
         for campaign in self.campaigns.values_mut() {
@@ -570,7 +572,8 @@ fn remember(campaign: &mut Campaign, request: (String, Operation)) {
 }
 
 fn is_sound(spec: &Spec) -> bool {
-    let (budget, price) = (u128::from(spec.budget_micros), u128::from(spec.price_micros));
+    let budget = u128::from(spec.budget_micros);
+    let price = u128::from(spec.price_micros);
     let hold = u128::from(spec.hold_ms);
     let not_negative = [spec.relevance_floor, spec.boost_cap, spec.expected_billable_share];
     budget <= MICROS_MAX

@@ -90,7 +90,8 @@ impl Flight {
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
         pacer.set_nodes(case.nodes, quiet_ms(case.flight_ms, case.nodes, case.flight_ms));
         let nodes = vec![Node { weights: pacer.weights(), wins: 0, unreported: StepInput::default() }; case.nodes];
-        let (rng, billed) = (StdRng::seed_from_u64(case.seed), vec![0; (case.flight_ms / DAY_MS + 2) as usize]);
+        let rng = StdRng::seed_from_u64(case.seed);
+        let billed = vec![0; (case.flight_ms / DAY_MS + 2) as usize];
         let mut flight = Flight { case, rng, pacer, nodes, placed: VecDeque::new(), billed, free: 0, issued: 0 };
         (0..=(case.flight_ms + STREAM_MS) / case.step_ms).map(|step| flight.step(step * case.step_ms)).collect()
     }
@@ -200,7 +201,8 @@ impl Flight {
         if chance <= 0.0 || chance >= 1.0 {
             return if chance <= 0.0 { 0 } else { tries };
         }
-        let (mean, deviation) = (tries as f64 * chance, (tries as f64 * chance * (1.0 - chance)).sqrt());
+        let mean = tries as f64 * chance;
+        let deviation = (tries as f64 * chance * (1.0 - chance)).sqrt();
         if deviation > 10.0 {
             let normal = (0..12).map(|_| self.rng.random::<f64>()).sum::<f64>() - 6.0;
             return (mean + deviation * normal).round() as u64;
@@ -249,7 +251,10 @@ fn a_hundredfold_surge_does_not_outrun_the_plan_of_any_budget() {
     // In the short flight, the pacer steps once a second, as it does on a busy node.
     for (flight_ms, step_ms, nodes) in [(HOUR_MS, 1_000, 1), (HOUR_MS, 1_000, 5), (2 * DAY_MS, 60_000, 1)] {
         for plays in [3, 10, 40, 100, 1_000, 10_000, 1_000_000] {
-            let (mut lead, mut steady_lead, mut is_outrun, mut delivered) = (0.0f64, 0.0f64, false, 0.0);
+            let mut lead = 0.0f64;
+            let mut steady_lead = 0.0f64;
+            let mut is_outrun = false;
+            let mut delivered = 0.0;
             let seeds = 6;
             for seed in 0..seeds {
                 // A campaign that lacks traffic bids for everything, and one with ample traffic has a high threshold.
@@ -269,7 +274,8 @@ fn a_hundredfold_surge_does_not_outrun_the_plan_of_any_budget() {
                 is_outrun |= ever > before.max(lead_max(plays) + rounding) || before > steady_lead_max(plays);
                 delivered += billed[billed.len() - 1] as f64 / (plays * seeds) as f64;
             }
-            let (hours, points) = (flight_ms / HOUR_MS, 100.0 * lead / plays as f64);
+            let hours = flight_ms / HOUR_MS;
+            let points = 100.0 * lead / plays as f64;
             let figures = format!(
                 "{hours} h, {nodes} nodes, {plays} plays: lead {lead:.1} plays or {points:.1} points, {steady_lead:.1} plays before the surge, delivered {delivered:.3}"
             );
@@ -295,7 +301,8 @@ fn a_daily_cap_is_spread_over_each_day_even_if_traffic_surges() {
             (DAYS * cap, u64::MAX),
             (DAYS * cap, DAY_MS + 6 * HOUR_MS),
         ] {
-            let (flight_ms, supply_plays) = (DAYS * DAY_MS, 10 * DAYS * cap);
+            let flight_ms = DAYS * DAY_MS;
+            let supply_plays = 10 * DAYS * cap;
             let case =
                 Case { plays, daily_cap_plays: cap, flight_ms, step_ms, nodes: 1, supply_plays, surge_ms, seed: cap };
             let billed = Flight::play(case);

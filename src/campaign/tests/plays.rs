@@ -83,7 +83,9 @@ impl Stage {
     fn settle(&mut self, outcome: Outcome, now_ms: u64) -> (OutcomeStatus, Vec<u64>) {
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { now_ms } else { 0 };
-        let (one_play, overflows, pages_plays) = (is_newest, is_newest, self.level >= 5);
+        let one_play = is_newest;
+        let overflows = is_newest;
+        let pages_plays = self.level >= 5;
         let settle = Settle { outcomes: vec![outcome], one_play, now_ms, overflows, pages_plays, ..Settle::default() };
         let reply = self.apply(command::Kind::Settle(settle));
         (reply.outcomes().next().unwrap(), reply.billed_micros.clone())
@@ -102,7 +104,8 @@ impl Stage {
 
 /// A report of the first token, whose listener is 7.
 fn outcome((kind, stream_ms): (Kind, u64)) -> Outcome {
-    let (campaign, kind) = (campaign_key("a"), kind as i32);
+    let campaign = campaign_key("a");
+    let kind = kind as i32;
     Outcome { campaign, incarnation: 1, number: 1, kind, stream_ms, listener: 7, ..Outcome::default() }
 }
 
@@ -202,7 +205,8 @@ proptest! {
         }
         let told: BTreeSet<usize> = reports.into_iter().collect();
         let is_told = |report: usize| told.contains(&report);
-        let (short, stream) = (is_told(1) || is_told(2), is_told(3) || is_told(4));
+        let short = is_told(1) || is_told(2);
+        let stream = is_told(3) || is_told(4);
         let counters = stage.campaign().counters;
         let counted = [counters.impressions, counters.streams, counters.short_streams, counters.skips, counters.billed];
         let bills = if impressions_bill { is_told(0) } else { stream };
@@ -216,7 +220,8 @@ proptest! {
         level in prop::sample::select(vec![3, 5]),
     ) {
         let mut stage = Stage::new(level, Kind::Stream);
-        let (mut now_ms, mut heard) = (START_MS, Vec::new());
+        let mut now_ms = START_MS;
+        let mut heard = Vec::new();
         for (sequence, (listener, gap_ms, then)) in plays.into_iter().enumerate() {
             now_ms += gap_ms;
             // Two groups of listeners.
@@ -245,7 +250,9 @@ proptest! {
 #[test]
 fn a_delivering_campaign_forgets_plays_when_their_window_ends_and_needs_few_records() {
     let mut stage = Stage { level: 4, ..Stage::new(5, Kind::Stream) };
-    let (mut now_ms, mut times, mut stored) = (START_MS, Vec::new(), BTreeMap::new());
+    let mut now_ms = START_MS;
+    let mut times = Vec::new();
+    let mut stored = BTreeMap::new();
     let listener = |sequence: usize| listener_hash(&sequence.to_string());
     for sequence in 0..900 {
         now_ms += if sequence < 800 { 100 } else { 1_000 };
@@ -289,7 +296,9 @@ fn a_book_of_level_2_is_readable_at_level_2_and_goes_on_at_level_3() {
 
 #[test]
 fn a_finished_play_stays_unbilled_but_records_what_not_used_would_ignore() {
-    let (short, long, save) = ((Kind::Skip, 5_000), (Kind::Stream, 40_000), (Kind::Save, 0));
+    let short = (Kind::Skip, 5_000);
+    let long = (Kind::Stream, 40_000);
+    let save = (Kind::Save, 0);
     for (first, saved, heard) in
         [(last(short), OutcomeStatus::Recorded, 1), (last((Kind::NotUsed, 40_000)), OutcomeStatus::Released, 0)]
     {

@@ -55,8 +55,10 @@ proptest! {
 
     #[test]
     fn packing_changes_nothing_and_leaves_no_campaign_at_rest_whole(ops in ops(COMMANDS_MAX), period in 1..9_usize) {
-        let (mut whole, mut packed) = (Book::new(), Book::new());
-        let (mut maker, mut model) = (Maker::default(), Model::default());
+        let mut whole = Book::new();
+        let mut packed = Book::new();
+        let mut maker = Maker::default();
+        let mut model = Model::default();
         for (i, op) in ops.iter().enumerate() {
             let command = maker.make(op, &model);
             model.apply(&command);
@@ -69,7 +71,8 @@ proptest! {
                 prop_assert_eq!(packed.take_changes(), whole.take_changes());
             }
             for c in whole.campaigns() {
-                let (stored, expected) = (packed.stored(c.key).unwrap(), (c.state, &*c.spec.owner, &c.spec.labels));
+                let stored = packed.stored(c.key).unwrap();
+                let expected = (c.state, &*c.spec.owner, &c.spec.labels);
                 prop_assert!(stored.passes(|state, owner, labels| (state, owner, labels) == expected));
             }
         }
@@ -77,9 +80,12 @@ proptest! {
 
     #[test]
     fn campaigns_created_together_are_those_created_one_after_the_other(ops in ops(COMMANDS_MAX)) {
-        let (mut single, mut together) = (Book::new(), Book::new());
-        let (mut maker, mut model) = (Maker::default(), Model::default());
-        let (mut many, mut not_created) = (CreateMany::default(), Vec::new());
+        let mut single = Book::new();
+        let mut together = Book::new();
+        let mut maker = Maker::default();
+        let mut model = Model::default();
+        let mut many = CreateMany::default();
+        let mut not_created = Vec::new();
         for op in &ops {
             let command = maker.make(op, &model);
             model.apply(&command);
@@ -186,7 +192,8 @@ fn arbitrary_commands_reach_every_answer() {
     // The rarest answers need more runs than the properties do.
     for _ in 0..4 * CASES {
         let ops: Vec<Op> = ops(COMMANDS_MAX).new_tree(&mut runner).unwrap().current();
-        let (mut model, mut maker) = (Model::default(), Maker::default());
+        let mut model = Model::default();
+        let mut maker = Maker::default();
         for op in &ops {
             let command = maker.make(op, &model);
             let answer = model.apply(&command);

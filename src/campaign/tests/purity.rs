@@ -58,7 +58,8 @@ fn the_core_uses_nothing_impure() {
 #[test]
 fn the_book_uses_no_other_module_of_the_core() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut sources, mut found) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut found = Vec::new();
     read(&core.join("book"), &mut sources);
     assert!(sources.len() > 30, "the book has moved: {} files", sources.len());
     for (path, text) in &sources {
@@ -78,7 +79,8 @@ fn crate_modules(code: &str) -> Vec<&str> {
     let word = |at: usize| code[at..].trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
     let mut modules = Vec::new();
     for (at, path) in code.match_indices("crate::") {
-        let (start, mut depth) = (at + path.len(), 0);
+        let start = at + path.len();
+        let mut depth = 0;
         modules.push(word(start));
         for (offset, c) in code[start..].char_indices() {
             depth += i32::from(c == '{') - i32::from(c == '}');

@@ -72,7 +72,8 @@ fn recorded_logs() -> BTreeMap<PathBuf, Log> {
 
 /// Applies a log to an empty book, which restarts from its stored records now and then.
 fn replay(log: &Log, name: &str) {
-    let (mut book, mut store) = (Book::new(), BTreeMap::new());
+    let mut book = Book::new();
+    let mut store = BTreeMap::new();
     for (at, step) in log.steps.iter().enumerate() {
         let command = step.command();
         let reply = without_wording(book.apply(&command));
@@ -152,8 +153,10 @@ fn name_of(command: &Command) -> &'static str {
 fn recorded_logs_have_every_released_command_and_answer() {
     /// The names of [`name_of`], without those of commands that are not released yet.
     const RELEASED_COMMANDS: usize = 33;
-    let (mut applied, mut refusals) = (BTreeSet::new(), BTreeSet::new());
-    let (mut outcomes, mut grants) = (BTreeSet::new(), BTreeSet::new());
+    let mut applied = BTreeSet::new();
+    let mut refusals = BTreeSet::new();
+    let mut outcomes = BTreeSet::new();
+    let mut grants = BTreeSet::new();
     for step in recorded_logs().values().flat_map(|log| &log.steps) {
         let reply = step.reply();
         if reply.refusal() == Refusal::Unspecified {

@@ -18,7 +18,8 @@ const ISRCS: [&str; 2] = ["SEABC2700001", "SEABC2700002"];
 
 fn change() -> impl Strategy<Value = TrackChange> {
     let title = option::of(prop_oneof![Just(0), Just(3), Just(900)].prop_map(|length| "x".repeat(length)));
-    let (isrc, owner) = (option::of("(SEABC270000[12])?"), option::of("(north|Åsa)?"));
+    let isrc = option::of("(SEABC270000[12])?");
+    let owner = option::of("(north|Åsa)?");
     let fields = ("[ab!é]{1,4}", title, isrc, owner, any::<Option<bool>>(), option::of("!?(why)?"), 0..5);
     fields.prop_map(|(id, title, isrc, owner, eligible, reason, kind)| TrackChange {
         id,
@@ -64,9 +65,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn the_register_behaves_like_a_map_across_restarts_and_a_restore(batches in vec(vec(change(), 0..40), 1..8)) {
-        let (mut stage, mut model) = (Stage::new(0), BTreeMap::new());
+        let mut stage = Stage::new(0);
+        let mut model = BTreeMap::new();
         for changes in batches {
-            let (stamp, before) = (stage.book.rights_stamp(), model.clone());
+            let stamp = stage.book.rights_stamp();
+            let before = model.clone();
             let expected: Vec<TrackResult> = changes.iter().map(|change| apply_to(&mut model, change)).collect();
             let command = Kind::Register(RegisterChange { changes: changes.clone(), tracks_max: u64::MAX, ..Default::default() });
             let mut restarted = Book::restore(stage.book.snapshot()).expect("the records make a book");
@@ -110,7 +113,8 @@ fn bars_need_the_current_revision_survive_a_restore_and_end_with_their_track_or_
     let mut stage = Stage::new(0);
     let bar = |stage: &mut Stage, tracks: &[&str], behind: u64| {
         let bar = |track: &&str| Bar { track: (*track).into(), cause: BarCause::Ineligible.into(), ..Bar::default() };
-        let (state, bars) = (stage.campaign(), tracks.iter().map(bar).collect());
+        let state = stage.campaign();
+        let bars = tracks.iter().map(bar).collect();
         let asked = CampaignBars {
             campaign: state.key,
             incarnation: state.incarnation,
@@ -141,7 +145,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
     #[test]
     fn a_past_month_keeps_its_names_and_owners_across_a_restart_and_a_restore(months in vec(vec(change(), 0..30), 2..6)) {
-        let (mut stage, mut model, mut ends) = (Stage::new(0), BTreeMap::new(), Vec::new());
+        let mut stage = Stage::new(0);
+        let mut model = BTreeMap::new();
+        let mut ends = Vec::new();
         for (month, changes) in (stage::FIRST_DAY..).step_by(30).zip(months) {
             // The month has its tracks as they were at its end, or when they were removed.
             let mut last = model.clone();
@@ -167,7 +173,8 @@ proptest! {
 
 #[test]
 fn a_register_without_room_for_former_tracks_drops_the_oldest_and_says_so() {
-    let (mut stage, tracks_max) = (Stage::new(0), 8);
+    let mut stage = Stage::new(0);
+    let tracks_max = 8;
     let months = [0, 30, 60, 90].map(|days| stage::FIRST_DAY + days);
     for month in months {
         let changes = vec![TrackChange { id: "a".into(), title: Some(month.to_string()), ..Default::default() }];

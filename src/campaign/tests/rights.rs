@@ -42,7 +42,8 @@ fn create_and_delete(book: &mut Book, name: &str, owner: &str) {
 
 #[test]
 fn a_fence_refuses_the_writes_of_earlier_reservations_but_still_recognises_retries() {
-    let (mut book, stamped) = (Book::new(), |stamp| Caller { stamp, ..Caller::default() });
+    let mut book = Book::new();
+    let stamped = |stamp| Caller { stamp, ..Caller::default() };
     assert_eq!(ask(&mut book, &stamped(Some(0)), create("a", "north")).refusal(), Refusal::Fenced);
     assert_eq!(ask(&mut book, &stamped(Some(5)), create("a", "north")).refusal(), Refusal::Unspecified);
     assert_eq!([7, 3].map(|stamp| apply(&mut book, Kind::Fence(Fence { stamp })).fence), [7, 7]);
@@ -60,7 +61,8 @@ fn a_fence_refuses_the_writes_of_earlier_reservations_but_still_recognises_retri
 
 #[test]
 fn an_owner_under_terms_can_neither_resume_nor_delete_what_the_operator_has_paused() {
-    let (operator, label) = (Caller { locks_pause: true, ..Caller::default() }, label("north"));
+    let operator = Caller { locks_pause: true, ..Caller::default() };
+    let label = label("north");
     let without_terms = Caller { owners_under_terms: Vec::new(), ..label.clone() };
     let mut book = Book::new();
     ask(&mut book, &label, create("a", "north"));

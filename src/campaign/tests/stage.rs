@@ -101,9 +101,11 @@ impl Stage {
 
     /// Asks for an allowance of the current day, and returns an outcome that bills for each of its tokens.
     pub(crate) fn grant(&mut self, n: u32) -> Vec<Outcome> {
-        let (campaign, incarnation, number) =
-            (campaign_key("a"), self.campaign().incarnation, self.campaign().next_allowance);
-        let (holder, day) = (Some(Holder::default()), Some(Day::in_utc(self.now_ms)));
+        let campaign = campaign_key("a");
+        let incarnation = self.campaign().incarnation;
+        let number = self.campaign().next_allowance;
+        let holder = Some(Holder::default());
+        let day = Some(Day::in_utc(self.now_ms));
         let grant = Grant { campaign, incarnation, number, n, holder, issue_until_ms: self.now_ms + HOUR_MS, day };
         let reply =
             self.apply(command::Kind::Tick(Tick { now_ms: self.now_ms, grants: vec![grant], ..Tick::default() }));
@@ -126,8 +128,9 @@ impl Stage {
     }
 
     pub(crate) fn settle(&mut self, outcomes: Vec<Outcome>) -> Vec<OutcomeStatus> {
-        let (surfaces, now_ms, archives) =
-            ((1..).zip(SURFACES.map(str::to_owned)).collect(), self.now_ms, self.archives);
+        let surfaces = (1..).zip(SURFACES.map(str::to_owned)).collect();
+        let now_ms = self.now_ms;
+        let archives = self.archives;
         let settle = Settle {
             outcomes,
             one_play: true,
@@ -168,7 +171,9 @@ impl Stage {
 
     /// A reader's unacknowledged rows, the number of positions that it has lost, and the position after the rows.
     pub(crate) fn read(&self, reader: &str) -> (Vec<FeedRow>, u64, u64) {
-        let (mut rows, mut lost, mut position) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut lost = 0;
+        let mut position = 0;
         loop {
             let page = self.book.feed_page(reader, position, 1).unwrap();
             if page.until == page.from {

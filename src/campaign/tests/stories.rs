@@ -418,7 +418,9 @@ impl Stage {
             return format!("no {name}\n");
         };
         let ledger = &state.ledger;
-        let (settled, open, free) = (ledger.settled_micros(), ledger.open_micros(), ledger.free_micros());
+        let settled = ledger.settled_micros();
+        let open = ledger.open_micros();
+        let free = ledger.free_micros();
         let budget = ledger.budget_micros();
         let mut text =
             format!("{name}#{}: {budget} = settled {settled} + open {open} + free {free}\n", state.incarnation);
@@ -434,7 +436,9 @@ impl Stage {
         let told = match what {
             "counts" => {
                 let counters = &state.counters;
-                let (streams, short, skips) = (counters.streams, counters.short_streams, counters.skips);
+                let streams = counters.streams;
+                let short = counters.short_streams;
+                let skips = counters.skips;
                 format!("{streams} streams, {short} short, {skips} skipped")
             }
             "recalled" => format!("allowances below {} are recalled", state.recalled_below),

@@ -103,8 +103,11 @@ impl TokenKeys {
             return Err(IdError::Mac);
         }
         let mut read = Reader::new(id);
-        let (campaign, incarnation, number) = (read.take(8), read.take(4) as u32, read.take(4) as u32);
-        let (sequence, details) = (read.take(2) as u32, TokenDetails::V3(Origin::read(&mut read)));
+        let campaign = read.take(8);
+        let incarnation = read.take(4) as u32;
+        let number = read.take(4) as u32;
+        let sequence = read.take(2) as u32;
+        let details = TokenDetails::V3(Origin::read(&mut read));
         let seal = Reader::new(&id[FIELDS_BYTES - 1..]).take(8);
         Ok((TokenFields { campaign, incarnation, number, sequence, listener: 0, details }, seal))
     }

@@ -106,7 +106,8 @@ fn an_id_opens_only_unchanged_and_in_its_cluster() {
 
 #[test]
 fn surfaces_that_share_the_low_bits_of_their_hashes_are_told_apart() {
-    let (one, other) = (surface_hash("kids_search"), surface_hash("autoplay_feed"));
+    let one = surface_hash("kids_search");
+    let other = surface_hash("autoplay_feed");
     assert_eq!(one as u16, other as u16);
     assert!(is_same_surface(one, one) && !is_same_surface(one, other));
     let from_older_node = u64::from(one as u16);

@@ -122,7 +122,8 @@ fn shape(seen: &[Seen], levels: &BTreeMap<u64, f64>, prior: &Shape) -> Shape {
         }
     }
     let noise_hours = PRIOR_REQUESTS * levels.len() as f64 / levels.values().sum::<f64>();
-    let (day_prior, week_prior) = (DAY_PRIOR_HOURS.max(noise_hours), WEEK_PRIOR_HOURS.max(noise_hours));
+    let day_prior = DAY_PRIOR_HOURS.max(noise_hours);
+    let week_prior = WEEK_PRIOR_HOURS.max(noise_hours);
     let prior = prior.weights();
     let mut weights = [0.0; HOURS];
     for of_day in 0..24 {
@@ -197,7 +198,8 @@ mod tests {
     #[test]
     fn a_week_that_was_seen_once_is_expected_again() {
         assert_eq!(hour_of_week(MONDAY * HOUR_MS), 0);
-        let (truth, learned) = (truth(), counted(169, |_| 1_000.0).learned(&prior()));
+        let truth = truth();
+        let learned = counted(169, |_| 1_000.0).learned(&prior());
         for (hour, (expected, actual)) in learned.shape.weights().iter().zip(truth.weights()).enumerate() {
             assert!((expected - actual).abs() < 0.1, "hour {hour}: {expected} instead of {actual}");
         }
@@ -207,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_few_hours_leave_the_others_as_they_typically_are() {
-        let (prior, learned) = (prior(), counted(7, |_| 1_000.0).learned(&prior()));
+        let learned = counted(7, |_| 1_000.0).learned(&prior());
+        let prior = prior();
         let relative = |shape: &Shape, hour: usize| shape.weight(hour) / shape.weight(12);
         for hour in (0..HOURS).filter(|hour| hour % 24 >= 6) {
             assert!((relative(&learned.shape, hour) - relative(&prior, hour)).abs() < 1e-9, "hour {hour}");
@@ -244,7 +247,8 @@ mod tests {
             requests_per_hour,
             newest_hour,
         };
-        let (large, small) = (learned("JP", 1e6, MONDAY), learned("SE", 1.0, MONDAY));
+        let large = learned("JP", 1e6, MONDAY);
+        let small = learned("SE", 1.0, MONDAY);
         let japan = together([&large, &small].into_iter()).expect("there are requests");
         assert!(apart(&japan, &large.shape, 0) < 1e-4);
         let silent = learned("JP", 1e6, MONDAY - HOURS as u64);

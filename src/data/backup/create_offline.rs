@@ -82,13 +82,15 @@ pub fn create_offline(
         let mut machine = StoppedBook::default();
         let summary = survivors.restore(shard, &mut machine)?;
         if summary.best.is_some() {
-            let (applied, records) = (summary.applied.unwrap_or(0), std::mem::take(&mut records));
+            let applied = summary.applied.unwrap_or(0);
+            let records = std::mem::take(&mut records);
             let entry = write(dir, shard, applied, machine, records, cluster.feature_level)?;
             progress(entry.campaigns);
             manifest.shards.push(entry);
         }
         let more_on = summary.may_have_more();
-        let (applied_index, left_out) = (summary.applied, summary.left_out());
+        let applied_index = summary.applied;
+        let left_out = summary.left_out();
         read.push(ReadShard { shard: shard.0, applied_index, left_out, more_on });
     }
     // A node without any shard still has the directory's records.

@@ -117,7 +117,8 @@ pub struct ShardEntry {
 impl ShardEntry {
     pub(crate) fn new(shard: u32, content: Content, applied_index: u64, next_incarnation: u32) -> Self {
         let Content { bytes, checksum, campaigns, digest } = content;
-        let (file, digest) = (files::shard_file(shard), digest.to_string());
+        let file = files::shard_file(shard);
+        let digest = digest.to_string();
         Self { shard, file, bytes, checksum, applied_index, next_incarnation, campaigns, digest, final_ledgers: None }
     }
 

@@ -189,7 +189,8 @@ impl Recovery {
         let Options { data_dir, others, lost_ms, preferred } = options;
         let dirs: Vec<PathBuf> = [vec![data_dir.clone()], others].concat();
         let survivors = Survivors::open(env, &data_dir, &dirs, ReplayLimit::End, preferred)?;
-        let (node_id, directory) = (survivors.node_id(), survivors.directory());
+        let node_id = survivors.node_id();
+        let directory = survivors.directory();
         if !directory.nodes.contains_key(&node_id) {
             return Err(OfflineError::Removed(node_id).into());
         }
@@ -229,10 +230,12 @@ impl Recovery {
             held_back: Vec::new(),
         };
         let mut books = BTreeMap::new();
-        let (has_journal, until_ms) = (feature::level(directory) >= feature::JOURNAL, env.clock.now_ms().max(lost_ms));
+        let has_journal = feature::level(directory) >= feature::JOURNAL;
+        let until_ms = env.clock.now_ms().max(lost_ms);
         for (shard, summary, machine) in found {
             let uncommitted_feed_rows = machine.feed_rows_after(summary.committed);
-            let (followed_until_ms, StoppedBook { book, .. }) = (machine.latest_ms(), machine);
+            let followed_until_ms = machine.latest_ms();
+            let StoppedBook { book, .. } = machine;
             let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
             let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
             let loss = Loss {

@@ -71,7 +71,8 @@ pub async fn restore(
     dry_run: bool,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Restored, BackupError> {
-    let (source, verify_progress) = (dir.to_owned(), progress.clone());
+    let source = dir.to_owned();
+    let verify_progress = progress.clone();
     let manifest = spawn_blocking(move || verify(&source, verify_progress)).await.expect("the task does not panic")?;
     // These choices decode each campaign and encode it again, which would drop the fields of a newer level.
     if later_spend != LaterSpend::Ignored && manifest.feature_level > FEATURE_LEVEL {
@@ -98,14 +99,17 @@ pub async fn restore(
     }
 
     let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
-    let (dir, manifest) = (dir.to_owned(), restored.manifest.clone());
-    let (backup_ms, locks_pauses) = (manifest.begun_ms, manifest.feature_level >= OWNER_TERMS);
+    let dir = dir.to_owned();
+    let manifest = restored.manifest.clone();
+    let backup_ms = manifest.begun_ms;
+    let locks_pauses = manifest.feature_level >= OWNER_TERMS;
     let has_journal = manifest.feature_level >= andante_base::feature::JOURNAL;
     let reader = Reader { dir, later_spend, backup_ms, locks_pauses, has_journal, batches, totals: Totals::default() };
     let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
     let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
-        let (batch, progress) = (RestoreCampaignsRequest { backup_id: backup_id.clone(), ..batch }, &progress);
+        let batch = RestoreCampaignsRequest { backup_id: backup_id.clone(), ..batch };
+        let progress = &progress;
         async move {
             if !dry_run {
                 client.restore_campaigns(&batch).await?;
@@ -120,7 +124,8 @@ pub async fn restore(
         return Err(BackupError::Damaged(vec!["a file was changed during the restore".to_owned()]));
     }
     if !dry_run {
-        let (campaigns, digest) = (restored.manifest.campaigns, sent.to_bytes().to_vec());
+        let campaigns = restored.manifest.campaigns;
+        let digest = sent.to_bytes().to_vec();
         client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest }).await?;
     }
     Ok(Restored { held_back_micros, paused, ..restored })
@@ -207,7 +212,8 @@ fn for_each_batch(
     mut visit: impl FnMut(Vec<Vec<u8>>) -> Result<bool, BackupError>,
 ) -> Result<(), BackupError> {
     let mut reader = ShardReader::open(file).map_err(BackupError::io(file))?;
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while let Some(entry) = reader.next().map_err(BackupError::io(file))? {
         if bytes + entry.len() > BATCH_BYTES && !batch.is_empty() {
             bytes = 0;

@@ -136,7 +136,9 @@ impl Scheduler {
     /// An error for which a retry cannot help ([`TargetError::is_final`]) occurred before any step had succeeded.
     #[boxed]
     pub async fn run(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<Infallible, TargetError> {
-        let (mut state, mut failures, mut has_worked) = (TargetState::default(), 0, false);
+        let mut state = TargetState::default();
+        let mut failures = 0;
+        let mut has_worked = false;
         loop {
             let wait = match self.step(&mut state, notify).await {
                 Ok(wait) => {

@@ -54,7 +54,9 @@ async fn until_stalled(
     arrived: &AtomicU64,
     on_stall: &(dyn Fn(&str) + Sync),
 ) -> Result<Infallible, String> {
-    let (mut before, mut since, mut reported) = (0, Instant::now(), String::new());
+    let mut before = 0;
+    let mut since = Instant::now();
+    let mut reported = String::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         let now = arrived.load(Ordering::Relaxed);

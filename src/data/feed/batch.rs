@@ -43,7 +43,9 @@ impl Batch {
 
     /// A batch with only a gap row, for rows that a target lacks.
     pub(crate) fn gap(shard: u32, positions: Range<u64>, at_ms: u64) -> Self {
-        let (kind, position, until_position) = (FeedRowKind::Gap.into(), positions.start, positions.end);
+        let kind = FeedRowKind::Gap.into();
+        let position = positions.start;
+        let until_position = positions.end;
         let rows = vec![FeedRow { shard, position, kind, at_ms, until_position, ..FeedRow::default() }];
         Self { positions, rows, ..Self::default() }
     }
@@ -110,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_new_batch_is_bounded_in_rows_and_bytes() {
-        let (mut batch, rows) = (Batch::default(), ROWS_MAX as u64);
+        let mut batch = Batch::default();
+        let rows = ROWS_MAX as u64;
         assert_eq!(batch.add(message(0..rows + 9, (0..rows + 9).map(|position| row(position, 0)))), Fill::Full);
         assert_eq!(batch.positions, 0..rows);
 

@@ -87,7 +87,8 @@ impl<'a> Compaction<'a> {
     }
 
     async fn day(&mut self, folder: &str) -> Result<(), ExportError> {
-        let (mut replaced, mut known) = (BTreeSet::new(), 0);
+        let mut replaced = BTreeSet::new();
+        let mut known = 0;
         let mut day = Day::list(self.target, &self.reader_id, folder).await?;
         while !day.exported.is_empty() {
             for number in known..day.merged {
@@ -149,8 +150,8 @@ impl<'a> Compaction<'a> {
         // Without the right to delete, each row would stay in two files. Nobody writes a file with the number 0.
         self.target.remove_files(folder, vec![merged_name(&self.reader_id, 0)]).await?;
         let read = |name: String| async move { (read_whole(self.target, &format!("{folder}/{name}")).await, name) };
-        let (mut files, mut merger) =
-            (stream::iter(names).map(read).buffered(READS_AT_ONCE), Merger::new(folder, self.limits));
+        let mut files = stream::iter(names).map(read).buffered(READS_AT_ONCE);
+        let mut merger = Merger::new(folder, self.limits);
         while !merger.is_full()
             && let Some((file, name)) = files.next().await
         {
@@ -158,7 +159,8 @@ impl<'a> Compaction<'a> {
             merger = blocking(move || merger.add(name, file).map(|()| merger)).await?;
         }
         drop(files);
-        let (Size { sources, rows, .. }, path) = (merger.size(), self.merged_path(folder, number));
+        let Size { sources, rows, .. } = merger.size();
+        let path = self.merged_path(folder, number);
         let file = blocking(move || merger.finish()).await?;
         let bytes = file.len();
         pairing::check(self.target, &self.reader_id).await?;

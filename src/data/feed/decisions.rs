@@ -46,7 +46,8 @@ impl Collected {
         self.records += (message.decisions.len() + message.claims.len()) as u64;
         for decision in message.decisions {
             self.first_ms.get_or_insert(decision.at_ms);
-            let (date, rows) = (date_of(decision.at_ms), DecisionRow::all_of(decision));
+            let date = date_of(decision.at_ms);
+            let rows = DecisionRow::all_of(decision);
             self.rows += rows.len();
             self.decisions.entry(date).or_default().extend(rows);
         }
@@ -102,8 +103,10 @@ impl Exporter {
         // Exporters of the same reader share the records, so each record is written once.
         let request = WatchDecisionsRequest { reader: self.reader.name.clone(), sample_share };
         let mut stream = self.client.watch_decisions(request);
-        let (mut collected, mut due) = (Collected::default(), Instant::now() + self.options.every);
-        let (mut dropped, mut is_recording) = (0, false);
+        let mut collected = Collected::default();
+        let mut due = Instant::now() + self.options.every;
+        let mut dropped = 0;
+        let mut is_recording = false;
         let mut drained = pin!(async {
             stop.cancelled().await;
             sleep(DRAIN).await;
@@ -163,7 +166,9 @@ impl Exporter {
         stop: &CancellationToken,
     ) -> Result<(), ExportError> {
         for (date, rows) in by_date {
-            let (path, count, mut metadata) = (path(table.name, date, stem), rows.len(), self.metadata());
+            let path = path(table.name, date, stem);
+            let count = rows.len();
+            let mut metadata = self.metadata();
             metadata.push(("sample_share", share.to_string()));
             let file =
                 spawn_blocking(move || table.encode(&rows, &metadata)).await.expect("the task does not panic")?;

@@ -168,7 +168,8 @@ impl Exporter {
     }
 
     async fn catch_up(&self) -> Result<(), ExportError> {
-        let (mut shards, mut failures) = (Shards { behind: self.shards().collect(), ..Shards::default() }, 0);
+        let mut shards = Shards { behind: self.shards().collect(), ..Shards::default() };
+        let mut failures = 0;
         loop {
             match self.export_each(&mut shards).await {
                 Ok(()) if shards.behind.is_empty() => return Ok(()),
@@ -203,7 +204,9 @@ impl Exporter {
 
     /// Exports at every interval. It returns only after an error that a retry cannot fix.
     async fn follow(&self) -> Result<(), ExportError> {
-        let (mut shards, mut retry, mut due) = (Shards::default(), RETRY, Instant::now());
+        let mut shards = Shards::default();
+        let mut retry = RETRY;
+        let mut due = Instant::now();
         loop {
             if shards.behind.is_empty() {
                 let _is_on_time = timeout_at(due, self.until_backlog_is_large()).await.is_err();

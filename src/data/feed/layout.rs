@@ -98,7 +98,9 @@ mod tests {
 
     #[test]
     fn only_our_own_names_are_recognised_and_merged_files_sort_last() {
-        let (feed, log, merged) = ("ffff_007_40_52.parquet", "1805011200000_9c41.parquet", merged_name("ffff", 12));
+        let feed = "ffff_007_40_52.parquet";
+        let log = "1805011200000_9c41.parquet";
+        let merged = merged_name("ffff", 12);
         assert_eq!((positions_of(feed), positions_of(log)), (Some((7, 40..52)), None));
         assert_eq!((merged_number("ffff", &merged), reader_id_of(&merged)), (Some(12), Some("ffff")));
         assert!([feed, log].iter().all(|name| is_exported(name) && **name < *merged));

@@ -58,7 +58,8 @@ impl Exporter {
 
     /// Moves the latest marker after all shards have been read to their ends, at `exported_ms` or later.
     pub(crate) async fn mark(&self, exported_ms: u64) -> Result<(), ExportError> {
-        let (before, until_ms) = (self.completeness.borrow().clone(), exported_ms.saturating_sub(MARGIN_MS));
+        let before = self.completeness.borrow().clone();
+        let until_ms = exported_ms.saturating_sub(MARGIN_MS);
         if until_ms <= before.until_ms {
             return Ok(());
         }
@@ -92,7 +93,9 @@ impl Exporter {
 
     /// Calls [`Exporter::close_days`] whenever a day has become complete. It returns only after a permanent error.
     pub(crate) async fn keep_closing_days(&self) -> Result<(), ExportError> {
-        let (mut changes, mut closed, mut retry) = (self.completeness.subscribe(), None, RETRY);
+        let mut changes = self.completeness.subscribe();
+        let mut closed = None;
+        let mut retry = RETRY;
         loop {
             let changed = changes.wait_for(|now| now.unfinished_day() > closed).await.map(|now| now.clone());
             let completeness = changed.expect("the exporter has the sender");

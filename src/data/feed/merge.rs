@@ -79,7 +79,8 @@ impl Merger {
     /// Adds a source, unless its columns or its metadata differ from those of the first one. It then waits for another
     /// merged file, so that every row keeps its columns, its currency and its share of listeners.
     pub(crate) fn add(&mut self, name: String, file: Bytes) -> Result<(), ExportError> {
-        let (path, bytes) = (format!("{}/{name}", self.folder), file.len());
+        let path = format!("{}/{name}", self.folder);
+        let bytes = file.len();
         let source = SerializedFileReader::new(file).map_err(ExportError::damaged(&path))?;
         let footer = source.metadata().file_metadata();
         let writer = match &mut self.writer {
@@ -125,7 +126,9 @@ impl Merger {
 
     fn write_group(&mut self) -> Result<(), ExportError> {
         let Some(writer) = self.writer.as_mut().filter(|_| !self.waiting.is_empty()) else { return Ok(()) };
-        let (sources, mut group, mut at) = (take(&mut self.waiting), writer.next_row_group()?, 0);
+        let sources = take(&mut self.waiting);
+        let mut group = writer.next_row_group()?;
+        let mut at = 0;
         while let Some(mut column) = group.next_column()? {
             for (path, source) in &sources {
                 (0..source.num_row_groups())
@@ -155,9 +158,12 @@ fn copy_column(from: &dyn RowGroupReader, at: usize, to: &mut SerializedColumnWr
 }
 
 fn copy<T: DataType>(from: &dyn RowGroupReader, at: usize, to: &mut SerializedColumnWriter<'_>) -> Result<()> {
-    let (mut reader, mut copied) = (get_typed_column_reader::<T>(from.get_column_reader(at)?), 0);
+    let mut reader = get_typed_column_reader::<T>(from.get_column_reader(at)?);
+    let mut copied = 0;
     loop {
-        let (mut values, mut definitions, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut definitions = Vec::new();
+        let mut repetitions = Vec::new();
         let (rows, ..) =
             reader.read_records(ROWS_AT_ONCE, Some(&mut definitions), Some(&mut repetitions), &mut values)?;
         if rows == 0 {

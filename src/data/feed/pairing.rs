@@ -81,7 +81,8 @@ pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptio
         omits_listeners: options.omits_listeners,
     };
     let response = client.create_feed_reader(&request).await?;
-    let (reader, is_new) = (response.reader.unwrap_or_default(), response.created);
+    let reader = response.reader.unwrap_or_default();
+    let is_new = response.created;
     if keep(target, ID_FILE, &reader.id).await?.is_some() {
         return Err(other_id(target));
     }

@@ -61,7 +61,9 @@ impl Exporter {
     /// Ensures that each of these shards has a record at or after its acknowledged position. An older exporter writes
     /// no records, so the names of the files count too. With `adopt`, a gap takes the place of missing rows.
     pub(crate) async fn align(&self, acknowledged: &[FeedCursor], adopt: bool) -> Result<(), ExportError> {
-        let (target, id, mut unrecorded) = (&self.target, &self.reader.id, Vec::new());
+        let target = &self.target;
+        let id = &self.reader.id;
+        let mut unrecorded = Vec::new();
         for &FeedCursor { shard, position, .. } in acknowledged {
             if list(target, id, shard, position).await?.is_empty() {
                 unrecorded.push((shard, position, list(target, id, shard, 0).await?.pop()));
@@ -87,7 +89,8 @@ impl Exporter {
                          lost, pass --adopt once, which continues after a gap"
                     )));
                 }
-                let (missing, now_ms) = (end..position, self.now_ms().await?);
+                let missing = end..position;
+                let now_ms = self.now_ms().await?;
                 let path = feed_path(date_of(now_ms), id, shard, &missing);
                 self.store_batch(shard, Batch::gap(shard, missing, now_ms), &path, recorded).await?;
             }

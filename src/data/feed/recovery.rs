@@ -50,7 +50,8 @@ impl Exporter {
                 && is_recovery(&(row.position..row.until_position))
                 && stored_until < row.position + SKIPPED_POSITIONS / 2
         };
-        let (mut stream, mut position) = (self.stream(shard), acknowledged);
+        let mut stream = self.stream(shard);
+        let mut position = acknowledged;
         while let Some(message) = stream.next().await? {
             if message.from_position != position {
                 return Ok(None);
@@ -79,7 +80,9 @@ impl Exporter {
         stored_until: u64,
         date: Date,
     ) -> Result<(), ExportError> {
-        let (shard, lost, mut files) = (gap.shard, gap.position..stored_until, Vec::new());
+        let shard = gap.shard;
+        let lost = gap.position..stored_until;
+        let mut files = Vec::new();
         if lost.is_empty() {
             return Ok(());
         }
@@ -98,7 +101,8 @@ impl Exporter {
             paths.dedup();
             let mut cancelling = BTreeMap::new();
             for path in paths {
-                let (file, part) = (read_whole(&self.target, path).await?, part.clone());
+                let file = read_whole(&self.target, path).await?;
+                let part = part.clone();
                 let rows = blocking(move || stored_rows::decode(file, shard, &part)).await;
                 for row in rows.map_err(ExportError::damaged(path))? {
                     let position = mirrored(row.position());
@@ -106,9 +110,11 @@ impl Exporter {
                 }
             }
             if !cancelling.is_empty() {
-                let (rows, metadata) = (Vec::from_iter(cancelling.into_values()), self.metadata());
+                let rows = Vec::from_iter(cancelling.into_values());
+                let metadata = self.metadata();
                 let path = feed_path(date, &self.reader.id, shard, &(mirrored(part.end - 1)..mirrored(start) + 1));
-                let (count, file) = (rows.len(), blocking(move || stored_rows::encode(&rows, &metadata)).await?);
+                let count = rows.len();
+                let file = blocking(move || stored_rows::encode(&rows, &metadata)).await?;
                 self.store(&path, count, file, &self.record_path(shard, stored_until)).await?;
             }
         }

@@ -72,7 +72,8 @@ impl Exporter {
                 return Ok(Progress::Behind);
             }
         }
-        let (is_own, start) = (positions == batch.positions && reserved.name == request.name, positions.start);
+        let is_own = positions == batch.positions && reserved.name == request.name;
+        let start = positions.start;
         let finished = if is_own {
             self.finish(shard, batch, &reserved.name, stored_until).await
         } else {
@@ -113,7 +114,8 @@ impl Exporter {
 
     /// Fills a batch from the acknowledged position on.
     async fn read(&self, shard: u32, mut batch: Batch) -> Result<(Batch, Fill), ExportError> {
-        let (mut stream, mut fill) = (self.stream(shard), Fill::Open);
+        let mut stream = self.stream(shard);
+        let mut fill = Fill::Open;
         while fill == Fill::Open
             && let Some(message) = stream.next().await?
         {
@@ -136,7 +138,8 @@ impl Exporter {
     /// Stores a reserved batch, records its end in the target, and acknowledges it. Each write needs the previous
     /// record, so none of them can go to another target or to an older copy.
     async fn finish(&self, shard: u32, batch: Batch, name: &str, stored_until: u64) -> Result<(), ExportError> {
-        let (anchor, until) = (self.record_path(shard, stored_until), batch.positions.end);
+        let anchor = self.record_path(shard, stored_until);
+        let until = batch.positions.end;
         if name == NO_ROWS {
             self.record(shard, until, &[&anchor]).await?;
         } else {
@@ -155,7 +158,8 @@ impl Exporter {
         path: &str,
         stored_until: u64,
     ) -> Result<(), ExportError> {
-        let (anchor, date) = (self.record_path(shard, stored_until), date_in(path).expect("the path was checked"));
+        let anchor = self.record_path(shard, stored_until);
+        let date = date_in(path).expect("the path was checked");
         let mut gaps = Vec::new();
         for gap in rows.iter().filter(|row| row.kind() == FeedRowKind::Gap) {
             gaps.push(gap.position..gap.until_position);
@@ -163,7 +167,8 @@ impl Exporter {
                 self.cancel_lost_rows(gap, stored_until, date).await?;
             }
         }
-        let (count, metadata) = (rows.len(), self.metadata());
+        let count = rows.len();
+        let metadata = self.metadata();
         let file = blocking(move || FEED.encode(&rows, &metadata)).await?;
         // An existing file may have the rows that the cluster has dropped since.
         if !self.store(path, count, file, &anchor).await? && !gaps.is_empty() {

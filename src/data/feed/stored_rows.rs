@@ -58,7 +58,8 @@ impl StoredRow {
 
 /// The rows of a file that have this shard and these positions.
 pub(crate) fn decode(file: Bytes, shard: u32, positions: &Range<u64>) -> Result<Vec<StoredRow>> {
-    let (file, mut all) = (SerializedFileReader::new(file)?, Vec::new());
+    let file = SerializedFileReader::new(file)?;
+    let mut all = Vec::new();
     for group in 0..file.num_row_groups() {
         let group = &*file.get_row_group(group)?;
         let places = read::<Int64Type>(group, "shard")?.into_iter().zip(read::<Int64Type>(group, "position")?);
@@ -105,7 +106,8 @@ fn read<T: DataType>(group: &dyn RowGroupReader, column: &str) -> Result<Vec<Opt
     let Some(at) = found else { return Ok(Vec::new()) };
     let reader = T::get_column_reader(group.get_column_reader(at)?);
     let mut reader = reader.ok_or_else(|| ParquetError::General(format!("the column {column} has another type")))?;
-    let (mut values, mut levels) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut levels = Vec::new();
     let (rows, ..) = reader.read_records(group.metadata().num_rows() as usize, Some(&mut levels), None, &mut values)?;
     // A column that cannot be null has no levels.
     levels.resize(rows, 1);

@@ -73,7 +73,8 @@ pub(crate) fn write<T: DataType>(
     cells: impl Iterator<Item = Option<T::T>>,
     to: &mut SerializedColumnWriter<'_>,
 ) -> Result<()> {
-    let (mut values, mut levels) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut levels = Vec::new();
     for cell in cells {
         levels.push(i16::from(cell.is_some()));
         values.extend(cell);

@@ -36,7 +36,8 @@ impl Bucket {
         }
         let prefix =
             Key::parse(prefix.trim_matches('/')).map_err(|error| invalid(format!("the prefix is invalid: {error}")))?;
-        let (connect, odd_keys) = (if scheme == "gs" { service::google } else { service::s3 }, OddKeys::default());
+        let connect = if scheme == "gs" { service::google } else { service::s3 };
+        let odd_keys = OddKeys::default();
         let (store, endpoint) = connect(bucket, options, odd_keys.clone())?;
         let url = format!("{scheme}://{bucket}/{prefix}").trim_end_matches('/').to_owned();
         Ok(Self { store, prefix, url, endpoint, odd_keys })

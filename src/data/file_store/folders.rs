@@ -76,7 +76,8 @@ impl Target {
             Self::Directory(root) => return on_disk(root, path, move |_, file| read_end(file, bytes)).await,
             Self::Bucket(bucket) => bucket,
         };
-        let (key, range) = (bucket.key(path)?, Some(GetRange::Suffix(bytes)));
+        let key = bucket.key(path)?;
+        let range = Some(GetRange::Suffix(bytes));
         match bucket.store.get_opts(&key, GetOptions { range, ..GetOptions::default() }).await {
             Ok(object) => object.bytes().await.map(Some),
             Err(Error::NotFound { .. }) => Ok(None),

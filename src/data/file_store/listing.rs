@@ -76,7 +76,8 @@ impl HttpService for Filtered {
 
 /// A key cannot imitate these tags, because XML escapes its `<`.
 fn without_odd_keys(listing: &str, odd_keys: &OddKeys) -> String {
-    let (mut kept, mut rest) = (String::with_capacity(listing.len()), listing);
+    let mut kept = String::with_capacity(listing.len());
+    let mut rest = listing;
     while let Some((before, from)) = rest.split_once("<Contents>")
         && let Some((object, after)) = from.split_once("</Contents>")
     {

@@ -175,7 +175,8 @@ pub(crate) async fn on_disk<T: Send + 'static>(
     path: &str,
     work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let (root, path) = (root.to_owned(), root.join(path));
+    let path = root.join(path);
+    let root = root.to_owned();
     let done = spawn_blocking(move || work(&root, &path).map_err(StoreError::io(&path)));
     done.await.expect("the task does not panic")
 }
@@ -272,7 +273,8 @@ mod tests {
     #[tokio::test]
     async fn the_first_content_stays_and_abandoned_parts_are_removed() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (root, path) = (dir.path().join("new"), "feed/date=2027-03-14/a.parquet");
+        let root = dir.path().join("new");
+        let path = "feed/date=2027-03-14/a.parquet";
         let target = Target::Directory(root.clone());
         assert_eq!(target.read_text(path).await.expect("reads"), None);
         assert_eq!(target.find_file("feed", ".parquet").await.expect("lists"), None);

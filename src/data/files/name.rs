@@ -35,7 +35,8 @@ pub(crate) fn nearest<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -
 /// Whether one name of a party, such as a label, may be a slip for the other. Names that differ only in their numbers
 /// are not.
 pub fn may_be_confused(one: &str, other: &str) -> bool {
-    let (one, other) = (crate::value::fold(one), crate::value::fold(other));
+    let one = crate::value::fold(one);
+    let other = crate::value::fold(other);
     let kept = |name: &str, is_kept: fn(&char) -> bool| name.chars().filter(is_kept).collect::<String>();
     let [letters, other_letters] = [&one, &other].map(|name| kept(name, |c| c.is_alphabetic()));
     if kept(&one, char::is_ascii_digit) != kept(&other, char::is_ascii_digit) {

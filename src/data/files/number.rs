@@ -53,7 +53,8 @@ impl Number {
             && (separators.is_empty() || (1..=3).contains(&whole[0].len()))
             && whole[1..].iter().all(|group| group.len() == 3);
         let is_simple = exponent == 0 && separators.is_empty();
-        let (whole, fraction) = (whole.concat(), fraction.concat());
+        let whole = whole.concat();
+        let fraction = fraction.concat();
         if !is_grouped || whole.len() + fraction.len() == 0 {
             return None;
         }

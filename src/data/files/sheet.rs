@@ -110,7 +110,8 @@ fn of_input(
 ) -> Result<Sheet, FileError> {
     let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
     if head == ZIP {
-        let (mut bytes, unreadable) = (Vec::new(), |cause| FileError::Unreadable { path: path.to_owned(), cause });
+        let mut bytes = Vec::new();
+        let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
         let packed_max = PACKED_BYTES_MAX.max(limits.unpacked_bytes / (UNPACKED_BYTES_MAX / PACKED_BYTES_MAX));
         input.take(packed_max + 1).read_to_end(&mut bytes).map_err(unreadable)?;
         if bytes.len() as u64 > packed_max {
@@ -142,7 +143,9 @@ fn of_input(
 fn lines(path: &Path, input: Input<'_>, bytes_max: u64) -> Result<Vec<u8>, FileError> {
     let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
     let mut input = BufReader::new(text::utf8(input).map_err(unreadable)?);
-    let (mut bytes, mut line, mut is_json) = (Vec::new(), 1, None);
+    let mut bytes = Vec::new();
+    let mut line = 1;
+    let mut is_json = None;
     loop {
         let read = input.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes).map_err(unreadable)?;
         let added = &bytes[bytes.len() - read..];

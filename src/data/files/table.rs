@@ -88,7 +88,8 @@ impl Table {
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
-        let (table, mut seen) = (Self::with_any_names(input)?, HashSet::new());
+        let table = Self::with_any_names(input)?;
+        let mut seen = HashSet::new();
         // Numbers are no names: this may be a file without a header.
         let mut names = table.header.iter().filter(|name| name.contains(char::is_alphabetic));
         match names.find(|name| !seen.insert(letters(name).collect::<String>())) {
@@ -223,7 +224,8 @@ impl Table {
             let Some(line) = self.next_line()? else { return Ok(None) };
             self.continued.clear();
             let mut row = self.row(&line)?;
-            let (columns, fields) = (self.header.len(), row.fields.len());
+            let columns = self.header.len();
+            let fields = row.fields.len();
             // A stray quote can be closed by another one, and the field then holds the rows in between.
             let holds_rows =
                 |field: &String| field.contains('\n') && field.matches(self.separator).count() + 1 >= columns;

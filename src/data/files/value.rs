@@ -151,7 +151,8 @@ pub fn isrc(text: &str) -> Option<String> {
 /// A name for programs that resembles a text, such as `ete-2027` for `Été 2027`. It has only lowercase ASCII letters,
 /// digits and hyphens. The second result says whether letters or digits of the text are missing from it.
 pub fn slug(text: &str) -> (String, bool) {
-    let (mut slug, mut is_lossy) = (String::new(), false);
+    let mut slug = String::new();
+    let mut is_lossy = false;
     for c in fold(text).chars() {
         match c {
             'a'..='z' | '0'..='9' => slug.push(c),

@@ -153,7 +153,8 @@ impl Batcher {
     /// Passes the batch on, and blocks while the queue is full.
     pub(crate) fn flush(&mut self) {
         if self.rows > 0 || self.batch.record.is_some() || !self.batch.rejects.is_empty() {
-            let (file, repeated_lines) = (Arc::clone(&self.batch.file), self.batch.repeated_lines);
+            let file = Arc::clone(&self.batch.file);
+            let repeated_lines = self.batch.repeated_lines;
             let next = Batch { file, repeated_lines, ..Batch::default() };
             self.batch.counts.other_words = take(&mut self.mapping.caught.lock());
             (self.rows, self.reject_bytes) = (0, 0);

@@ -70,7 +70,8 @@ pub(crate) async fn commit(
 ) -> Result<(), IngestError> {
     let clock = SystemClock::default();
     while let Some(batch) = batches.recv().await {
-        let (mut collected, until) = (Collected::default(), Instant::now() + COLLECT_FOR);
+        let mut collected = Collected::default();
+        let until = Instant::now() + COLLECT_FOR;
         collected.add(batch, clock.now_ms());
         while collected.rejects.len() + collected.journal.len() < COLLECTED_BYTES_MAX
             && Instant::now() < until
@@ -78,10 +79,12 @@ pub(crate) async fn commit(
         {
             collected.add(batch, clock.now_ms());
         }
-        let (collected, mut outage) = (Arc::new(collected), Outage::new(&monitor, patience));
+        let collected = Arc::new(collected);
+        let mut outage = Outage::new(&monitor, patience);
         let mut has_rejects = !collected.rejects.is_empty();
         loop {
-            let (files, collected) = (Arc::clone(&files), Arc::clone(&collected));
+            let files = Arc::clone(&files);
+            let collected = Arc::clone(&collected);
             let written = spawn_blocking(move || (files.write(&collected, &mut has_rejects), has_rejects));
             let (written, has_rejects_left) = written.await.expect("the task does not panic");
             has_rejects = has_rejects_left;
@@ -146,7 +149,8 @@ fn open(path: &Path, may_create: bool) -> io::Result<File> {
 /// The file is opened each time, so that it can be rotated.
 fn append(path: &Path, lines: &[u8], may_create: bool) -> io::Result<()> {
     let mut file = open(path, may_create)?;
-    let (about, mut last) = (file.metadata()?, [b'\n']);
+    let about = file.metadata()?;
+    let mut last = [b'\n'];
     if let Some(offset) = about.len().checked_sub(1) {
         file.read_exact_at(&mut last, offset)?;
     }

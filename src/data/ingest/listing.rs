@@ -50,7 +50,8 @@ pub(crate) struct Version {
 impl From<&Metadata> for Version {
     fn from(file: &Metadata) -> Self {
         let ms = |s: i64, ns: i64| u64::try_from(s.saturating_mul(1_000).saturating_add(ns / 1_000_000)).unwrap_or(0);
-        let (modified_ms, arrived_ms) = (ms(file.mtime(), file.mtime_nsec()), ms(file.ctime(), file.ctime_nsec()));
+        let modified_ms = ms(file.mtime(), file.mtime_nsec());
+        let arrived_ms = ms(file.ctime(), file.ctime_nsec());
         Self { id: file.ino().to_string(), size: file.len(), modified_ms, arrived_ms: arrived_ms.max(1) }
     }
 }
@@ -139,11 +140,13 @@ impl Shelf {
         let mut result = Ok(());
         for entry in entries {
             let entry = entry.map_err(io_error(folder))?;
-            let (path, own_name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let own_name = entry.file_name();
             if self.is_own(&path) {
                 continue;
             }
-            let (own, is_link) = (own_name.to_string_lossy(), entry.file_type().is_ok_and(|kind| kind.is_symlink()));
+            let own = own_name.to_string_lossy();
+            let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
             let name = format!("{prefix}{own}");
             let found = match path.metadata() {
                 _ if is_hidden(&own) => Found::Temporary,
@@ -194,7 +197,8 @@ impl Shelf {
             true => Found::Temporary,
             false => self.file(name, version),
         };
-        let (mut objects, mut is_empty) = (bucket.store.list(Some(&bucket.prefix)), true);
+        let mut objects = bucket.store.list(Some(&bucket.prefix));
+        let mut is_empty = true;
         while let Some(object) = objects.try_next().await.map_err(failed("listing", &bucket.url))? {
             is_empty = false;
             found(object_of(relative(object.location.as_ref()), object.into()));
@@ -242,7 +246,9 @@ impl Shelf {
         };
         let key =
             Key::parse(format!("{}/{name}", bucket.prefix)).map_err(|error| StoreError::Invalid(error.to_string()))?;
-        let (store, runtime, shown) = (Arc::clone(&bucket.store), self.runtime.clone(), self.shown(name));
+        let store = Arc::clone(&bucket.store);
+        let runtime = self.runtime.clone();
+        let shown = self.shown(name);
         let expected = listed.clone();
         let fetch = move |range: std::ops::Range<u64>| {
             let replaced = || StoreError::Unavailable {

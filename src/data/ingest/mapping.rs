@@ -165,7 +165,8 @@ impl Mapping {
         if every_row.is_some() && (options.kind_field.is_some() || !options.kinds.is_empty()) {
             return Err("--as gives every row the same kind, so it cannot be used with --kind or --kind-field".into());
         }
-        let (mut words, mut other_words) = (Vec::new(), None);
+        let mut words = Vec::new();
+        let mut other_words = None;
         for (word, kind) in &options.kinds {
             let action = kind.parse().map_err(|why| format!("--kind {word}: {why}"))?;
             match word.trim() {
@@ -192,7 +193,8 @@ impl Mapping {
             }
         }
         let digest = xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(options).expect("the options are JSON"));
-        let (fields, unit_ms) = (fields(options, every_row)?, unit_ms(options)?);
+        let fields = fields(options, every_row)?;
+        let unit_ms = unit_ms(options)?;
         let (caught, partitions, is_whole_file) = Default::default();
         Ok(Self { fields, words, other_words, caught, partitions, every_row, unit_ms, reason, is_whole_file, digest })
     }

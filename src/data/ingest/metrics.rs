@@ -28,7 +28,8 @@ impl Monitor {
         // The library appends the suffix of a counter.
         let [rows, billed, credited, bad_files, backlog, waiting] =
             METRICS.map(|(name, meaning)| (name.trim_end_matches("_total"), meaning));
-        let (seen, mut registry) = (self.seen.lock(), Registry::default());
+        let seen = self.seen.lock();
+        let mut registry = Registry::default();
         let results = Family::<[(&str, &str); 1], Counter>::default();
         for (tally, name, _) in Tally::ALL {
             results.get_or_create(&[("result", name)]).inc_by(seen.counts.of(*tally));

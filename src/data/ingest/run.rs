@@ -169,7 +169,9 @@ async fn send_all(
     finished: mpsc::Sender<Batch>,
     stop: &CancellationToken,
 ) -> Result<(), IngestError> {
-    let (mut order, mut sending, mut is_reading) = (Order::default(), FuturesOrdered::new(), true);
+    let mut order = Order::default();
+    let mut sending = FuturesOrdered::new();
+    let mut is_reading = true;
     let mut hurry = CancellationToken::new();
     // The places that the batches in `sending` take, of `SMALL_BATCHES_AT_ONCE`.
     let mut places = VecDeque::new();

@@ -99,11 +99,14 @@ impl Scanner {
     pub(crate) fn run(mut self) -> Result<(), IngestError> {
         self.batcher.has_matched = self.state.has_reports();
         self.batcher.record(self.state.snapshot());
-        let (monitor, runtime) = (self.batcher.monitor.clone(), self.shelf.runtime.clone());
+        let monitor = self.batcher.monitor.clone();
+        let runtime = self.shelf.runtime.clone();
         if self.state.has_new_mapping {
             monitor.tell("reading_again", false, "The mapping has changed, so the files are read again.".to_owned());
         }
-        let (mut outage, mut is_first, mut files) = (None, true, FileCounts::default());
+        let mut outage = None;
+        let mut is_first = true;
+        let mut files = FileCounts::default();
         while self.follow_epoch()? {
             let pass = self.pass(&mut files);
             if is_first && pass.listed_files == pass.files.other_name && pass.failure.is_none() {
@@ -148,7 +151,8 @@ impl Scanner {
     /// Lets the files be read again if the cluster may have lost their plays. Returns whether the run goes on.
     fn follow_epoch(&mut self) -> Result<bool, IngestError> {
         let Some(ask) = self.ask_epoch.as_ref().filter(|_| self.is_running()) else { return Ok(self.is_running()) };
-        let (monitor, patience) = (self.batcher.monitor.clone(), self.patience);
+        let monitor = self.batcher.monitor.clone();
+        let patience = self.patience;
         let asking = async {
             let mut outage = Outage::new(&monitor, patience);
             loop {
@@ -179,7 +183,9 @@ impl Scanner {
             if !self.is_running() {
                 return pass;
             }
-            let (name, arrived_ms, bytes) = (file.name.clone(), file.version.arrived_ms, file.unread_bytes());
+            let name = file.name.clone();
+            let arrived_ms = file.version.arrived_ms;
+            let bytes = file.unread_bytes();
             let fate = match self.read(file) {
                 Ok(fate) => fate,
                 Err(error) if is_refusal(&error) => {
@@ -230,12 +236,16 @@ impl Scanner {
         let began = Instant::now();
         self.paused.retain(|_, until| until.is_none_or(|until| until > began));
         self.refused.retain(|_, at| began - *at < REFUSED_PAUSE);
-        let (mut foreign, mut unreadable) = (HashMap::new(), Vec::new());
+        let mut foreign = HashMap::new();
+        let mut unreadable = Vec::new();
         let State { files, head, index, .. } = &self.state;
         // A log that was rotated has kept its inode.
         let by_inode: HashMap<&str, &Progress> =
             files.values().filter(|_| self.shelf.has_growing_files()).map(|file| (&*file.version.id, file)).collect();
-        let (mut due, mut unread_ms, mut old_files, mut backlog_bytes) = (Vec::new(), u64::MAX, 0, 0);
+        let mut due = Vec::new();
+        let mut unread_ms = u64::MAX;
+        let mut old_files = 0;
+        let mut backlog_bytes = 0;
         let mut keep_oldest = |due: &mut Vec<Due>, unread_ms: &mut u64| {
             due.sort_by(|a, b| (a.version.modified_ms, &a.name).cmp(&(b.version.modified_ms, &b.name)));
             for later in due.drain(due.len().min(PASS_FILES_MAX)..) {

@@ -108,7 +108,8 @@ impl Sender {
                 batch.rejects.push(Reject::of_reversal(line, play, result.status, result.detail));
             }
         };
-        let (mut tokens, mut ids) = (Vec::new(), Vec::new());
+        let mut tokens = Vec::new();
+        let mut ids = Vec::new();
         for (line, play) in rows {
             match play {
                 Play::Token(token) => tokens.push((line, token)),
@@ -192,7 +193,8 @@ mod tests {
             (event::not_used(&[]), ClosedUnknown, false, Tally::Expired),
             (event::saved(&[]), InvalidToken, false, Tally::Refused),
         ] {
-            let (detail, placement_id) = (String::new(), String::new());
+            let detail = String::new();
+            let placement_id = String::new();
             let result =
                 Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
             assert_eq!(tally(&event, &result, false), expected, "{event:?} {status:?}");

@@ -157,7 +157,8 @@ impl State {
             }
         }
         if state.head.source != source {
-            let (folder, other) = (folder.display(), state.head.source);
+            let folder = folder.display();
+            let other = state.head.source;
             return Err(IngestError::State(format!(
                 "{folder} has the progress of {other}. Give each source its own --state"
             )));

@@ -44,7 +44,8 @@ pub fn read_outcomes(path: &Path) -> Result<Vec<OutcomeEvent>, WholeFileError> {
 /// # Errors
 /// See [`WholeFileError`].
 pub fn read_reversals(path: &Path, reason: &str) -> Result<Vec<(u64, Play)>, WholeFileError> {
-    let (every_row, reason) = (Some("reversal".to_owned()), Some(reason.to_owned()));
+    let every_row = Some("reversal".to_owned());
+    let reason = Some(reason.to_owned());
     let reversal = |(line, entry)| if let Entry::Reversal(play) = entry { Some((line, play)) } else { None };
     let rows = read(path, &MappingOptions { every_row, reason, ..MappingOptions::default() })?;
     Ok(rows.into_iter().filter_map(reversal).collect())
@@ -81,7 +82,8 @@ fn read(path: &Path, options: &MappingOptions) -> Result<Vec<(u64, Entry)>, Whol
 /// A named pipe must not be opened twice, so only a regular file is looked at.
 fn parquet(path: &Path) -> Option<Content> {
     let size = path.metadata().ok().filter(|file| file.is_file() && path.as_os_str() != "-")?.len();
-    let (file, mut head) = (File::open(path).ok()?, [0; PARQUET.len()]);
+    let file = File::open(path).ok()?;
+    let mut head = [0; PARQUET.len()];
     (file.read_exact_at(&mut head, 0).is_ok() && head == PARQUET).then(|| Content::of_file(file, path, size))
 }
 

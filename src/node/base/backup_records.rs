@@ -82,8 +82,8 @@ pub fn entries_of(directory: &Directory, settings: ClusterSettings) -> Vec<Vec<u
         ..BackupRecords::default()
     });
     let blocks = blocked_tracks_of(directory).into_iter().filter(|block| !block.owner.is_empty());
-    let (blocks, owners) =
-        (blocks.map(|block| block.encode_to_vec()).collect::<Vec<_>>(), owners::backup_of(directory));
+    let blocks = blocks.map(|block| block.encode_to_vec()).collect::<Vec<_>>();
+    let owners = owners::backup_of(directory);
     let blocks = blocks
         .chunks(RECORDS_PER_ENTRY)
         .map(|part| BackupRecords { blocks: part.to_vec(), ..BackupRecords::default() });

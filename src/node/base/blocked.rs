@@ -119,7 +119,8 @@ impl Drop for Blocked {
 impl Blocked {
     /// Reads the blocked tracks and follows the directory from now on.
     pub fn start(host: Arc<Host>) -> Self {
-        let (mut directory, known) = (host.directory(), Arc::new(Known::default()));
+        let mut directory = host.directory();
+        let known = Arc::new(Known::default());
         known.refresh(&directory.borrow_and_update());
         let followed = known.clone();
         let follower = host.tasks().vital("blocked_tracks", async move {

@@ -161,8 +161,10 @@ mod tests {
             ("Pacific/Kiritimati", "2027-03-14", 24),
             ("", "2027-03-28", 24),
         ] {
-            let (zone, number) = (zone(name).expect("a zone"), day(date));
-            let (starts_ms, ends_ms) = (start_ms(&zone, number), start_ms(&zone, number + 1));
+            let zone = zone(name).expect("a zone");
+            let number = day(date);
+            let starts_ms = start_ms(&zone, number);
+            let ends_ms = start_ms(&zone, number + 1);
             assert_eq!(ends_ms - starts_ms, hours * HOUR_MS, "{name} {date}");
             let days = [starts_ms - 1, starts_ms, ends_ms - 1, ends_ms].map(|at_ms| day_at(&zone, at_ms));
             assert_eq!(days, [number - 1, number, number, number + 1], "{name} {date}");

@@ -317,13 +317,16 @@ pub fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &Su
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
-    let (archives, mut used) = (level >= HISTORY, BTreeMap::new());
+    let archives = level >= HISTORY;
+    let mut used = BTreeMap::new();
     for outcome in outcomes.iter().filter(|_| archives) {
         if let Some(name) = surfaces.name(outcome.surface) {
             used.entry(outcome.surface).or_insert_with(|| name.to_owned());
         }
     }
-    let (one_play, overflows, pages_plays) = (level >= ONE_PLAY, level >= OVERFLOW, level >= PAGED_PLAYS);
+    let one_play = level >= ONE_PLAY;
+    let overflows = level >= OVERFLOW;
+    let pages_plays = level >= PAGED_PLAYS;
     Settle {
         outcomes,
         one_play,
@@ -340,7 +343,8 @@ pub fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &Su
 pub fn settings_change(level: u32, update: Update) -> Kind {
     let expected_incarnation = if level < EXACT_CHANGES { 0 } else { update.expected_incarnation };
     let (replans, keeps_plan) = plan_flags(level);
-    let (recalls, keeps_terms) = (level >= RECALLS, level >= KEPT_TERMS);
+    let recalls = level >= RECALLS;
+    let keeps_terms = level >= KEPT_TERMS;
     Kind::Update(Update { expected_incarnation, replans, keeps_plan, recalls, keeps_terms, ..update })
 }
 
@@ -382,7 +386,8 @@ pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) ->
 /// The caller of a change, if a cluster of this level knows callers. No token is bound to owners before that.
 pub fn caller(level: u32, caller: Option<&Caller>) -> Option<Caller> {
     let caller = caller.filter(|caller| level >= HISTORY || !caller.owners.is_empty())?.clone();
-    let (is_known, is_bound) = (level >= OWNER_TERMS, !caller.owners.is_empty());
+    let is_known = level >= OWNER_TERMS;
+    let is_bound = !caller.owners.is_empty();
     let describes = level >= DESCRIPTIONS;
     Some(Caller { locks_pause: is_known && !is_bound, spares_ledgers: is_known && is_bound, describes, ..caller })
 }

@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_full_list_fits_into_a_setting() {
-        let (names, most) = (vec!["n".repeat(SURFACE_BYTES_MAX); SLOTS], vec![u32::MAX; SLOTS]);
+        let names = vec!["n".repeat(SURFACE_BYTES_MAX); SLOTS];
+        let most = vec![u32::MAX; SLOTS];
         let list = SurfaceList { names, turns: most.clone(), first_days: most.clone(), last_days: most };
         assert!(list.encoded_len() <= MAX_SETTING_BYTES);
     }

@@ -105,7 +105,8 @@ impl Accounts {
     }
 
     async fn read(&self, query: ReadAccounts, deadline: Instant) -> Result<AccountsPart, ReadError> {
-        let (read, here) = (Read::Accounts(query.clone()), Box::pin(self.accounts_here(&query)));
+        let read = Read::Accounts(query.clone());
+        let here = Box::pin(self.accounts_here(&query));
         self.shards.read_part(query.shard, read, here, |response| response.accounts, deadline).await
     }
 

@@ -153,13 +153,15 @@ impl Campaigns {
         }
         let flag = self.flags.0.read().get(&id(shard, campaign)).copied();
         let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
-        let (delivered, was_behind) = (billed + awaited - before, matches!(flag, Some(Trouble::Behind(_))));
+        let delivered = billed + awaited - before;
+        let was_behind = matches!(flag, Some(Trouble::Behind(_)));
         if is_short(delivered, planned - before, was_behind)
             && has_run_enough(campaign, was_behind || delivered < 1.0, now_ms)
         {
             return Some(Trouble::Behind(billed / planned));
         }
-        let (most, budget) = (most_plays(campaign, shard, now_ms), plays(campaign, campaign.spec.budget_micros));
+        let most = most_plays(campaign, shard, now_ms);
+        let budget = plays(campaign, campaign.spec.budget_micros);
         if is_short(most, budget, matches!(flag, Some(Trouble::LowCap(_)))) {
             return Some(Trouble::LowCap(most / budget));
         }
@@ -170,7 +172,8 @@ impl Campaigns {
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
         let trouble =
             self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
-        let (whole, share) = (whole(campaign), percent::<0>);
+        let whole = whole(campaign);
+        let share = percent::<0>;
         let cause = || {
             let reason = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
             reason.map_or_else(String::new, |reason| format!(" The main cause is {}.", describe(reason).1))
@@ -199,12 +202,14 @@ impl Diagnoses {
         let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
         let metrics = &self.topology.metrics;
         metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-        let (mut led, mut projected) = (Vec::new(), Projected::default());
+        let mut led = Vec::new();
+        let mut projected = Projected::default();
         // The end of the latest round, and the cluster's campaigns at its beginning.
         let mut latest: Option<(Instant, usize)> = None;
         loop {
             sleep(PAUSE).await;
-            let (topology, is_on) = (&self.topology, self.shards.feature_level() >= feature::ATTENTION);
+            let topology = &self.topology;
+            let is_on = self.shards.feature_level() >= feature::ATTENTION;
             let shards: Vec<&Shard> =
                 topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
             let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
@@ -228,10 +233,14 @@ impl Diagnoses {
 
     /// Goes through the campaigns of these shards, and projects those for which that is due.
     async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected) {
-        let (filter, now_ms) = (ListFilter::default(), self.topology.clock.now_ms());
+        let filter = ListFilter::default();
+        let now_ms = self.topology.clock.now_ms();
         let is_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= PROJECT_EVERY_MS;
         let mut scan = Scan::new(shards, &filter, "");
-        let (mut flags, mut doubtful, mut tracks, mut is_cut) = (BTreeMap::new(), Vec::new(), 0, false);
+        let mut flags = BTreeMap::new();
+        let mut doubtful = Vec::new();
+        let mut tracks = 0;
+        let mut is_cut = false;
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
             let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);

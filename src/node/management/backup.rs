@@ -195,8 +195,8 @@ struct Reading {
 
 impl Reading {
     fn new(index: Option<u64>, backup: ShardBackup, place: Place) -> Self {
-        let (campaigns, final_ledgers) =
-            (Box::new(backup.campaigns()), Box::new(backup_records::entries_of_shard(&backup)));
+        let campaigns = Box::new(backup.campaigns());
+        let final_ledgers = Box::new(backup_records::entries_of_shard(&backup));
         let ShardBackup { next_incarnation, restoration, .. } = backup;
         let summary = ShardSummary {
             applied_index: index.unwrap_or(0),
@@ -210,7 +210,8 @@ impl Reading {
 
     /// The next campaigns; empty at the end.
     async fn next_part(&mut self) -> Vec<Vec<u8>> {
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(entry) = self.campaigns.next()
         {
@@ -225,7 +226,8 @@ impl Reading {
 
     /// The next final ledgers; empty at the end.
     async fn next_ledgers(&mut self) -> Vec<Vec<u8>> {
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(entry) = self.final_ledgers.next()
         {

@@ -148,19 +148,24 @@ struct News {
 impl Enforcer {
     /// Collects what needs no message. It is `None` if there is nothing to do.
     fn news(&mut self) -> Option<News> {
-        let (before, topology) = (self.restricted.clone(), &self.register.topology);
+        let before = self.restricted.clone();
+        let topology = &self.register.topology;
         let basis = Some(self.current_basis());
         if basis != self.basis {
             self.basis = basis;
             let directory = topology.host.directory().borrow().clone();
             self.restricted = Restricted::of(&directory, &self.accounts);
         }
-        let (mut gained, mut has_bars, mut has_tracks) = (Vec::new(), false, false);
+        let mut gained = Vec::new();
+        let mut has_bars = false;
+        let mut has_tracks = false;
         for (shard, roles) in topology.shards.iter().zip(self.roles.values_mut()) {
             let role = roles.borrow_and_update();
-            let (is_new, leads) = (role.has_changed(), *role == Role::Leading);
+            let is_new = role.has_changed();
+            let leads = *role == Role::Leading;
             drop(role);
-            let (changed, book) = (shard.take_changed_campaigns(), shard.book());
+            let changed = shard.take_changed_campaigns();
+            let book = shard.book();
             if !leads || book.is_restoring() {
                 self.led.remove(&shard.id);
                 continue;
@@ -196,7 +201,8 @@ impl Enforcer {
         if self.pending.is_empty() || self.has_old_terms().await {
             return;
         }
-        let (mut batch, mut tracks) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut tracks = 0;
         for key in mem::take(&mut self.pending) {
             checkpoint().await;
             let Some(campaign) = self.to_compare(key) else { continue };
@@ -228,8 +234,10 @@ impl Enforcer {
 
     /// Notes the campaigns with tracks whose rights have changed. Returns false if some of the changes are not known.
     async fn note_changed_rights(&mut self) -> bool {
-        let (register, deadline) = (self.register.clone(), Instant::now() + WAIT_MAX);
-        let (topology, stamps) = (&register.topology, &self.stamps);
+        let register = self.register.clone();
+        let deadline = Instant::now() + WAIT_MAX;
+        let topology = &register.topology;
+        let stamps = &self.stamps;
         let ask = async |shard: ShardId| {
             let query =
                 ReadRegister { shard: shard.0, changed_since: stamps.get(&shard).copied(), ..Default::default() };
@@ -241,7 +249,8 @@ impl Enforcer {
         };
         let shards = Vec::from_iter(self.roles.keys().copied());
         let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
-        let (mut is_complete, mut changed) = (true, BTreeSet::new());
+        let mut is_complete = true;
+        let mut changed = BTreeSet::new();
         for (shard, part) in shards.into_iter().zip(parts) {
             let Some(part) = part else {
                 self.silent.insert(shard);
@@ -341,7 +350,8 @@ impl Enforcer {
             }
         }
         // A campaign whose revision has changed meanwhile is noted as changed, and so is one whose bars change.
-        let (writer, deadline) = (&self.register, Instant::now() + WAIT_MAX);
+        let writer = &self.register;
+        let deadline = Instant::now() + WAIT_MAX;
         let write = |(shard, campaigns): (ShardId, Vec<CampaignBars>)| async move {
             let keys: Vec<u64> = campaigns.iter().map(|asked| asked.campaign).collect();
             let command =
@@ -357,10 +367,11 @@ impl Enforcer {
 
     /// Looks up tracks in the shards that answer.
     async fn look_up(&mut self, ids: &[&str]) -> Lookup {
-        let (mut reads, mut lookup) = (self.register.reads_of(ids).await, Lookup::default());
+        let mut reads = self.register.reads_of(ids).await;
+        let mut lookup = Lookup::default();
         reads.retain(|read| !self.silent.contains(&ShardId(read.shard)));
-        let (shards, deadline) =
-            (Vec::from_iter(reads.iter().map(|read| ShardId(read.shard))), Instant::now() + WAIT_MAX);
+        let shards = Vec::from_iter(reads.iter().map(|read| ShardId(read.shard)));
+        let deadline = Instant::now() + WAIT_MAX;
         let reads: Vec<_> = reads.into_iter().map(|read| self.register.read_register(read, deadline)).collect();
         for (shard, part) in shards.into_iter().zip(join_all(reads).await) {
             match part {

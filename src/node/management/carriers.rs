@@ -84,14 +84,16 @@ impl Carriers {
 
     /// One part of a shard's carriers.
     pub async fn carriers(&self, query: &ReadCarriers, deadline: Instant) -> Result<CarriersPart, ReadError> {
-        let (read, here) = (Read::Carriers(query.clone()), Box::pin(self.carriers_here(query)));
+        let read = Read::Carriers(query.clone());
+        let here = Box::pin(self.carriers_here(query));
         self.shards.read_part(query.shard, read, here, |response| response.carriers, deadline).await
     }
 
     /// A part from the local replica. It is `None` if that replica has just been removed.
     pub(super) async fn carriers_here(&self, query: &ReadCarriers) -> Option<CarriersPart> {
         checkpoint().await;
-        let (shard, prefix) = (self.topology.shards.get(ShardId(query.shard))?, carrier_prefix(&query.owner));
+        let shard = self.topology.shards.get(ShardId(query.shard))?;
+        let prefix = carrier_prefix(&query.owner);
         let after = query.after.as_str().max(&prefix);
         let (histories, until) = {
             let book = shard.book();
@@ -119,8 +121,8 @@ impl Carriers {
             if campaign.deleted_ms > 0 && query.logs_at_ms.is_none() {
                 continue;
             }
-            let (incarnation, known_tracks) =
-                (campaign.incarnation, (spec.tracks.len() + stored.former_tracks()) as u64);
+            let incarnation = campaign.incarnation;
+            let known_tracks = (spec.tracks.len() + stored.former_tracks()) as u64;
             let log = query.logs_at_ms.map(|now_ms| stored.opt_in_log(now_ms));
             let view = CarrierView { campaign: Some(campaign), log_bytes, known_tracks, log };
             bytes += view.encoded_len();
@@ -164,8 +166,8 @@ impl Carriers {
             checkpoint().await;
             by_shard.entry(self.shards.shard_of(&name(&write))).or_default().push(write);
         }
-        let (fence, unwritten) =
-            (Some(OptInFence { owner: owner_key(owner), stamp }), Mutex::new(Unwritten::default()));
+        let fence = Some(OptInFence { owner: owner_key(owner), stamp });
+        let unwritten = Mutex::new(Unwritten::default());
         let write_shard = |(shard, mut rest): (ShardId, Vec<Update>)| {
             let unwritten = &unwritten;
             async move {
@@ -206,7 +208,8 @@ impl Carriers {
 
 /// Takes the writes of one command from the end of a list.
 fn take_command(writes: &mut Vec<Update>) -> Vec<Update> {
-    let (bytes_max, mut bytes) = (if work::is_yielding() { YIELDING_COMMAND_BYTES } else { COMMAND_BYTES }, 0);
+    let bytes_max = if work::is_yielding() { YIELDING_COMMAND_BYTES } else { COMMAND_BYTES };
+    let mut bytes = 0;
     let fits = |write: &&Update| {
         bytes += write.encoded_len();
         bytes <= bytes_max

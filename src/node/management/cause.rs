@@ -59,7 +59,8 @@ pub(super) fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u6
 impl Diagnoses {
     /// Why a campaign is over without having delivered its budget.
     pub(super) fn shortfall(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<v1::Shortfall> {
-        let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
+        let spec = &campaign.spec;
+        let settled_micros = campaign.ledger.settled_micros();
         let is_short = |wanted_micros| Pace::of(settled_micros, wanted_micros, spec.price_micros) == Pace::Behind;
         let is_over = matches!(phase(campaign, now_ms), CampaignPhase::Finished | CampaignPhase::Ended);
         if !is_over || spec.goal() == Goal::OptIn || !is_short(spec.budget_micros) {

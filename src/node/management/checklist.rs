@@ -107,7 +107,8 @@ impl Diagnoses {
     pub(super) async fn refresh_status(&self, name: &str, deadline: Instant) {
         let shard = self.topology.shards.get(self.shards.shard_of(name)).filter(|shard| shard.hosts_actors());
         let Some(cell) = shard.and_then(|shard| shard.cell(campaign_key(name))) else { return };
-        let (asked_ms, until) = (self.topology.clock.now_ms(), part_of(deadline).min(Instant::now() + WAIT_MAX));
+        let asked_ms = self.topology.clock.now_ms();
+        let until = part_of(deadline).min(Instant::now() + WAIT_MAX);
         while cell.state() == HolderState::Running
             && cell.status().at_ms + FRESH_MS < asked_ms
             && Instant::now() < until
@@ -121,11 +122,15 @@ impl Diagnoses {
     /// campaign also has the delivery from which it is projected.
     pub(super) fn checklist_here(&self, name: &str) -> Option<(v1::ExplainCampaignResponse, Option<Delivery>)> {
         let pacing = self.campaigns.pacing_here(name)?;
-        let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shards.shard_of(name))?);
+        let now_ms = pacing.now_ms;
+        let shard = self.topology.shards.get(self.shards.shard_of(name))?;
         let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
-        let (cell, is_leader) = (shard.cell(campaign.key)?, shard.role() == Role::Leading);
-        let (status, settings) = (cell.status(), self.cluster_settings.get());
-        let (phase, has_actor) = (pacing.view.phase(now_ms), is_leader && cell.state() == HolderState::Running);
+        let cell = shard.cell(campaign.key)?;
+        let is_leader = shard.role() == Role::Leading;
+        let status = cell.status();
+        let settings = self.cluster_settings.get();
+        let phase = pacing.view.phase(now_ms);
+        let has_actor = is_leader && cell.state() == HolderState::Running;
         let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
         let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
         let tracks = track_qualities(&campaign, &cell.view().qualities, settings.skip_margin, now_ms);
@@ -150,7 +155,8 @@ impl Diagnoses {
             tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
         };
         let checks = checks::all(&facts);
-        let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
+        let budget_micros = campaign.ledger.budget_micros();
+        let settled_micros = campaign.ledger.settled_micros();
         if campaign.spec.goal() == Goal::OptIn {
             let checks = opt_in::adapted(checks, &facts, why_unlimited(&campaign.spec, &settings).is_none());
             let weights = if has_actor { cell.view().weights } else { shard.pacer(&campaign).weights() };

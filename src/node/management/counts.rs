@@ -100,7 +100,8 @@ impl Management {
     ) -> Result<Owed, ReadError> {
         let first = first.max(FIRST_DAY);
         let last = first.max((self.topology.clock.now_ms() / DAY_MS) as u32) + DAYS_AHEAD;
-        let (days, detail) = (Some(Days { first, last }), ReportDimension::Day.into());
+        let days = Some(Days { first, last });
+        let detail = ReportDimension::Day.into();
         let query = ReadReport { owners: names_of(record), days, detail, now_ms: verified_ms, ..ReadReport::default() };
         let report = self.reports.collect(&query, deadline).await.map_err(|error| match error {
             ReportError::Read(error) => error,

@@ -73,7 +73,8 @@ impl Feed {
     /// Reads a part of a shard's feed, as of a moment after the call began.
     #[boxed]
     pub async fn feed(&self, query: &ReadFeed, deadline: Instant) -> Result<FeedShard, ReadError> {
-        let (shard, read) = (ShardId(query.shard), Read::Feed(query.clone()));
+        let shard = ShardId(query.shard);
+        let read = Read::Feed(query.clone());
         let remote = |response: ReadCampaignsResponse| FeedShard::from_wire(response.feed?);
         let part = Box::pin(self.shards.read_one(shard, &read, deadline, || self.feed_here(query), remote)).await?;
         part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
@@ -81,7 +82,8 @@ impl Feed {
 
     /// A part of the feed from the local replica. It is `None` if that replica has just been removed.
     pub(super) fn feed_here(&self, query: &ReadFeed) -> Option<FeedShard> {
-        let (shard, now_ms) = (self.topology.shards.get(ShardId(query.shard))?, self.topology.clock.now_ms());
+        let shard = self.topology.shards.get(ShardId(query.shard))?;
+        let now_ms = self.topology.clock.now_ms();
         let (backlog, page) = {
             let book = shard.book();
             (book.backlog(), book.feed_page(&query.reader, query.position, PART_BYTES))
@@ -99,7 +101,8 @@ impl Feed {
             let surfaces = surface_list::names(&self.topology.host.directory().borrow());
             (place, rows::encode(shard, &page, &surfaces, &listener_key, now_ms))
         });
-        let ((place, rows), status) = (read.unzip(), status(query.shard, backlog, now_ms));
+        let (place, rows) = read.unzip();
+        let status = status(query.shard, backlog, now_ms);
         let part = FeedShard { status, place, rows: rows.unwrap_or_default(), next_position };
         self.topology.host.has_replica(shard.id).then_some(part)
     }
@@ -116,7 +119,8 @@ impl Feed {
         let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, ..command };
         let command =
             bytes::Bytes::from(proto::Command { kind: Some(proto::command::Kind::Feed(command)) }.encode_to_vec());
-        let (mut backoff, mut is_in_doubt) = (RETRY, false);
+        let mut backoff = RETRY;
+        let mut is_in_doubt = false;
         loop {
             match Box::pin(self.topology.host.submit(ShardId(shard), command.clone(), deadline)).await {
                 Ok(applied) => {

@@ -149,8 +149,10 @@ impl Forecasts {
     /// A campaign with these settings, which replace those of `booked` if it exists. It may promote the tracks that are
     /// neither blocked nor `excluded`.
     pub fn planned(&self, spec: &Spec, booked: Option<&proto::Campaign>, excluded: &BTreeSet<String>) -> Campaign {
-        let (blocked, now_ms) = (&self.blocked, self.topology.clock.agreed_ms());
-        let (for_all, of_owners) = (blocked.hashes(), blocked.of_owners());
+        let blocked = &self.blocked;
+        let now_ms = self.topology.clock.agreed_ms();
+        let for_all = blocked.hashes();
+        let of_owners = blocked.of_owners();
         let allowed = |id: &str| {
             let track = track_key(id);
             !excluded.contains(id)
@@ -186,7 +188,8 @@ impl Forecasts {
 
     /// Whether an active campaign or an opt-in of this owner has the track with this hash.
     pub fn promotes(&self, owner: &str, track: u64) -> bool {
-        let (catalog, now_ms) = (self.topology.catalog.pin(), self.topology.clock.agreed_ms());
+        let catalog = self.topology.catalog.pin();
+        let now_ms = self.topology.clock.agreed_ms();
         let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
         entries.iter().any(|entry| {
             let settings = &*entry.cell.view().settings;
@@ -205,7 +208,8 @@ impl Forecasts {
         let mut evidence = Evidence::default();
         let answering = self.collect_counts(&members, (&[], candidates), &mut evidence, deadline).await;
 
-        let (asked_count, mut campaigns) = (asked.len(), asked);
+        let asked_count = asked.len();
+        let mut campaigns = asked;
         let (mut bystanders, names) = self.competitors(&evidence, &campaigns, booked, question).await;
         let mut rivals = if question == Question::Booking { booked.to_vec() } else { Vec::new() };
         campaigns.extend(rivals.iter().map(|old| Campaign { is_replaced: true, ..self.as_booked(old) }));
@@ -282,7 +286,8 @@ impl Forecasts {
         evidence: &mut Evidence,
         deadline: Instant,
     ) -> Vec<NodeId> {
-        let (mut answering, deadline) = (Vec::new(), part_of(deadline));
+        let mut answering = Vec::new();
+        let deadline = part_of(deadline);
         let reads: Vec<_> = nodes.iter().map(|node| self.counts_of(*node, tracks, candidates, deadline)).collect();
         let mut answers = stream::iter(reads).buffered(NODES_AT_ONCE);
         while let Some(answer) = answers.next().await {
@@ -314,7 +319,8 @@ impl Forecasts {
         if node == self.topology.me {
             return Some((node, vec![self.counters.read(tracks, candidates).await?]));
         }
-        let (mut parts, mut may_repeat) = (Vec::<CountedRows>::new(), true);
+        let mut parts = Vec::<CountedRows>::new();
+        let mut may_repeat = true;
         while parts.is_empty() || parts.len() * TRACKS_PER_CALL < tracks.len() {
             if self.topology.host.away(node).is_some() {
                 return None;
@@ -342,15 +348,18 @@ impl Forecasts {
         booked: &[Arc<proto::Campaign>],
         question: Question,
     ) -> (BTreeMap<u64, Bystander>, Vec<String>) {
-        let (booked, now_ms): (BTreeSet<u64>, _) =
-            (booked.iter().map(|one| one.key).collect(), self.topology.clock.agreed_ms());
-        let (mut from_ms, mut until_ms, mut for_opt_in) = (u64::MAX, 0, false);
+        let booked: BTreeSet<u64> = booked.iter().map(|one| one.key).collect();
+        let now_ms = self.topology.clock.agreed_ms();
+        let mut from_ms = u64::MAX;
+        let mut until_ms = 0;
+        let mut for_opt_in = false;
         for Campaign { bidder, .. } in asked {
             (from_ms, until_ms, for_opt_in) =
                 (from_ms.min(bidder.start_ms), until_ms.max(bidder.end_ms), bidder.is_opt_in);
         }
         let has_rivals = !for_opt_in && question != Question::Suggestion;
-        let (mut rivals, mut rival_tracks) = (BTreeMap::<u64, String>::new(), 0);
+        let mut rivals = BTreeMap::<u64, String>::new();
+        let mut rival_tracks = 0;
         let mut add_rival = |cell: &Cell| {
             let settings = &*cell.view().settings;
             let has_room = has_rivals && rivals.len() < RIVALS_MAX && rival_tracks < RIVAL_TRACKS_MAX;
@@ -376,7 +385,8 @@ impl Forecasts {
             }
         }
         let mut bystanders: BTreeMap<u64, Bystander> = BTreeMap::new();
-        let (sampled, nodes) = (evidence.sampled_tracks(), self.topology.host.directory().borrow().nodes.len());
+        let sampled = evidence.sampled_tracks();
+        let nodes = self.topology.host.directory().borrow().nodes.len();
         for tracks in sampled.chunks(AT_ONCE) {
             checkpoint().await;
             self.for_cells(tracks, takes_part, |track, cell| {
@@ -392,7 +402,8 @@ impl Forecasts {
 
     /// Visits the cells that pass a filter and may promote each of these tracks.
     fn for_cells(&self, tracks: &[u64], passes: impl Fn(&Cell) -> bool, mut visit: impl FnMut(u64, &Cell)) {
-        let (catalog, blocked) = (self.topology.catalog.pin(), &self.blocked);
+        let catalog = self.topology.catalog.pin();
+        let blocked = &self.blocked;
         let for_all = blocked.hashes();
         for &track in tracks.iter().filter(|track| !for_all.contains(*track)) {
             let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
@@ -409,7 +420,8 @@ impl Forecasts {
 /// A campaign as it bids now, without its tracks.
 fn bystander(cell: &Cell, nodes: usize) -> Bystander {
     let view = cell.view();
-    let (settings, weights) = (&*view.settings, &view.weights);
+    let settings = &*view.settings;
+    let weights = &view.weights;
     let boost = match settings.goal {
         GoalKind::OptIn => f64::INFINITY,
         _ if cell.funds().is_exhausted() => 0.0,

@@ -91,7 +91,8 @@ impl Reports {
     /// The latest campaigns with this name that the caller may see, oldest first, each with its changes.
     pub async fn changes(&self, name: &str, caller: &Caller, deadline: Instant) -> Result<Vec<ChangesPart>, ReadError> {
         let query = ReadChanges { name: name.to_owned(), owners: caller.owners.clone() };
-        let (read, remote) = (Read::Changes(query.clone()), |response: ReadCampaignsResponse| Some(response.changes));
+        let read = Read::Changes(query.clone());
+        let remote = |response: ReadCampaignsResponse| Some(response.changes);
         let logs = self.shards.read_one(
             self.shards.shard_of(name),
             &read,
@@ -167,7 +168,8 @@ impl Reports {
         deadline: Instant,
     ) -> Result<(), E> {
         loop {
-            let (read, here) = (Read::Report(query.clone()), Box::pin(self.report_here(&query)));
+            let read = Read::Report(query.clone());
+            let here = Box::pin(self.report_here(&query));
             let mut part = self.shards.read_part(query.shard, read, here, |response| response.report, deadline).await?;
             if !part.failure.is_empty() {
                 return Err(unavailable(part.failure).into());
@@ -189,8 +191,10 @@ impl Reports {
             "" => shard.book().histories_after(&query.owners, &query.after, PART_NAMES),
             name => (shard.book().histories_of(name), None),
         };
-        let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));
-        let (mut lift, first_window_end_ms) = (Lifts::default(), shard.book().first_late_window_end_ms());
+        let mut report = Report::default();
+        let mut until = until.map(|name| name.to_string());
+        let mut lift = Lifts::default();
+        let first_window_end_ms = shard.book().first_late_window_end_ms();
         if query.after.is_empty() && !query.lift {
             let journal = shard.book().journal();
             report.add_journal(query, journal);
@@ -222,7 +226,8 @@ impl Reports {
             }
             register => report.add_tracks(query, register.ok().as_ref()).await,
         }
-        let (part, lift) = (report.into_part(query).await, if query.lift { lift.to_numbers() } else { Vec::new() });
+        let part = report.into_part(query).await;
+        let lift = if query.lift { lift.to_numbers() } else { Vec::new() };
         self.topology.host.has_replica(shard.id).then_some(ReportPart { until, lift, ..part })
     }
 

@@ -109,7 +109,9 @@ impl Campaigns {
     /// See [`ReadError`].
     pub async fn list(&self, query: &ListQuery, deadline: Instant) -> Result<ListPage, ReadError> {
         let mut open: Vec<ShardId> = (0..self.topology.shards.count() as u32).map(ShardId).collect();
-        let (mut listed, mut backoff, limit) = (Listed::default(), RETRY, query.limit);
+        let mut listed = Listed::default();
+        let mut backoff = RETRY;
+        let limit = query.limit;
         let waits_until =
             |until: Instant| if query.may_miss_shards { until.min(Instant::now() + MISSING_AFTER) } else { until };
         let retries_until = waits_until(deadline);
@@ -188,7 +190,10 @@ impl Campaigns {
     /// A part of a list from these local replicas.
     pub(super) async fn list_here(&self, shards: Vec<ShardId>, query: &ListQuery) -> Part {
         let replicas: Vec<_> = shards.iter().filter_map(|shard| self.topology.shards.get(*shard)).collect();
-        let (mut entries, mut bytes, mut total, mut totals) = (Vec::new(), 0, 0, ListTotals::default());
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut total = 0;
+        let mut totals = ListTotals::default();
         // Returns whether the part has room for another campaign.
         let mut add = |rank, campaign: &CampaignState| {
             // Lists leave out a campaign's remembered requests.
@@ -317,7 +322,8 @@ impl List {
             track: given(list.track),
             search: given(list.search),
         };
-        let (after, limit) = (Position { rank: list.after_rank, name: list.after }, list.limit as usize);
+        let after = Position { rank: list.after_rank, name: list.after };
+        let limit = list.limit as usize;
         let query = ListQuery {
             filter,
             after,

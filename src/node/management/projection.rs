@@ -40,7 +40,8 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn of(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Self {
-        let (spec, ledger) = (&campaign.spec, campaign.ledger);
+        let spec = &campaign.spec;
+        let ledger = campaign.ledger;
         let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), now_ms);
         let may_bill_micros = match campaign.longest_late_window_ms {
             0 => ledger.open_micros(),
@@ -64,7 +65,8 @@ pub(super) fn plays(campaign: &CampaignState, micros: u64) -> f64 {
 
 /// The most plays that a campaign's budget and daily cap allow in all.
 pub(super) fn most_plays(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> f64 {
-    let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
+    let spec = &campaign.spec;
+    let settled_micros = campaign.ledger.settled_micros();
     let today = (spec.daily_cap_micros > 0).then(|| calendar::today(&shard.book(), campaign, now_ms)).flatten();
     let low_cap = today.and_then(|today| LowCap::of(spec, settled_micros, today, now_ms));
     let left = plays(campaign, spec.budget_micros.saturating_sub(settled_micros)).floor();
@@ -88,7 +90,8 @@ fn is_harmless(change: &FieldChange) -> bool {
 impl Campaigns {
     /// What a scheduled or running campaign has delivered, from the local replica.
     pub(super) fn delivery(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Delivery {
-        let (spec, week) = (&campaign.spec, shard.week(&campaign.spec.markets));
+        let spec = &campaign.spec;
+        let week = shard.week(&campaign.spec.markets);
         let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
         let begun_ms = spec.start_ms.max(campaign.created_ms);
         let mut from_ms = Settings::from(campaign).plan_starts_ms().max(campaign.created_ms);
@@ -106,7 +109,9 @@ impl Campaigns {
             if is_whole && edited_ms <= begun_ms {
                 (from_ms, before) = (begun_ms, 0.0);
             }
-            let (time, billed, planned) = (from_ms.min(now_ms)..now_ms, billed - before, planned - before);
+            let time = from_ms.min(now_ms)..now_ms;
+            let billed = billed - before;
+            let planned = planned - before;
             Observed { time, billed, awaited, planned, hours: &hours, edited_ms }.weighted(&week)
         });
         let cell = shard.cell(campaign.key);
@@ -171,7 +176,8 @@ pub(super) fn add_projection(
     offered: Option<Interval>,
 ) {
     let price_micros = campaign.spec.as_ref().map_or(1, |spec| spec.price_micros.max(1));
-    let (settled_micros, budget_micros) = (checklist.settled_micros, checklist.budget_micros);
+    let settled_micros = checklist.settled_micros;
+    let budget_micros = checklist.budget_micros;
     let in_micros = |plays: f64| {
         let more = (plays - delivery.billed).round().max(0.0) as u64;
         settled_micros.saturating_add(more.saturating_mul(price_micros)).min(budget_micros)

@@ -146,7 +146,8 @@ impl Campaigns {
             here.map(|shard| async move { (shard, self.shards.confirmed(shard, part_of(deadline)).await.is_ok()) });
         let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect_map();
         let read = |name: &&str| {
-            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shards.shard_of(name)) == Some(&true));
+            let is_here = confirmed.get(&self.shards.shard_of(name)) == Some(&true);
+            let name = (*name).to_owned();
             async move {
                 checkpoint().await;
                 let found = is_here.then(|| self.named_here(&name));
@@ -193,7 +194,8 @@ impl Campaigns {
 
     /// The budget below which a cut of this campaign would surely be refused now, if it exists. It needs feature level 5.
     pub async fn lowest_budget_micros(&self, name: &str, deadline: Instant) -> Result<Option<u64>, ReadError> {
-        let (read, local) = (Read::LowestBudget(name.to_owned()), || self.lowest_budget_here(name));
+        let read = Read::LowestBudget(name.to_owned());
+        let local = || self.lowest_budget_here(name);
         self.shards
             .read_one(self.shards.shard_of(name), &read, deadline, local, |response| response.lowest_budget_micros)
             .await
@@ -260,7 +262,8 @@ impl Campaigns {
         let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
         let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
         let open_allowances = shard.map_or(0, open);
-        let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
+        let disk_full = self.topology.host.disk_full();
+        let now_ms = self.topology.clock.now_ms();
         let shard = shard.map(|shard| &**shard);
         let blocked = campaign.spec.as_ref();
         let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.blocked));

@@ -170,7 +170,8 @@ impl Register {
     /// See [`ReadError`].
     pub async fn tracks_of(&self, owner: &str, limit: usize, deadline: Instant) -> Result<Vec<Track>, ReadError> {
         let filter = TrackFilter { owners: vec![owner.to_owned()], ..TrackFilter::default() };
-        let (mut tracks, mut next) = (Vec::new(), Some(String::new()));
+        let mut tracks = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next.filter(|_| tracks.len() < limit) {
             if Instant::now() >= deadline {
                 return Err(unavailable("the track register could not be read in time".into()));
@@ -196,7 +197,8 @@ impl Register {
         if !self.may_have_register_now(deadline).await {
             return Ok(TrackPage::default());
         }
-        let (mut page, until) = (TrackPage { next: Some(after.to_owned()), ..TrackPage::default() }, part_of(deadline));
+        let mut page = TrackPage { next: Some(after.to_owned()), ..TrackPage::default() };
+        let until = part_of(deadline);
         while let Some(after) = page.next.take() {
             // Ids spread evenly over the shards, so each is asked for little more than its share.
             let share = ((limit - page.tracks.len()) / self.topology.shards.count()).min(READ_MAX);
@@ -265,7 +267,8 @@ impl Register {
         deadline: Instant,
     ) -> (Vec<(usize, TrackResult)>, Option<WriteError>) {
         let tracks_max = register::shard_tracks_max(self.topology.shards.count());
-        let (mut done, mut rest) = (Vec::new(), changes.into_iter());
+        let mut done = Vec::new();
+        let mut rest = changes.into_iter();
         while rest.len() > 0 {
             checkpoint().await;
             let count = if work::is_yielding() { YIELDING_COMMAND_CHANGES } else { COMMAND_CHANGES };
@@ -318,7 +321,8 @@ impl Register {
         query: ReadRegister,
         deadline: Instant,
     ) -> Result<RegisterPart, ReadError> {
-        let (read, here) = (Read::Register(query.clone()), Box::pin(self.register_here(&query)));
+        let read = Read::Register(query.clone());
+        let here = Box::pin(self.register_here(&query));
         self.shards.read_part(query.shard, read, here, |response| response.register, deadline).await
     }
 
@@ -354,7 +358,8 @@ impl Register {
         }
         if let Some(ListTracks { after, limit, owners, artist, eligible, search }) = query.list.clone() {
             let filter = TrackFilter { owners, artist, eligible, search };
-            let (matches, limit) = (filter.matcher(), limit as usize);
+            let matches = filter.matcher();
+            let limit = limit as usize;
             let owners: Vec<String> = filter.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
             let pages: Vec<_> = {
                 let book = shard.book();

@@ -44,7 +44,8 @@ impl<'a> Scan<'a> {
                 |owner: &&str| filter.owners.iter().any(|normal| *normal == andante_base::owners::normal(owner));
             owners.extend(shard.book().unusual_owners().filter(is_spelling).map(str::to_owned));
         }
-        let (search, read) = (filter.search.as_deref().map(fold), vec![VecDeque::new(); shards.len()]);
+        let search = filter.search.as_deref().map(fold);
+        let read = vec![VecDeque::new(); shards.len()];
         let mut scan = Self { read, shards, filter, owners, search, firsts: BinaryHeap::new() };
         (0..scan.shards.len()).for_each(|at| scan.advance(at, after));
         scan
@@ -121,7 +122,8 @@ pub(super) fn rank(
     descending: bool,
     now_ms: u64,
 ) -> u64 {
-    let (spec, settled_micros) = (&campaign.spec, campaign.ledger.settled_micros());
+    let spec = &campaign.spec;
+    let settled_micros = campaign.ledger.settled_micros();
     let value = match order {
         CampaignOrder::Name => return 0,
         CampaignOrder::Start => spec.start_ms,
@@ -148,7 +150,8 @@ fn planned_micros(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> u64 {
 
 /// What one campaign adds to the totals of a list.
 pub(super) fn totals(campaign: &CampaignState, shard: &Shard, needs_attention: bool, now_ms: u64) -> ListTotals {
-    let (spec, counters) = (&campaign.spec, &campaign.counters);
+    let spec = &campaign.spec;
+    let counters = &campaign.counters;
     ListTotals {
         needing_attention: needs_attention.into(),
         budget_micros: spec.money(spec.budget_micros),

@@ -172,7 +172,8 @@ impl Selection {
     /// Whether some carriers have other targets than the rest, because a change of them was interrupted.
     pub fn has_mixed_targets(&self) -> bool {
         [THIS_MONTH, NEXT_MONTH].into_iter().any(|month| {
-            let (targets, mut months) = (self.targets(month), self.carriers.iter().map(|one| &one.months[month]));
+            let targets = self.targets(month);
+            let mut months = self.carriers.iter().map(|one| &one.months[month]);
             months.any(|own| !own.tracks.is_empty() && own.targets != targets)
         })
     }
@@ -216,7 +217,8 @@ impl Selection {
     pub async fn summary(&self) -> v1::Selection {
         let month = |month| {
             let OptInTargets { markets, surfaces } = self.targets(month);
-            let (tracks, artists) = (self.len(month), self.artists(month).len() as u64);
+            let tracks = self.len(month);
+            let artists = self.artists(month).len() as u64;
             Some(v1::MonthSelection { tracks, artists, targets: Some(v1::OptInTargets { markets, surfaces }) })
         };
         v1::Selection {

@@ -45,7 +45,8 @@ struct Causes {
 
 impl Causes {
     fn now(management: &Management) -> Self {
-        let (for_all, of_owners) = (management.blocked.hashes().clone(), management.blocked.of_owners().clone());
+        let for_all = management.blocked.hashes().clone();
+        let of_owners = management.blocked.of_owners().clone();
         Self { for_all, of_owners, settings: management.cluster_settings() }
     }
 
@@ -87,7 +88,9 @@ pub(super) struct StopKeeper {
 
 impl StopKeeper {
     pub(super) fn new(management: Arc<Management>) -> Self {
-        let (known, gained, pending) = (Causes::now(&management), BTreeSet::new(), BTreeSet::new());
+        let known = Causes::now(&management);
+        let gained = BTreeSet::new();
+        let pending = BTreeSet::new();
         Self { management, known, gained, pending, has_level: false }
     }
 
@@ -111,7 +114,8 @@ impl StopKeeper {
         if !mem::replace(&mut self.has_level, true) {
             self.gained.clone_from(led);
         }
-        let (causes, gained) = (Causes::now(&self.management), mem::take(&mut self.gained));
+        let causes = Causes::now(&self.management);
+        let gained = mem::take(&mut self.gained);
         let is_same = causes.is_same(&self.known);
         for shard in led.iter().filter(|shard| !is_same || gained.contains(shard)) {
             self.note_carriers(*shard).await;
@@ -147,7 +151,8 @@ impl StopKeeper {
 
     /// The pending carriers whose stops differ from the right ones.
     async fn differing(&mut self, led: &BTreeSet<ShardId>) -> BTreeMap<ShardId, Vec<Arc<CampaignState>>> {
-        let (topology, mut differing) = (&self.management.topology, BTreeMap::<_, Vec<_>>::new());
+        let topology = &self.management.topology;
+        let mut differing = BTreeMap::<_, Vec<_>>::new();
         for key in mem::take(&mut self.pending) {
             checkpoint().await;
             let id = topology.host.shard_of(key);
@@ -164,7 +169,8 @@ impl StopKeeper {
     /// Gives carriers their present stops. Returns whether the shard has taken all of them.
     async fn write(&self, shard: ShardId, states: &[Arc<CampaignState>]) -> bool {
         let Management { shards, topology, .. } = &*self.management;
-        let (causes, mut carriers) = (Causes::now(&self.management), Vec::new());
+        let causes = Causes::now(&self.management);
+        let mut carriers = Vec::new();
         for state in states {
             checkpoint().await;
             let stops = Some(causes.stops_of(&state.spec));

@@ -72,7 +72,8 @@ impl Campaigns {
             || self.admit_new_campaigns(campaigns.len()).is_err()
         {
             let create = |(id, spec): &(String, proto::Spec)| {
-                let (id, spec) = (id.clone(), spec.clone());
+                let id = id.clone();
+                let spec = spec.clone();
                 async move {
                     checkpoint().await;
                     self.create(Asked { id: &id, content: None, caller }, spec, deadline).await.map(drop)
@@ -86,7 +87,8 @@ impl Campaigns {
         let mut commands: Vec<(ShardId, usize, Vec<usize>)> = Vec::new();
         let mut latest: BTreeMap<ShardId, usize> = BTreeMap::new();
         for (position, (_, spec)) in campaigns.iter().enumerate() {
-            let (shard, bytes) = (self.shards.shard_of(&spec.name), spec.encoded_len().max(bytes_min));
+            let shard = self.shards.shard_of(&spec.name);
+            let bytes = spec.encoded_len().max(bytes_min);
             match latest.get(&shard).map(|at| &mut commands[*at]) {
                 Some((_, sum, positions)) if *sum + bytes <= bytes_max => {
                     *sum += bytes;
@@ -151,8 +153,10 @@ impl Campaigns {
     ) -> Result<(CampaignView, bool), WriteError> {
         let asked = request.into();
         self.check_level(&spec)?;
-        let (shard, budget_micros) = (self.shards.shard_of(&spec.name), spec.budget_micros);
-        let (mut backoff, mut recall_until) = (RECALL_RETRY, None);
+        let shard = self.shards.shard_of(&spec.name);
+        let budget_micros = spec.budget_micros;
+        let mut backoff = RECALL_RETRY;
+        let mut recall_until = None;
         let reply = loop {
             let update = proto::Update {
                 request_id: asked.id.into(),
@@ -197,7 +201,8 @@ impl Campaigns {
         }
         let now = Instant::now();
         let until = now + (deadline.saturating_duration_since(now) * 3 / 4).min(Duration::from_millis(RECALL_MS));
-        let (incarnation, now_ms) = (campaign.incarnation, self.topology.clock.now_ms());
+        let incarnation = campaign.incarnation;
+        let now_ms = self.topology.clock.now_ms();
         let recall = proto::Recall { campaign: campaign.key, incarnation, now_ms };
         self.shards.write(shard, Kind::Recall(recall), "", until).await.ok().map(|_| until)
     }
@@ -241,7 +246,8 @@ impl Campaigns {
         adjustment: proto::Adjustment,
         deadline: Instant,
     ) -> Result<(proto::Adjustment, bool), WriteError> {
-        let (shard, id) = (self.topology.host.shard_of(adjustment.key()), adjustment.id.clone());
+        let shard = self.topology.host.shard_of(adjustment.key());
+        let id = adjustment.id.clone();
         let reply = self.shards.write(shard, Kind::Adjust(adjustment), &id, deadline).await?;
         Ok((reply.adjustment.ok_or(WriteError::Unknown)?, reply.repeated))
     }

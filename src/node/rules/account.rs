@@ -228,7 +228,8 @@ impl Edit {
             let is_latest = self.earlier[position + 1..].iter().all(|later| later.id != closed.id);
             if is_latest && closed.event == "month_closed" && figure(closed, "first_day") >= i64::from(from_day) {
                 self.record.closed_micros -= figure(closed, "due_micros");
-                let (id, amount_micros) = (closed.id.clone(), -closed.amount_micros);
+                let id = closed.id.clone();
+                let amount_micros = -closed.amount_micros;
                 self.entries.push(AccountEntry { id, key: MONTHS_KEY, amount_micros, ..entry("month_reopened") });
             }
         }

@@ -69,7 +69,8 @@ impl Booking<'_> {
 
     /// Whether one of the owner's limits applies to this booking.
     pub fn is_limited(&self, record: &OwnerRecord) -> bool {
-        let (new, has_limit) = (self.new, record.credit_micros(self.default_limit_micros).is_some());
+        let new = self.new;
+        let has_limit = record.credit_micros(self.default_limit_micros).is_some();
         let Some((_, old)) = self.kept() else { return has_limit || self.quota > 0 };
         has_limit
             && (new.budget_micros > old.budget_micros
@@ -91,7 +92,9 @@ impl Booking<'_> {
 
     /// Adds an increase to what is booked, or says which limit that would exceed.
     pub fn add(&self, record: &OwnerRecord, booked: Usage, more: Usage) -> Result<Usage, String> {
-        let (owner, quota, after) = (&record.name, self.quota, booked.plus(more));
+        let owner = &record.name;
+        let quota = self.quota;
+        let after = booked.plus(more);
         if more.campaigns > 0 && quota > 0 && after.campaigns > quota {
             return Err(format!(
                 "the owner {owner:?} has reached its quota of campaigns, which is {quota}. Delete campaigns that are \
@@ -196,7 +199,8 @@ impl Credit for OwnerRecord {
     fn begin_count(&mut self, now_ms: u64) -> OwnerCount {
         let fence = self.stamp.max(now_ms);
         self.stamp = fence + 1;
-        let (reserved_micros, reserved_campaigns) = (self.reserved_micros, self.reserved_campaigns);
+        let reserved_micros = self.reserved_micros;
+        let reserved_campaigns = self.reserved_campaigns;
         OwnerCount { fence, at_ms: now_ms, reserved_micros, reserved_campaigns, ..OwnerCount::default() }
     }
 
@@ -241,7 +245,8 @@ mod tests {
     }
 
     fn campaign(spec: Spec, state: State) -> Campaign {
-        let (spec, state) = (Some(spec), state.into());
+        let spec = Some(spec);
+        let state = state.into();
         Campaign {
             spec,
             state,
@@ -269,7 +274,8 @@ mod tests {
         let first = record.begin_count(NOW_MS);
         finish(&mut record, first, 0);
         let lost = reserve(&mut record, 60).expect("fits");
-        let (slow, count) = (record.begin_count(NOW_MS), record.begin_count(NOW_MS));
+        let slow = record.begin_count(NOW_MS);
+        let count = record.begin_count(NOW_MS);
         let later = reserve(&mut record, 40).expect("fits");
         assert!(first.fence < lost && lost <= slow.fence && count.fence < later);
         assert!(matches!(reserve(&mut record, 1), Err(Shortage::Exceeds(_))));
@@ -292,7 +298,8 @@ mod tests {
             count_campaign(&mut count, &campaign(spec, state));
             assert_eq!(count.unspent_micros, unspent_micros, "{state:?} at {at_ms}");
         }
-        let (old, new) = (campaign(spec(100, NOW_MS + 1), State::Active), spec(110, NOW_MS + DAY_MS));
+        let old = campaign(spec(100, NOW_MS + 1), State::Active);
+        let new = spec(110, NOW_MS + DAY_MS);
         let increase = |new, counted_ms| {
             Booking { old: Some(&old), new, quota: 0, default_limit_micros: None }.increase(NOW_MS, counted_ms)
         };

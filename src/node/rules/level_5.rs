@@ -78,7 +78,8 @@ mod tests {
     fn spend_counts_from_the_first_count_and_outlives_the_histories() {
         let mut record = OwnerRecord::default();
         let mut count = |owed: &[(u32, i64)], today: u32| {
-            let (spend, at_ms) = (record.spend(owed, today), u64::from(today) * DAY_MS);
+            let spend = record.spend(owed, today);
+            let at_ms = u64::from(today) * DAY_MS;
             record.count = Some(OwnerCount { at_ms, unspent_micros: 7, spend: Some(spend), ..OwnerCount::default() });
             spend.micros
         };

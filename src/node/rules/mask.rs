@@ -128,7 +128,9 @@ pub fn differences(changes: &[FieldChange]) -> String {
         let setting = settings::named(field)?;
         let is_quoted = setting.kind.is_list() || matches!(setting.kind, Kind::Text(_));
         let shown = |text| if is_quoted { format!("{text:?}") } else { words::value(setting, text) };
-        let (title, old, new) = (setting.title(), shown(before), shown(after));
+        let title = setting.title();
+        let old = shown(before);
+        let new = shown(after);
         Some(match (&**before, &**after) {
             _ if !setting.kind.is_list() => format!("the {title} is {old} in the cluster but {new} in the import"),
             (_, "") => format!("the import removes {old} from the {title}"),

@@ -115,7 +115,8 @@ pub fn change(update: TrackUpdate) -> Result<TrackChange, TrackFailure> {
 
 /// A track as the API shows it.
 pub fn to_wire(Track { id, title, artist, isrc, owner, ineligible }: Track) -> v1::Track {
-    let (eligible, ineligible_reason) = (ineligible.is_none(), ineligible.unwrap_or_default());
+    let eligible = ineligible.is_none();
+    let ineligible_reason = ineligible.unwrap_or_default();
     v1::Track { track_id: id, title, artist, isrc, owner, eligible, ineligible_reason }
 }
 
@@ -141,8 +142,11 @@ impl TrackFilter {
     /// Prepares the test for many tracks.
     pub fn matcher(&self) -> impl Fn(TrackRef<'_>) -> bool + Send + Sync {
         let owners: Vec<String> = self.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
-        let (artist, isrc, search) = (fold(&clean(&self.artist)), value::isrc(&self.search), fold(&self.search));
-        let (words, eligible): (Vec<String>, _) = (search.split_whitespace().map(Into::into).collect(), self.eligible);
+        let artist = fold(&clean(&self.artist));
+        let isrc = value::isrc(&self.search);
+        let search = fold(&self.search);
+        let words: Vec<String> = search.split_whitespace().map(Into::into).collect();
+        let eligible = self.eligible;
         move |track| {
             let has_words = || {
                 let text = fold(&[track.id, track.title, track.artist, track.isrc].join(" "));
@@ -207,7 +211,8 @@ impl Lookup {
     /// An ISRC stands for the owner's tracks that have it, without the forbidden ones if that leaves any. If the
     /// owner has none, it stands for all of them, unless the caller is bound to owners and so must not learn their ids.
     pub fn resolve(&self, name: &str, owner: &str, allowed: Allowed, is_bound: bool) -> Vec<String> {
-        let (all, normal) = (self.named(name), owners::normal(owner));
+        let all = self.named(name);
+        let normal = owners::normal(owner);
         let ids = |keeps: &dyn Fn(&Track) -> bool| -> Vec<String> {
             all.iter().filter(|track| keeps(track)).map(|track| track.id.clone()).collect()
         };
@@ -248,7 +253,8 @@ mod tests {
         let track = |owner: &str, reason: Option<&str>| {
             Some(Track { owner: owner.into(), ineligible: reason.map(Into::into), ..Track::default() })
         };
-        let (foreign, unknown) = ("the owner does not hold its rights", "not in the track register");
+        let foreign = "the owner does not hold its rights";
+        let unknown = "not in the track register";
         for (track, expected) in [
             (None, ["", "", unknown]),
             (track("north", None), ["", "", ""]),

@@ -58,7 +58,8 @@ const RULES: &[(&str, Rule)] = &[
 ];
 
 fn price(terms: &OwnerTerms, spec: &CampaignSpec) -> Option<String> {
-    let (min, max) = (terms.min_price_micros(), terms.max_price_micros());
+    let min = terms.min_price_micros();
+    let max = terms.max_price_micros();
     match spec.price_micros {
         _ if spec.goal_plays > 0 => None,
         micros if micros < min => Some(format!("must be at least {}", words::amount(min))),
@@ -103,7 +104,8 @@ fn at_least(value: f64, min: f64) -> Option<String> {
 /// cluster's setting.
 pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_window_ms: u64) -> Option<OwnerTerms> {
     own.or(defaults)?;
-    let (own, defaults) = (own.unwrap_or_default(), defaults.unwrap_or_default());
+    let own = own.unwrap_or_default();
+    let defaults = defaults.unwrap_or_default();
     let billable = [own.billable, defaults.billable].into_iter().find(|kind| *kind != 0);
     macro_rules! inherit {
         ($($field:ident: $standard:expr,)+) => {
@@ -179,7 +181,8 @@ pub(super) fn texts(terms: &OwnerTerms) -> Vec<(&'static str, String)> {
 
 /// The fields of terms in force under which no campaign could be created, or none could bill.
 pub fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
-    let (min_price, max_price) = (terms.min_price_micros(), terms.max_price_micros());
+    let min_price = terms.min_price_micros();
+    let max_price = terms.max_price_micros();
     let length = |value_ms, min_ms, max_ms| {
         (!(min_ms..=max_ms).contains(&value_ms)).then(|| words::outside(value_ms, min_ms, max_ms))
     };
@@ -187,7 +190,8 @@ pub fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
     let unless = |holds: bool, rule: String| (!holds).then_some(rule);
     let counts_after_ms = if terms.billable() == BillableKind::Stream { terms.min_stream_ms() } else { 0 };
     let shortest_hold_ms = counts_after_ms.saturating_add(REPORTING_MS).clamp(HOLD_MIN_MS, HOLD_MAX_MS);
-    let (boost_cap, window_ms) = (terms.max_boost_cap(), terms.min_frequency_window_ms());
+    let boost_cap = terms.max_boost_cap();
+    let window_ms = terms.min_frequency_window_ms();
     let prices = format!("must be from {} to {}", words::amount(1), words::amount(MICROS_MAX));
     let above_lowest = format!("must be 0 or at least the lowest price, which is {}", words::amount(min_price));
     let boosts = format!("must be above 0 and at most {BOOST_CAP_MAX}");
@@ -311,7 +315,8 @@ mod tests {
 
     /// What is stored if a label gives only tracks, a budget and an end.
     fn booked(terms: &OwnerTerms) -> CampaignSpec {
-        let (owner, track_ids) = ("label".into(), vec!["t".into()]);
+        let owner = "label".into();
+        let track_ids = vec!["t".into()];
         let given = CampaignSpec { owner, track_ids, budget_micros: 9_000_000, end_ms: 900, ..Default::default() };
         to_wire(&to_book(&complete(terms, &given, None), 1))
     }
@@ -322,9 +327,11 @@ mod tests {
 
     #[test]
     fn every_setting_is_governed_by_the_terms_or_marked_as_the_owners_choice() {
-        let (terms, old) = (strict(), booked(&strict()));
+        let terms = strict();
+        let old = booked(&strict());
         for setting in SETTINGS {
-            let (field, rule) = (setting.field, RULES.iter().find(|(field, _)| *field == setting.field));
+            let field = setting.field;
+            let rule = RULES.iter().find(|(field, _)| *field == setting.field);
             let (_, rule) = rule.unwrap_or_else(|| panic!("decide in RULES whether an owner may choose {field}"));
             let breaches: Vec<_> = BREACHES.iter().filter(|(breached, _)| *breached == field).collect();
             assert_eq!(breaches.is_empty(), matches!(rule, Rule::Credit | Rule::Choice), "{field} in BREACHES");

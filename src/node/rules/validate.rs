@@ -148,7 +148,8 @@ pub fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<FieldViolat
         || format!("{state} is not a known state"),
     );
     bad.bytes("search", &request.search, 0, DISPLAY_NAME_BYTES_MAX);
-    let (phase, order) = (request.phase, request.order);
+    let phase = request.phase;
+    let order = request.order;
     bad.check(
         v1::CampaignPhase::try_from(phase).is_ok(),
         || "phase".into(),

@@ -92,7 +92,8 @@ fn low_cap(spec: &Spec) -> Option<String> {
     let at_most = spec.daily_cap_micros.saturating_mul(days);
     (spec.daily_cap_micros > 0 && at_most < spec.budget_micros).then(|| {
         let shown = |amount| if spec.counts_plays { format!("{amount} plays") } else { money_text(amount) };
-        let (at_most, budget) = (shown(at_most), shown(spec.budget_micros));
+        let at_most = shown(at_most);
+        let budget = shown(spec.budget_micros);
         format!("the daily cap allows only about {at_most} during the flight, but the campaign has {budget}")
     })
 }
@@ -112,7 +113,8 @@ fn seconds_of_window(spec: &Spec) -> Option<String> {
     let window_ms = spec.frequency_window_ms;
     let in_seconds = spec.frequency_cap > 0 && window_ms <= 7 * DAY_S && window_ms.is_multiple_of(DAY_S);
     in_seconds.then(|| {
-        let (hours, meant_ms) = (window_ms / 3_600, window_ms * 1_000);
+        let hours = window_ms / 3_600;
+        let meant_ms = window_ms * 1_000;
         format!("the frequency window is only {window_ms} ms. If you meant {hours} hours, write {meant_ms}")
     })
 }
@@ -130,16 +132,19 @@ fn small_amount(spec: &Spec) -> Option<String> {
     } else {
         return None;
     };
-    let (given, meant) = (amount(micros), amount(micros * 1_000_000));
+    let given = amount(micros);
+    let meant = amount(micros * 1_000_000);
     Some(format!("the {title} is only {given}. If you meant {micros} whole units of the currency, use {meant}"))
 }
 
 /// Money that pays for no delivery: nearly all of it, if the price is that of a thousand, or a rest.
 fn unspent(spec: &Spec) -> Option<String> {
     let Spec { budget_micros, price_micros, .. } = *spec;
-    let (deliveries, rest_micros) = (budget_micros / price_micros, budget_micros % price_micros);
+    let deliveries = budget_micros / price_micros;
+    let rest_micros = budget_micros % price_micros;
     if deliveries < FEW_DELIVERIES && price_micros >= 1_000 {
-        let (price, meant) = (money_text(price_micros), amount(price_micros / 1_000));
+        let price = money_text(price_micros);
+        let meant = amount(price_micros / 1_000);
         let noun = if deliveries == 1 { "delivery" } else { "deliveries" };
         return Some(format!(
             "the budget pays for only {deliveries} {noun}, because the price is {price}. If that is the price of a \
@@ -150,7 +155,9 @@ fn unspent(spec: &Spec) -> Option<String> {
     let matters = rest_micros > budget_micros / 1_000 || price_micros - rest_micros <= price_micros / 100;
     let whole_micros = budget_micros - rest_micros + price_micros;
     (rest_micros > 0 && matters && whole_micros <= MICROS_MAX).then(|| {
-        let (rest, whole, more) = (money_text(rest_micros), amount(whole_micros), deliveries + 1);
+        let rest = money_text(rest_micros);
+        let whole = amount(whole_micros);
+        let more = deliveries + 1;
         format!(
             "the budget is not a multiple of the price, so {rest} can't be spent. A budget of {whole} pays for exactly \
              {more} deliveries"
@@ -161,7 +168,8 @@ fn unspent(spec: &Spec) -> Option<String> {
 /// A hold time that ends before streams are reported, with one that does not.
 fn short_hold(spec: &Spec) -> Option<String> {
     let Spec { hold_ms, min_stream_ms, .. } = *spec;
-    let (shortest_ms, usual_ms) = (shortest_hold_ms(spec), USUAL_TRACK_MS + REPORTING_MS);
+    let shortest_ms = shortest_hold_ms(spec);
+    let usual_ms = USUAL_TRACK_MS + REPORTING_MS;
     let [hold, min_stream, shortest, usual, default] =
         [hold_ms, min_stream_ms, shortest_ms, usual_ms, HOLD_DEFAULT_MS].map(length_text);
     if hold_ms < shortest_ms {
@@ -184,7 +192,8 @@ fn short_flight(spec: &Spec) -> Option<String> {
     let flight_ms = spec.end_ms.saturating_sub(spec.start_ms);
     // Each round bills the expected share of the reserved money, and the first round needs no returned money.
     let spent = |round_ms: u64| 1.0 - (1.0 - spec.expected_billable_share).powf((flight_ms / round_ms + 1) as f64);
-    let (if_released, if_held) = (spent(shortest_hold_ms(spec)), spent(spec.hold_ms));
+    let if_released = spent(shortest_hold_ms(spec));
+    let if_held = spent(spec.hold_ms);
     let percent = |share: f64| (share * 100.0).floor();
     if if_held < if_released.min(DELIVERABLE_IF_HELD) {
         Some(format!(

@@ -54,7 +54,8 @@ pub fn remark(life: &CertificateLife, expiry: Expiry, node: &str) -> Remark {
         }
     };
     let at = i64::try_from(life.not_after_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    let (verb, at) = (if expiry == Expiry::Past { "expired" } else { "expires" }, at.unwrap_or(jiff::Timestamp::MAX));
+    let verb = if expiry == Expiry::Past { "expired" } else { "expires" };
+    let at = at.unwrap_or(jiff::Timestamp::MAX);
     Remark { text: format!("{subject} {verb} at {at}. {remedy}"), command: command.to_owned() }
 }
 

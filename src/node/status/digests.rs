@@ -38,7 +38,8 @@ pub fn differences(conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> 
     for ((shard, index), digests) in reported {
         let is_usual = |digest: u64| 2 * digests.iter().filter(|(_, other)| *other == digest).count() > digests.len();
         let nodes = |usual: bool| digests.iter().filter(move |(_, own)| is_usual(*own) == usual).map(|(node, _)| *node);
-        let (majority, others): (Vec<_>, Vec<_>) = (nodes(true).collect(), nodes(false).collect());
+        let majority: Vec<_> = nodes(true).collect();
+        let others: Vec<_> = nodes(false).collect();
         // While a digest is still being computed, the previous comparison may be the only one with a majority.
         let is_less_clear = |known: &Difference| majority.is_empty() && !known.majority.is_empty();
         if !others.is_empty() && !found.get(&shard).is_some_and(is_less_clear) {
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_difference_stays_while_one_node_is_still_computing_the_next_digest() {
-        let (right, wrong) = (&[(20, 2), (10, 1)][..], &[(20, 8), (10, 9)][..]);
+        let right = &[(20, 2), (10, 1)][..];
+        let wrong = &[(20, 8), (10, 9)][..];
         assert_eq!(compare(&[right, right, &wrong[1..]]), [(10, vec![1, 2], vec![3])]);
         assert_eq!(compare(&[right, &right[1..], wrong]), [(10, vec![1, 2], vec![3])]);
         assert_eq!(compare(&[right, right, wrong]), [(20, vec![1, 2], vec![3])]);

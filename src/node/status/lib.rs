@@ -110,7 +110,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
     let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
-    let (mut troubles, mut notes) = (shown.troubles(), shown.notes());
+    let mut troubles = shown.troubles();
+    let mut notes = shown.notes();
     troubles.extend(certificates::remarks(seen, Expiry::Past));
     notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
@@ -139,7 +140,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
 }
 
 fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeInfo) -> NodeStatus {
-    let (serve_only, condition) = (seen.directory.serve_only.contains_key(&id), seen.conditions.get(&id));
+    let serve_only = seen.directory.serve_only.contains_key(&id);
+    let condition = seen.conditions.get(&id);
     let error = match seen.reports.get(&id) {
         Some(Ok(_)) => String::new(),
         Some(Err(error)) => error.clone(),

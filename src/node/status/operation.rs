@@ -32,7 +32,8 @@ pub type Reports = BTreeMap<NodeId, Result<NodeReport, String>>;
 
 /// The goal of a specification; `None`: it moves nothing.
 pub fn goal(spec: &v1::OperationSpec) -> Option<Goal> {
-    let (shard, node) = (ShardId(spec.shard), spec.node_id);
+    let shard = ShardId(spec.shard);
+    let node = spec.node_id;
     match spec.kind() {
         OperationKind::Rebalance => Some(Goal::Balance),
         OperationKind::Move => Some(Goal::Move { shard, from: spec.from_node_id, to: spec.to_node_id }),

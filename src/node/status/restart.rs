@@ -35,7 +35,8 @@ fn obstacle(group: &ShardStatus, node: Option<NodeId>) -> Option<String> {
         let others = voters().filter(|replica| counts(replica) && Some(replica.node_id) != node);
         others.count().saturating_sub(usize::from(node.is_none()))
     };
-    let (all, in_sync) = (voters().count(), left(is_in_step));
+    let all = voters().count();
+    let in_sync = left(is_in_step);
     if 2 * in_sync <= all {
         return Some(format!("would have only {in_sync} of its {all} voters in sync"));
     }
@@ -70,7 +71,9 @@ mod tests {
     #[test]
     fn a_node_may_stop_unless_a_majority_or_a_detour_needs_it() {
         let may_stop = |status| [Some(1), Some(2), Some(3), None].map(|node| why_not_stop(status, node).is_none());
-        let (all, one_behind, mut detoured) = (status(&[1, 2, 3]), status(&[1, 2]), status(&[1, 2, 3]));
+        let all = status(&[1, 2, 3]);
+        let one_behind = status(&[1, 2]);
+        let mut detoured = status(&[1, 2, 3]);
         detoured.nodes[0].links = vec![Link { node_id: 3, up: true, via_node_id: 2 }];
         let mut one_unfit = status(&[1, 2, 3]);
         one_unfit.shards[0].replicas[1].unfit = true;

@@ -358,7 +358,8 @@ fn each_trouble_has_its_sentence_and_its_command() {
         (
             3,
             |view| {
-                let (text, command) = ("no new backup in /backups".into(), "andante backup run /backups --once".into());
+                let text = "no new backup in /backups".into();
+                let command = "andante backup run /backups --once".into();
                 view.overdue_backups.push(Remark { text, command });
             },
             "no new backup in /backups",

@@ -94,7 +94,8 @@ impl Shown<'_> {
         let cordoned = self.nodes.iter().filter_map(|node| {
             let cordon = node.cordon.as_ref().filter(|cordon| cordon.until_ms == 0)?;
             let why = if cordon.reason.is_empty() { String::new() } else { format!(": {}", cordon.reason) };
-            let (name, by) = (self.name(node.node_id), by(&cordon.owner));
+            let name = self.name(node.node_id);
+            let by = by(&cordon.owner);
             let text = match cordon.maintenance {
                 true => format!("{name} leads nothing because it was put into maintenance by {by}{why}"),
                 false => format!("{name} receives no new replicas because it was cordoned by {by}{why}"),
@@ -172,7 +173,8 @@ impl Shown<'_> {
 
     fn diverged(&self, Difference { shard, index, majority, others }: &Difference) -> Remark {
         let names = |nodes: &[NodeId]| nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(" and ");
-        let (odd, usual) = (names(others), names(majority));
+        let odd = names(others);
+        let usual = names(majority);
         if majority.is_empty() {
             let text = format!(
                 "shard {shard} has different data on {odd} after log entry {index}, and no majority shows which is right. \
@@ -375,8 +377,8 @@ impl Shown<'_> {
 
     fn old_catalogs(&self) -> impl Iterator<Item = Remark> {
         self.nodes.iter().filter(|node| node.catalog_shards_behind > 0).map(|node| {
-            let (name, shards) =
-                (self.name(node.node_id), count_of(node.catalog_shards_behind as usize, "shard", "shards"));
+            let name = self.name(node.node_id);
+            let shards = count_of(node.catalog_shards_behind as usize, "shard", "shards");
             let text = format!("{name} is scoring with an outdated list of campaigns for {shards}");
             remark(text, format!("andante cluster explain node {}", node.node_id))
         })

@@ -62,7 +62,8 @@ impl Counters {
     pub(crate) fn count_forwarded(&self, CountRequest { samples, fates }: CountRequest) -> CountResponse {
         let is_whole = |sample: &&SampledRequest| self.rows_max > 0 && sample.tracks.len() == sample.relevances.len();
         for sample in samples.iter().filter(is_whole) {
-            let (length, organic_depth) = (sample.slate_length as usize, sample.organic_depth as usize);
+            let length = sample.slate_length as usize;
+            let organic_depth = sample.organic_depth as usize;
             let organic =
                 Organic::new(SlateRule { length, cutoff: sample.slate_cutoff, organic_depth }, &sample.relevances);
             let request = Request {

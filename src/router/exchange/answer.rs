@@ -18,7 +18,8 @@ pub(super) fn answer(topology: &Topology, node: Holder, mut report: v1::CellRepo
     if let Some(off_target) = wire::off_target_from_wire(&report) {
         cell.sample_off_target(off_target, at.now_ms);
     }
-    let (shrinks, qualities_digest) = (std::mem::take(&mut report.shrinks), report.qualities_digest);
+    let shrinks = std::mem::take(&mut report.shrinks);
+    let qualities_digest = report.qualities_digest;
     let accepts_changes = report.accepts_changed_qualities;
     let report = wire::report_from_wire(node, report);
     let answer = cell.inbox().receive(report, shrinks, shard.book().campaign(cell.key), at);

@@ -21,7 +21,8 @@ impl Carried {
         cells: impl Iterator<Item = Arc<Cell>>,
         request: &mut v1::TakeRequest,
     ) -> Self {
-        let (node, at) = (this_node(topology), topology.clock.moment());
+        let node = this_node(topology);
+        let at = topology.clock.moment();
         let reports: Vec<_> =
             cells.filter_map(|cell| cell.follower().carried_report(node, at).map(|report| (cell, report))).collect();
         if !reports.is_empty() {

@@ -60,7 +60,8 @@ impl Listeners {
     /// position dates from an earlier start of this node, and reading then starts at the oldest token.
     fn since(&self, position: u64, node: NodeId, counts: impl Fn(&IssuedToken) -> bool) -> (Vec<IssuedToken>, u64) {
         let kept = self.kept.lock();
-        let (first, end) = (kept.first, kept.first + kept.tokens.len() as u64);
+        let first = kept.first;
+        let end = kept.first + kept.tokens.len() as u64;
         let from = if (first..=end).contains(&position) { position } else { first };
         let until = end.min(from + TOKENS_MAX as u64);
         let news = kept.tokens.range((from - first) as usize..(until - first) as usize);
@@ -217,7 +218,8 @@ mod tests {
         let listeners = Listeners::new(1);
         let count = KEPT_MAX as u32 + 10;
         listeners.keep(1, (0..count).map(token).collect());
-        let (mut position, mut got) = (0, Vec::new());
+        let mut position = 0;
+        let mut got = Vec::new();
         loop {
             let (news, next) = listeners.since(position, 2, all);
             if news.is_empty() {

@@ -130,7 +130,8 @@ impl Exchange {
     /// Answers another node's call, for the shards that this node leads.
     pub fn answer(&self, request: v1::ExchangeRequest) -> v1::ExchangeResponse {
         let node = Holder { node_id: request.node_id, boot_id: request.boot_id, cell_epoch: 0 };
-        let (mut leads, mut quarantined) = (Vec::new(), Vec::new());
+        let mut leads = Vec::new();
+        let mut quarantined = Vec::new();
         for shard in self.topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
             let Some((applied_index, _)) = self.topology.position(shard.id) else { continue };
             leads.push(v1::LedShard { shard: shard.id.0, applied_index });
@@ -201,7 +202,8 @@ impl Exchange {
 
     /// The reports of the cells of these shards that are due now.
     fn reports(&self, shards: &[ShardId]) -> Vec<Sent> {
-        let (node, at) = (this_node(&self.topology), self.topology.clock.moment());
+        let node = this_node(&self.topology);
+        let at = self.topology.clock.moment();
         let mut reports = Vec::new();
         for shard in shards.iter().filter_map(|shard| self.topology.shards.get(*shard)) {
             for (campaign, reason) in shard.local.take_woken(at.monotonic_ms) {
@@ -230,12 +232,14 @@ impl Exchange {
     /// Calls the `leader` of these shards and applies its answer. Returns `leader`.
     async fn call(&self, leader: NodeId, shards: Vec<ShardId>, sent: Vec<Sent>) -> NodeId {
         let Holder { node_id, boot_id, .. } = this_node(&self.topology);
-        let (issued, position) = (self.take_issued(&shards), self.listeners.known(leader));
+        let issued = self.take_issued(&shards);
+        let position = self.listeners.known(leader);
         let now_ms = self.topology.clock.now_ms();
         let cells =
             sent.iter().map(|sent| wire::cell_to_wire(&sent.cell, &sent.report, &sent.shrinks, now_ms)).collect();
         let uncounted = self.uncounted(&shards);
-        let (handed_out, uncounted_shards) = (issued.clone(), uncounted.clone());
+        let handed_out = issued.clone();
+        let uncounted_shards = uncounted.clone();
         let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards };
         self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
         let called_ms = self.topology.clock.monotonic_ms();

@@ -144,7 +144,9 @@ pub(super) fn answer_to_wire(
         v1::GrantedAllowance { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = Some(listing::to_wire(&answer.weights));
-    let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
+    let has_tokens = answer.has_tokens;
+    let nothing_free = answer.nothing_free;
+    let capped_until_ms = answer.capped_until_ms;
     let qualities = answer.qualities.filter(|qualities| qualities.digest() != qualities_digest);
     let changes = qualities.as_ref().and_then(|_| changes());
     let tracks = changes.as_deref().or(qualities.as_ref().map(Qualities::tracks));
@@ -177,7 +179,9 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer, known: &Qualities) -> Opt
         Granted { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
-    let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
+    let has_tokens = answer.has_tokens;
+    let nothing_free = answer.nothing_free;
+    let capped_until_ms = answer.capped_until_ms;
     let tracks = listing::qualities_from_wire(answer.qualities);
     let qualities = match (answer.same_qualities, answer.only_changed_qualities) {
         (true, _) => None,

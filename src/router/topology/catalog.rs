@@ -325,7 +325,9 @@ impl Catalog {
     }
 
     fn put_remote(&self, list: &mut List, local: &Arc<LocalShard>, campaign: ListedCampaign) {
-        let (key, incarnation, exhausted) = (campaign.key, campaign.incarnation, campaign.exhausted);
+        let key = campaign.key;
+        let incarnation = campaign.incarnation;
+        let exhausted = campaign.exhausted;
         let view = listing::view(campaign);
         let cell = match list.campaigns.get(&key) {
             Some(Listed { is_local: true, .. }) => return,
@@ -350,7 +352,8 @@ impl Catalog {
     fn put(&self, list: &mut List, entry: Entry, is_local: bool) {
         let settings = entry.cell.view().settings.clone();
         let listed = Listed { entry: entry.clone(), is_local, settings: settings.clone() };
-        let (before, tracks) = (list.campaigns.insert(entry.key(), listed), &settings.tracks);
+        let before = list.campaigns.insert(entry.key(), listed);
+        let tracks = &settings.tracks;
         let mut kept: &[u64] = &[];
         if let Some(before) = &before {
             for track in before.settings.tracks.iter().filter(|track| tracks.binary_search(track).is_err()) {

@@ -185,7 +185,8 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
     let mut in_sync = false;
     const { assert!(SILENCE_MAX.as_millis() > 2 * WATCH_HEARTBEAT.as_millis()) };
     while let Ok(Ok(Some(message))) = timeout(SILENCE_MAX, stream.message()).await {
-        let (index, last_index) = (message.index, message.last_index);
+        let index = message.index;
+        let last_index = message.last_index;
         match follower.receive(message) {
             Received::Part => continue,
             Received::Snapshot(campaigns) => {

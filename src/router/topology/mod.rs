@@ -69,8 +69,9 @@ impl Topology {
             Arc::new(move |node| host.peer(node))
         };
         let links = Links::new(dial, source, metrics.clone());
-        let (me, shards, ready) =
-            (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
+        let me = host.identity().node_id;
+        let shards = Shards::new(shards);
+        let ready = tokio::sync::watch::Sender::new(false);
         Arc::new(Self { me, host, shards, catalog, links, clock, metrics, ready })
     }
 
@@ -116,7 +117,8 @@ impl Topology {
                 return Some((node, self.own_lag()));
             }
             let vitals = self.links.vitals(node, deadline).await.ok()?;
-            let (shards_behind, entries) = (vitals.catalog_shards_behind, vitals.catalog_lag_entries);
+            let shards_behind = vitals.catalog_shards_behind;
+            let entries = vitals.catalog_lag_entries;
             Some((node, CatalogLag { shards_behind, entries }))
         };
         join_all(nodes.into_iter().map(lag)).await.into_iter().flatten().collect()

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn no_track_is_ever_missed_although_counters_overflow() {
-        let (filter, mut tracks) = (TrackFilter::default(), BTreeSet::new());
+        let filter = TrackFilter::default();
+        let mut tracks = BTreeSet::new();
         for step in 0..2_000 {
             // All these tracks share two words.
             let track = chance(step, 1) % 512;

@@ -84,7 +84,8 @@ mod tests {
         let clock = Clock::new(Times::Even, &even, 100_000);
         assert!(clock.week(&even).weights().iter().all(|weight| (weight - 1.0).abs() < 1e-9));
         let day = Clock::new(Times::Days(1), &even, 100_000);
-        let (learned, real) = (day.week(&even), week::real());
+        let learned = day.week(&even);
+        let real = week::real();
         let ratio = |week: &Shape| week.weight(14) / week.weight(4);
         assert!((ratio(&learned) / ratio(&real) - 1.0).abs() < 0.05, "{}", ratio(&learned));
     }

@@ -57,7 +57,8 @@ pub fn table(rows: &[Row], options: &Options, mut progress: impl FnMut()) -> Res
 fn possible(delay: f64, billable_share: f64, budget_fraction: f64) -> f64 {
     // In units of the budget: the total price of all rows.
     let offered = 1.0 / (budget_fraction * billable_share);
-    let (mut billed, mut time) = (0.0f64, 0.0);
+    let mut billed = 0.0f64;
+    let mut time = 0.0;
     while time < 1.0 {
         let window = delay.min(1.0 - time);
         billed += billable_share * (1.0 - billed).min(offered * window);

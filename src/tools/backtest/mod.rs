@@ -138,7 +138,8 @@ pub enum BacktestError {
 impl Options {
     fn validate(&self) -> Result<(), BacktestError> {
         let check = |ok: bool, option, limit| if ok { Ok(()) } else { Err(BacktestError::Option { option, limit }) };
-        let (share, in_share) = (|v: f64| v > 0.0 && v <= 1.0, "be above 0 and at most 1");
+        let share = |v: f64| v > 0.0 && v <= 1.0;
+        let in_share = "be above 0 and at most 1";
         check(share(self.budget_fraction), "budget fraction", in_share)?;
         check(self.delay >= 0.0 && self.delay <= 0.5, "delay", "be 0 to 0.5")?;
         check(share(self.billable_share), "billable share", in_share)?;

@@ -7,7 +7,8 @@ pub(super) fn value(rows: &[Row], budget_micros: f64) -> f64 {
     let worth = |r: &Row| if r.price_micros == 0 { f64::INFINITY } else { r.pctr / r.price_micros as f64 };
     let mut best: Vec<&Row> = rows.iter().collect();
     best.sort_by(|a, b| worth(b).total_cmp(&worth(a)));
-    let (mut left, mut value) = (budget_micros, 0.0);
+    let mut left = budget_micros;
+    let mut value = 0.0;
     for row in best {
         let price = row.price_micros as f64;
         if price > left {

@@ -97,8 +97,10 @@ impl Load {
         let counts =
             Mutex::new(Counts { scores: Scores::default(), claims: Claims::default(), billed: 0, micros_by_second });
         let now = Instant::now();
-        let (start, end) = (now + self.warm_up, now + self.warm_up + self.length);
-        let (connections, mix) = (self.connections.clone(), self.mix.clone());
+        let start = now + self.warm_up;
+        let end = now + self.warm_up + self.length;
+        let connections = self.connections.clone();
+        let mix = self.mix.clone();
         let measurement = Arc::new(Measurement { connections, mix, start, counts });
         let schedule = at_rate(now, rate_per_s).take_while(move |due| *due < end);
         let source = measurement.clone();
@@ -164,7 +166,8 @@ impl Measurement {
         let request = self.mix.request(number);
         let relevances = relevances(&request);
         let result = client.score(request).await;
-        let (latency, is_counted) = (due.elapsed(), due >= self.start);
+        let latency = due.elapsed();
+        let is_counted = due >= self.start;
         match &result {
             _ if !is_counted => {}
             Ok(reply) => {

@@ -50,7 +50,8 @@ impl Mix {
     /// The mix that the benchmarks in the manual use. There are 2,000 campaigns, and 20 of a request's 50 candidates
     /// have one. A request wants five placements, and half of them bill.
     pub fn standard(name: &str, flow: Flow) -> Self {
-        let (lists, name) = (flow.usual_lists(), name.into());
+        let lists = flow.usual_lists();
+        let name = name.into();
         Self {
             campaigns: 2_000,
             candidates: 50,

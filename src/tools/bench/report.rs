@@ -175,7 +175,8 @@ impl Report {
             }
         };
         let p99_max_micros = options.p99_max.map(|p99_max| p99_max.as_micros() as u64);
-        let (flow, lists) = (options.mix.flow, options.mix.lists);
+        let flow = options.mix.flow;
+        let lists = options.mix.lists;
         Self { flow, lists, result: result.cloned(), p99_max_micros, campaigns_left, trials }
     }
 

@@ -58,7 +58,8 @@ pub(super) async fn measure(client: &mut MeteredClient, seed: u64, rates_per_s: 
 
     let day = Arc::new(day);
     let load = Load::new(day.clone(), flight, client.clone(), Arc::default());
-    let (mut requests_per_s, mut end) = (REQUESTS_PER_S_MIN, Instant::now());
+    let mut requests_per_s = REQUESTS_PER_S_MIN;
+    let mut end = Instant::now();
     let mut stages = Vec::new();
     for (i, &rate_per_s) in rates_per_s.iter().enumerate() {
         let start = end;

@@ -118,7 +118,9 @@ impl LocalCluster {
         let pages = self.extras.pages.map(|make| make(&member.env)).transpose()?;
         let stop = CancellationToken::new();
         let serving = tokio::spawn({
-            let (node, env, stop) = (node.clone(), member.env.clone(), stop.clone());
+            let node = node.clone();
+            let env = member.env.clone();
+            let stop = stop.clone();
             let config = ServeConfig { pages, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             async move { handlers::serve(node, &env, listeners, config, Box::pin(stop.cancelled_owned())).await }
         });

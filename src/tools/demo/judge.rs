@@ -27,7 +27,8 @@ pub(super) async fn judge(
     findings.add(audit.findings);
     findings.add(verify::stream_released_tokens(client, &played.released_tokens).await?.findings);
     let mut deliveries = Vec::new();
-    let (mut billed_after_crash, mut stranded_micros) = (0, 0);
+    let mut billed_after_crash = 0;
+    let mut stranded_micros = 0;
     for (planned, tally) in plan.day.campaigns.iter().zip(&played.tallies) {
         let campaign = client.campaign(&tally.name).await?;
         findings.add(tally.compare(&campaign));
@@ -50,7 +51,8 @@ pub(super) async fn judge(
     shares.shared_sort_by(f64::total_cmp);
     let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
     let Played { scores, claims, .. } = played;
-    let (billed, net_gain) = (sum(|t| t.billed.acked), played.plays_gained as i64 - played.plays_lost as i64);
+    let billed = sum(|t| t.billed.acked);
+    let net_gain = played.plays_gained as i64 - played.plays_lost as i64;
     let verdict = Verdict {
         ok: false,
         requests: scores.sent(),

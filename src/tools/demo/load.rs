@@ -91,7 +91,8 @@ pub(super) struct Played {
 impl Played {
     /// Checks and counts the answer to an event. Returns whether it acknowledges a billing.
     fn add_answer(&mut self, campaign: usize, placement: &Placement, event: Event, answer: &Reported) -> bool {
-        let (tally, result) = (&mut self.tallies[campaign], event.result(answer));
+        let tally = &mut self.tallies[campaign];
+        let result = event.result(answer);
         tally.add(event, result);
         self.findings.check_result(&tally.name, event, result);
         self.findings.check_amount(&tally.name, tally.price_micros, answer);
@@ -193,7 +194,8 @@ impl Load {
         if Instant::now() > latest {
             return None;
         }
-        let (mut client, request) = (self.client.clone(), self.day.score_request(number));
+        let mut client = self.client.clone();
+        let request = self.day.score_request(number);
         let answer = client.score_with_retries(request.clone()).await;
         let mut played = self.played.lock();
         played.retried += u64::from(client.retries > self.client.retries);

@@ -111,7 +111,8 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (done, total) = (self.requests.load(Ordering::Relaxed), self.requests_total.load(Ordering::Relaxed));
+        let done = self.requests.load(Ordering::Relaxed);
+        let total = self.requests_total.load(Ordering::Relaxed);
         if total > 0 {
             write!(f, "{done} of {total} requests, {:.0} % of the budgets billed; ", 100.0 * self.billed_share())?;
         }
@@ -155,7 +156,8 @@ pub async fn run(
     let plan = plan(&options, &mut client, &progress).await?;
 
     progress.enter("playing the day");
-    let (day, flight) = (plan.day.clone(), plan.flight);
+    let day = plan.day.clone();
+    let flight = plan.flight;
     let load = Load::new(day.clone(), flight, client.clone(), progress.clone());
     let schedule: Vec<Instant> = day.requests.iter().map(|request| flight.at(request.at)).collect();
     let readings = plan::follow(client.inner().clone(), flight).map(Ok);

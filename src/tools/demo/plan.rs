@@ -30,7 +30,8 @@ pub(super) async fn follow(client: Client, flight: Flight) -> Vec<Reading> {
         let at = flight.share_at(Instant::now()).min(1.0);
         let list = client.list_campaigns(ListCampaignsRequest { page_size: 1_000, ..Default::default() });
         let Ok(Ok(list)) = timeout(READING_MAX, list).await else { continue };
-        let (mut planned_micros, mut budget_micros) = (0, 0);
+        let mut planned_micros = 0;
+        let mut budget_micros = 0;
         for campaign in list.campaigns {
             if let Some((spec, planned)) = campaign.spec.zip(campaign.planned_micros)
                 && spec.end_ms == flight.end_ms

@@ -125,7 +125,8 @@ pub(super) fn time_of_day(share: f64) -> f64 {
 /// Interpolates between quantiles.
 fn between(quantiles: &[(f64, f64)], at: f64) -> f64 {
     let above = quantiles.iter().position(|(q, _)| *q >= at).unwrap_or(quantiles.len() - 1).max(1);
-    let ((q0, v0), (q1, v1)) = (quantiles[above - 1], quantiles[above]);
+    let (q0, v0) = quantiles[above - 1];
+    let (q1, v1) = quantiles[above];
     v0 + (v1 - v0) * ((at - q0) / (q1 - q0)).clamp(0.0, 1.0)
 }
 

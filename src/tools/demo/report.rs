@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn both_reports_account_for_every_request_and_show_incomplete_replies() {
         let verdict = Verdict { errors: 3, ..day() }.judged();
-        let (html, text) = (html(&verdict), verdict.to_string());
+        let html = html(&verdict);
+        let text = verdict.to_string();
         for report in [&html, &text] {
             assert!(report.contains("Of 10000 requests, 9480 were answered, 3 failed and 517 were not sent"), "{text}");
             assert!(
@@ -124,7 +125,8 @@ mod tests {
             let mut verdict = day();
             fault(&mut verdict);
             let verdict = verdict.judged();
-            let (html, text) = (html(&verdict), verdict.to_string());
+            let html = html(&verdict);
+            let text = verdict.to_string();
             assert!(!verdict.ok && !html.contains("every promise kept"), "{text}");
             assert!(text.ends_with("BROKEN: 5 of 6 promises were kept"), "{text}");
             for (i, promise) in verdict.promises().iter().enumerate() {

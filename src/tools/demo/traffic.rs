@@ -146,7 +146,8 @@ impl Day {
     /// Builds the slate of a request with these boosts, and compares it with the slate without any.
     pub(super) fn change(&self, number: u64, boosts: impl IntoIterator<Item = slate::Boost>) -> Change {
         let request = self.request(number);
-        let (organic, promoted) = (request.slate([]), request.slate(boosts));
+        let organic = request.slate([]);
+        let promoted = request.slate(boosts);
         let id = |position: u32| track_id(self.name, request.candidates[position as usize].0);
         Change {
             listener_cost: slate::listener_cost(&organic, &promoted, |at| request.relevance(at)),
@@ -302,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_seed_repeats_its_day() {
-        let (a, b) = (Day::new("demo", 7, 500), Day::new("demo", 7, 500));
+        let a = Day::new("demo", 7, 500);
+        let b = Day::new("demo", 7, 500);
         assert_eq!(format!("{a:?}"), format!("{b:?}"));
     }
 

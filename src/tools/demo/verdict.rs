@@ -200,18 +200,21 @@ impl Verdict {
     pub(super) fn summary(&self) -> Vec<(&'static str, String)> {
         let Self { placements, billed, released, campaigns, crashed_campaign, billed_after_crash, .. } = self;
         let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
-        let (median, p99) = (ms(self.score_p50_us), ms(self.score_p99_us));
+        let median = ms(self.score_p50_us);
+        let p99 = ms(self.score_p99_us);
         let mut latency = format!("The median score took {median}, and 99 % took at most {p99}.");
         if IS_UNOPTIMISED {
             latency += " This build is unoptimised. One made with --release is several times faster.";
         }
-        let (claim_median, claim_p99) = (ms(self.claim_p50_us), ms(self.claim_p99_us));
+        let claim_median = ms(self.claim_p50_us);
+        let claim_p99 = ms(self.claim_p99_us);
         let placed = percent::<1>(self.requests_placed as f64 / self.answered().max(1) as f64);
         let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
         if let open @ 1.. = placements.saturating_sub(billed + released) {
             settled += &format!(" The outcomes of the other {open} came too late or were not acknowledged.");
         }
-        let (delivered, share) = (money(self.delivered_micros), percent::<1>(self.delivered_share));
+        let delivered = money(self.delivered_micros);
+        let share = percent::<1>(self.delivered_share);
         let mut budgets = format!("The campaigns spent {delivered} of {} ({share}).", money(self.planned_micros));
         if self.stranded_micros > 0 {
             budgets += &format!(" Another {} is still reserved for unused tokens.", money(self.stranded_micros));
@@ -228,7 +231,8 @@ impl Verdict {
         };
         let [cost, limit] = [self.listener_cost, self.listener_cost_limit].map(percent::<2>);
         let distance = percent::<1>(self.plan_distance_share);
-        let (gain, gain_share) = (self.net_gain, percent::<1>(self.net_gain_share));
+        let gain = self.net_gain;
+        let gain_share = percent::<1>(self.net_gain_share);
         vec![
             ("load", self.load()),
             ("requests", self.requests()),
@@ -271,7 +275,8 @@ impl Verdict {
     }
 
     fn requests(&self) -> String {
-        let (planned, answered) = (self.planned_requests(), self.answered());
+        let planned = self.planned_requests();
+        let answered = self.answered();
         match (self.errors, self.dropped_requests) {
             (0, 0) => format!("All {planned} requests were answered."),
             (failed, 0) => format!("Of {planned} requests, {answered} were answered and {failed} failed."),
@@ -296,7 +301,8 @@ impl Verdict {
         if self.incomplete == 0 {
             return "No reply lacked a shard.".into();
         }
-        let (count, reasons) = (self.incomplete, causes(&self.incomplete_by_reason));
+        let count = self.incomplete;
+        let reasons = causes(&self.incomplete_by_reason);
         format!("{count} replies lacked shards ({reasons}), so some campaigns did not compete in them.")
     }
 }

@@ -60,7 +60,8 @@ where
     let shared = Arc::new((source, AtomicU64::new(0)));
     let mut running = JoinSet::new();
     for worker in 0..workers {
-        let (shared, stop) = (shared.clone(), stop.clone());
+        let shared = shared.clone();
+        let stop = stop.clone();
         running.spawn(async move {
             let (source, next) = &*shared;
             while !stop.is_cancelled() {
@@ -94,13 +95,15 @@ pub async fn open_loop<Request>(
 where
     Request: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
-    let (runtime, stop) = (Handle::current(), stop.child_token());
+    let runtime = Handle::current();
+    let stop = stop.child_token();
     // The thread must also end if the caller drops this future.
     let _stop_on_drop = stop.clone().drop_guard();
     // Tokio's timers have a resolution of one millisecond, which is as long as a score takes. A thread sleeps
     // precisely.
     let starting = spawn_blocking(move || {
-        let (mut running, mut skipped) = (JoinSet::new(), 0);
+        let mut running = JoinSet::new();
+        let mut skipped = 0;
         for (number, due) in (0..).zip(schedule) {
             while !stop.is_cancelled() && Instant::now() < due {
                 std::thread::sleep(due.duration_since(Instant::now()).min(STOP_CHECK_PERIOD));
@@ -157,7 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_loop_runs_each_request_once_with_all_its_workers_in_flight() {
-        let (seen, together) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Barrier::new(4)));
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let together = Arc::new(Barrier::new(4));
         let record = seen.clone();
         let source = move |worker, number| {
             record.lock().push((number, worker));
@@ -176,8 +180,10 @@ mod tests {
     #[tokio::test]
     async fn a_stopped_loop_starts_no_request_and_finishes_those_in_flight() {
         for is_open in [false, true] {
-            let (stop, finished) = (CancellationToken::new(), Arc::new(AtomicU64::new(0)));
-            let (stopper, counter) = (stop.clone(), finished.clone());
+            let stop = CancellationToken::new();
+            let finished = Arc::new(AtomicU64::new(0));
+            let stopper = stop.clone();
+            let counter = finished.clone();
             let request = move |number| {
                 if number == 9 {
                     stopper.cancel();

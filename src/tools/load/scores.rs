@@ -98,7 +98,8 @@ mod tests {
             let missing = reasons.iter().map(|reason| MissingShard { shard: 0, reason: (*reason).into() }).collect();
             ScoreResponse { coverage: Some(Coverage { missing, ..Coverage::default() }), ..ScoreResponse::default() }
         };
-        let (catalog, no_leader) = (MissingReason::Catalog, MissingReason::NoLeader);
+        let catalog = MissingReason::Catalog;
+        let no_leader = MissingReason::NoLeader;
         let mut scores = Scores::default();
         for reasons in [&[][..], &[catalog, no_leader, catalog], &[catalog]] {
             scores.add_reply(&lacking(reasons), Duration::from_millis(1));

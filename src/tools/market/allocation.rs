@@ -258,7 +258,8 @@ impl<'a> Hearing<'a> {
             listener_cost: share(cost, requests as f64),
         };
         let (slates, cost) = self.surfaces.iter().fold((0, 0.0), |sum, of| (sum.0 + of.0, sum.1 + of.1));
-        let (listener_cost, cost_ratio) = (share(cost, slates as f64), self.sample.cost_ratio());
+        let listener_cost = share(cost, slates as f64);
+        let cost_ratio = self.sample.cost_ratio();
         let net_gain = self.gained as i64 - self.lost;
         let present: Vec<[u64; 2]> = self.listeners.iter().copied().filter(|[requests, _]| *requests > 0).collect();
         let scaled = self.listeners.iter().enumerate().filter(|(listener, _)| is_scaled(*listener));
@@ -283,7 +284,8 @@ impl<'a> Hearing<'a> {
 
     fn share_of(&self, group: impl Iterator<Item = [u64; 2]>) -> ListenerShare {
         let add = |[a, b]: [f64; 2], [requests, placements]: [u64; 2]| [a + requests as f64, b + placements as f64];
-        let (group, all) = (group.fold([0.0; 2], add), self.listeners.iter().copied().fold([0.0; 2], add));
+        let group = group.fold([0.0; 2], add);
+        let all = self.listeners.iter().copied().fold([0.0; 2], add);
         ListenerShare { requests: share(group[0], all[0]), placements: share(group[1], all[1]) }
     }
 }

@@ -109,7 +109,8 @@ impl Cluster {
         week: Arc<Shape>,
         now_ms: u64,
     ) -> anyhow::Result<Self> {
-        let (settings, mut book) = (Settings::default(), Book::new());
+        let settings = Settings::default();
+        let mut book = Book::new();
         let create = |spec: Spec| {
             let name = spec.name.clone();
             let create = Create { request_id: String::new(), spec: Some(spec), now_ms };
@@ -223,7 +224,8 @@ impl Cluster {
     pub(super) fn claim(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
         let awaits =
             |cell: &Cell, state: &CampaignState| cell.awaits_allowance(state, holder(LEADER, 0).node_id, query.now_ms);
-        let (cell, state) = (self.cell(node, campaign), self.state(campaign));
+        let cell = self.cell(node, campaign);
+        let state = self.state(campaign);
         let result = match cell.claim(query, state.revision as u32, || awaits(cell, state)) {
             Err(ClaimRefused::NotYet) if node != LEADER => self.ask_leader(node, campaign, |cell, state| {
                 cell.claim_for_peer(query, state.revision as u32, || awaits(cell, state))
@@ -236,7 +238,9 @@ impl Cluster {
 
     /// Makes a follower's call for one of the leader's tokens, with the report that it carries.
     fn ask_leader<T>(&mut self, node: usize, campaign: usize, take: impl FnOnce(&Cell, &CampaignState) -> T) -> T {
-        let (follower, leader, at) = (self.cell(node, campaign).follower(), self.cell(LEADER, campaign), self.moment());
+        let follower = self.cell(node, campaign).follower();
+        let leader = self.cell(LEADER, campaign);
+        let at = self.moment();
         let report = follower.carried_report(holder(node, 0), at);
         let taken = take(leader, self.state(campaign));
         if let Some(report) = report {
@@ -374,9 +378,11 @@ impl Cluster {
 
     /// Steps a campaign's actor and adds its requests to the entry. Starts the actor if it is not running.
     fn step(&mut self, key: u64, entry: &mut Tick) {
-        let (at, position) = (self.moment(), self.positions[&key]);
+        let at = self.moment();
+        let position = self.positions[&key];
         let cell = &self.nodes[LEADER].cells[position];
-        let (campaign, shard_time_ms) = (self.book.campaign(key).expect("campaigns stay"), self.book.shard_time_ms());
+        let campaign = self.book.campaign(key).expect("campaigns stay");
+        let shard_time_ms = self.book.shard_time_ms();
         let actor = self.actors[position].get_or_insert_with(|| {
             self.epoch += 1;
             let today = calendar::today(&self.book, campaign, at.now_ms);

@@ -37,7 +37,8 @@ pub async fn run_live(options: &Options, client: &Client) -> anyhow::Result<Repo
         "a slate length needs feature level {}, but the cluster has level {feature_level}",
         feature::ALLOCATION
     );
-    let (began, world) = (Instant::now(), World::new(options, now_ms + LEAD_MS)?);
+    let began = Instant::now();
+    let world = World::new(options, now_ms + LEAD_MS)?;
     // The names and the tracks of each run are its own, so that it disturbs no other campaign.
     let prefix = format!("market-{now_ms}-");
     let names: Vec<_> = world.campaigns.iter().map(|plan| format!("{prefix}{}", plan.spec.name)).collect();
@@ -135,7 +136,9 @@ impl Live<'_> {
 
     /// Scores a request, and records its opportunities and placements.
     async fn serve(&self, request: &Request) -> anyhow::Result<Slate> {
-        let (world, rule, length) = (self.world, self.world.slate_rule(), self.world.slate_length());
+        let world = self.world;
+        let rule = self.world.slate_rule();
+        let length = self.world.slate_length();
         let track_id = |track: u32| format!("{}{}", self.prefix, world.track_ids[track as usize]);
         let track_ids: Vec<String> = request.candidates.iter().map(|candidate| track_id(candidate.track)).collect();
         let candidates = track_ids.iter().cloned().zip(request.relevances());
@@ -163,20 +166,22 @@ impl Live<'_> {
         let mut boosts: Vec<_> = protections.iter().map(|offer| (offer.candidate, offer.score)).collect();
         let mut slate = Slate { tracks: finished.iter().map(position).collect::<Result<_, _>>()?, paid: Vec::new() };
 
-        let (now_ms, mut state) = (self.now_ms(), self.state.lock());
+        let now_ms = self.now_ms();
+        let mut state = self.state.lock();
         let typical = state.sources.entry(request.surface).or_default().learn(request.relevances());
         let unit = state.record.unit(request, typical);
         state.record.request(request.now_ms);
         state.record.opportunities(request, unit);
         for v1::Placement { track_id, campaign, token, price_micros, .. } in placements {
-            let (position, campaign) =
-                (position(&track_id)?, *self.positions.get(&campaign).context("a placement is foreign")?);
+            let position = position(&track_id)?;
+            let campaign = *self.positions.get(&campaign).context("a placement is foreign")?;
             // The caller plays a slot's track whatever its score.
             let offer = offers.iter().find(|offer| offer.candidate == position);
             boosts.push((position, offer.map_or(f64::INFINITY, |offer| offer.score)));
             slate.paid.push((position, campaign));
             let candidate = request.candidates[position as usize];
-            let (value, fate) = (candidate.relevance / unit, world.fate(request.number, candidate));
+            let value = candidate.relevance / unit;
+            let fate = world.fate(request.number, candidate);
             state.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros, fate });
             if let Some(fate) = fate {
                 let kind = match fate.kind {

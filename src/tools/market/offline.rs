@@ -181,7 +181,8 @@ impl<'a> Market<'a> {
             let slate = self.finish(&draft);
             let Draft { visit, source, offered, .. } = draft;
             if let Some((offers, offered_cost)) = offered {
-                let (request, usage) = (&visit.request, &mut self.sources.entry(source).or_default().usage);
+                let request = &visit.request;
+                let usage = &mut self.sources.entry(source).or_default().usage;
                 let organic = request.slate(self.world.slate_length(), []);
                 usage.offers += offers as f64;
                 usage.offered_cost += offered_cost;
@@ -233,7 +234,8 @@ impl<'a> Market<'a> {
     }
 
     fn score_with_length(&mut self, draft: &mut Draft) {
-        let (request, node) = (&draft.visit.request, draft.node);
+        let request = &draft.visit.request;
+        let node = draft.node;
         let relevances: Vec<f64> = request.relevances().collect();
         let organic = Organic::new(self.world.slate_rule(), &relevances);
         self.record.opportunities(request, draft.unit);
@@ -298,7 +300,8 @@ impl<'a> Market<'a> {
     }
 
     fn score_without_length(&mut self, draft: &mut Draft) {
-        let (request, node) = (&draft.visit.request, draft.node);
+        let request = &draft.visit.request;
+        let node = draft.node;
         let limits = self.limits();
         let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
         let terms = limits.map(|_| SlateTerms {
@@ -306,7 +309,8 @@ impl<'a> Market<'a> {
             ceiling,
             has_choice: false,
         });
-        let (offers, candidates) = (self.offers(node, request, &draft.query, terms), request.candidates.len());
+        let offers = self.offers(node, request, &draft.query, terms);
+        let candidates = request.candidates.len();
         let mut selection;
         if self.options.slots {
             let slots = SLOTS.min(self.world.slate_length() as u32);
@@ -345,7 +349,8 @@ impl<'a> Market<'a> {
 
     /// Makes one attempt to claim an offer.
     fn claim(&mut self, draft: &mut Draft, offer: Offer, now_ms: u64) {
-        let (query, campaign) = (ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query }, offer.campaign as usize);
+        let query = ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query };
+        let campaign = offer.campaign as usize;
         match self.cluster.claim(draft.node, campaign, &query) {
             Ok(token) => draft.placed.push((offer, token, now_ms)),
             Err(ClaimRefused::Final(_)) => {}
@@ -380,7 +385,8 @@ impl<'a> Market<'a> {
                 paid.push((offer.candidate, campaign));
             }
             if let Some(fate) = fate {
-                let (track, surface) = (self.world.track_keys[candidate.track as usize], request.surface as u32);
+                let track = self.world.track_keys[candidate.track as usize];
+                let surface = request.surface as u32;
                 let placed = Placed { campaign, token, track, surface, issued_ms: at_ms };
                 self.cluster.report_at(at_ms + fate.delay_ms, placed, fate);
             }
@@ -393,12 +399,14 @@ impl<'a> Market<'a> {
         let mut offers = Vec::new();
         for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
             for &campaign in &self.world.promoted[track as usize] {
-                let (cell, track) = (self.cluster.cell(node, campaign), self.world.track_keys[track as usize]);
+                let cell = self.cluster.cell(node, campaign);
+                let track = self.world.track_keys[track as usize];
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
                 let limited =
                     |bid: Bid| terms.map_or(Some(bid), |terms| cell.limit_bid(query, terms, relevance, bid).ok());
                 if let Some(Bid { score, price_micros }) = cell.bid(query, track, relevance).ok().and_then(limited) {
-                    let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));
+                    let campaign = campaign as u64;
+                    let chance = chance(query.seed, cell.key);
                     offers.push(Offer { candidate, place: 0, campaign, score, price_micros, chance });
                 }
             }

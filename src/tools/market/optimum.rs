@@ -55,9 +55,11 @@ impl Sample {
             return;
         }
         let others = (0..request.candidates.len() as u32).filter(|at| !organic.contains(at));
-        let (start, mut campaigns) = (self.entries.len(), Vec::new());
+        let start = self.entries.len();
+        let mut campaigns = Vec::new();
         for (place, at) in organic.iter().copied().chain(others).enumerate() {
-            let (candidate, is_organic) = (request.candidates[at as usize], place < organic.len());
+            let candidate = request.candidates[at as usize];
+            let is_organic = place < organic.len();
             campaigns.clear();
             campaigns.extend(world.owners(request, candidate.track));
             if !is_organic && campaigns.is_empty() {
@@ -69,7 +71,8 @@ impl Sample {
             } else if !is_organic && let Some(payer) = slate.payer(at) {
                 self.gains[payer] += streams;
             }
-            let (worth, group) = ((candidate.relevance / relevance) as f32, self.group(&campaigns));
+            let worth = (candidate.relevance / relevance) as f32;
+            let group = self.group(&campaigns);
             self.entries.push(Entry { worth, stream_chance: candidate.stream_chance, group });
         }
         self.lengths.push([organic.len(), self.entries.len() - start]);
@@ -88,7 +91,8 @@ impl Sample {
     /// The cost of these slates divided by the optimum's. It is `None` if the optimum costs nothing.
     pub(super) fn cost_ratio(&self) -> Option<f64> {
         let first = 0.1 / self.lengths.first()?[0] as f64;
-        let (mut bonuses, mut steps) = (vec![first; self.gains.len()], vec![first / 2.0; self.gains.len()]);
+        let mut bonuses = vec![first; self.gains.len()];
+        let mut steps = vec![first / 2.0; self.gains.len()];
         for _ in 0..ROUNDS {
             let (_, gains) = self.allocate(&bonuses);
             for (campaign, (bonus, step)) in bonuses.iter_mut().zip(&mut steps).enumerate() {
@@ -114,7 +118,8 @@ impl Sample {
     /// The mean chance of a stream for each campaign's tracks.
     fn mean_chances(&self) -> Vec<f64> {
         let add = |sum: &mut [f64; 2], [chances, count]: [f64; 2]| *sum = [sum[0] + chances, sum[1] + count];
-        let (mut of_groups, mut of_campaigns) = (vec![[0.0; 2]; self.groups.len()], vec![[0.0; 2]; self.gains.len()]);
+        let mut of_groups = vec![[0.0; 2]; self.groups.len()];
+        let mut of_campaigns = vec![[0.0; 2]; self.gains.len()];
         self.entries.iter().for_each(|of| add(&mut of_groups[of.group as usize], [of.stream_chance.into(), 1.0]));
         for (group, sum) in self.groups.iter().zip(of_groups) {
             group.iter().for_each(|campaign| add(&mut of_campaigns[*campaign], sum));
@@ -129,8 +134,12 @@ impl Sample {
             group.iter().fold((0.0, 0.0f64), |(sum, most), at| (sum + bonuses[*at], most.max(bonuses[*at])))
         };
         let (to_stay, to_enter): (Vec<f64>, Vec<f64>) = self.groups.iter().map(of).unzip();
-        let (mut lost, mut gained) = (vec![0.0; self.groups.len()], vec![0.0; self.groups.len()]);
-        let (mut cost, mut rest, mut leaving, mut entering) = (0.0, &self.entries[..], Vec::new(), Vec::new());
+        let mut lost = vec![0.0; self.groups.len()];
+        let mut gained = vec![0.0; self.groups.len()];
+        let mut cost = 0.0;
+        let mut rest = &self.entries[..];
+        let mut leaving = Vec::new();
+        let mut entering = Vec::new();
         for &[organic, all] in &self.lengths {
             let valued = |entry: &Entry, by: &[f64]| (f64::from(entry.worth) + by[entry.group as usize], *entry);
             leaving.clear();

@@ -75,12 +75,14 @@ impl Recording {
     /// # Errors
     /// The line and the field that are wrong, or why the file as a whole cannot be played.
     pub fn read(text: &str) -> Result<Self, String> {
-        let (document, mut recording) = (Document::new(text), Self::default());
+        let document = Document::new(text);
+        let mut recording = Self::default();
         document.values()?.into_iter().try_for_each(|record| recording.add(record))?;
         let requests = &mut recording.requests;
         requests.sort_by_key(|request| request.now_ms);
         let (first, last) = requests.first().zip(requests.last()).ok_or("the file has no request with candidates")?;
-        let (first_ms, length_ms) = (first.now_ms, last.now_ms - first.now_ms);
+        let first_ms = first.now_ms;
+        let length_ms = last.now_ms - first.now_ms;
         if !(FLIGHT_MIN_MS..=FLIGHT_MAX_MS).contains(&length_ms) {
             let [length, least, most] = [length_ms, FLIGHT_MIN_MS, FLIGHT_MAX_MS].map(value::length_text);
             return Err(format!("at_ms: the requests must span {least} to {most}, but they span {length}"));
@@ -124,7 +126,8 @@ impl Recording {
             "stream_chances",
         ])?;
         let word = |node: Option<Node>| node.and_then(|node| node.text().ok());
-        let (kind, mode) = (word(kind), word(mode));
+        let kind = word(kind);
+        let mode = word(mode);
         if matches!(kind.as_deref(), Some("claim" | "dropped")) || mode.as_deref() == Some("preview") {
             return Ok(());
         }
@@ -139,7 +142,8 @@ impl Recording {
         let relevances = list(relevances.ok_or_else(|| missing("relevances"))?, "relevances", Some(tracks.len()))?;
         let chances = chances.map(|node| list(node, "stream_chances", Some(tracks.len()))).transpose()?;
 
-        let (mut candidates, mut seen) = (Vec::with_capacity(tracks.len()), HashSet::with_capacity(tracks.len()));
+        let mut candidates = Vec::with_capacity(tracks.len());
+        let mut seen = HashSet::with_capacity(tracks.len());
         for (at, (track, relevance)) in tracks.into_iter().zip(relevances).enumerate() {
             let relevance = match number(relevance, ("relevances", at), RELEVANCE_MAX) {
                 // The decision log has the relevances as the caller gave them. The node left an invalid one out.
@@ -154,7 +158,8 @@ impl Recording {
             }
         }
         if !candidates.is_empty() {
-            let (listener, surface) = (self.listeners.number(listener), self.surfaces.number(surface));
+            let listener = self.listeners.number(listener);
+            let surface = self.surfaces.number(surface);
             if surface >= SURFACES_MAX {
                 return Err(record.wrong("surface", format!("a file may have at most {SURFACES_MAX} surfaces")));
             }
@@ -196,7 +201,9 @@ impl Recording {
                 + (u128::from(ms - first_ms) * u128::from(end_ms - start_ms) / u128::from(last_ms - first_ms)) as u64
         };
         let has_markets = self.requests.iter().any(|request| request.market != NO_MARKET);
-        let (mut capped, mut targeted, mut absent) = (0, 0, 0);
+        let mut capped = 0;
+        let mut targeted = 0;
+        let mut absent = 0;
         for spec in &mut self.campaigns {
             spec.start_ms = stretched(spec.start_ms);
             spec.end_ms = stretched(spec.end_ms).max(spec.start_ms + FLIGHT_MIN_MS);
@@ -239,7 +246,8 @@ impl Recording {
     pub(super) fn week(&self) -> Shape {
         let [start_ms, end_ms] = self.span_ms();
         let of_week = |hour: u64| (hour - START_MS / HOUR_MS) as usize % HOURS;
-        let (mut requests, mut covered_ms) = ([0.0f64; HOURS], [0; HOURS]);
+        let mut requests = [0.0f64; HOURS];
+        let mut covered_ms = [0; HOURS];
         self.requests.iter().for_each(|request| requests[of_week(request.now_ms / HOUR_MS)] += 1.0);
         for hour in start_ms / HOUR_MS..end_ms.div_ceil(HOUR_MS) {
             covered_ms[of_week(hour)] += end_ms.min((hour + 1) * HOUR_MS) - start_ms.max(hour * HOUR_MS);

@@ -216,7 +216,8 @@ fn daily_cap_used(Record { world, tallies, .. }: &Record) -> f64 {
 }
 
 fn progress(record: &Record, at_ms: u64, balances: &[Balance]) -> Progress {
-    let (world, campaigns) = (record.world, balances.len() as f64);
+    let world = record.world;
+    let campaigns = balances.len() as f64;
     let planned_of = |start_ms: u64, end_ms: u64| {
         world.week.mass(start_ms, at_ms.clamp(start_ms, end_ms)) / world.week.mass(start_ms, end_ms)
     };
@@ -239,7 +240,8 @@ fn progress(record: &Record, at_ms: u64, balances: &[Balance]) -> Progress {
 }
 
 fn value_ratio<'a>(tallies: impl Iterator<Item = &'a Tally>) -> f64 {
-    let (mut taken, mut best) = (0.0, 0.0);
+    let mut taken = 0.0;
+    let mut best = 0.0;
     for tally in tallies {
         let mut seen = tally.seen.clone();
         seen.sort_unstable_by(|a, b| b.total_cmp(a));
@@ -260,8 +262,10 @@ fn hours(record: &Record) -> Vec<HourShare> {
             spend[record.hour(placement.at_ms)] += placement.price_micros as f64 / all_micros;
         }
     }
-    let (all_spend, all_traffic) = (spend.iter().sum::<f64>(), record.hours.iter().sum::<u64>() as f64);
-    let (mut spent, mut seen) = (0.0, 0.0);
+    let all_spend = spend.iter().sum::<f64>();
+    let all_traffic = record.hours.iter().sum::<u64>() as f64;
+    let mut spent = 0.0;
+    let mut seen = 0.0;
     let hours = spend.iter().zip(&record.hours).map(|(spend, traffic)| {
         spent += spend / all_spend;
         seen += *traffic as f64 / all_traffic;

@@ -310,7 +310,8 @@ impl World {
         for (at, plays) in plays.into_iter().enumerate() {
             let like = like(at);
             let mut tracks = Vec::new();
-            let (mut expected, mut disliked) = (0.0, 0.0);
+            let mut expected = 0.0;
+            let mut disliked = 0.0;
             for i in 0..TRACKS as u64 {
                 let track = bits(seed, like << 32 | i, TRACK) as usize % TRACKS;
                 if expected >= TRAFFIC * plays || tracks.len() >= TRACKS_MAX {
@@ -394,7 +395,9 @@ impl World {
 
     /// The campaigns that contain a track, are in their flight and target the request.
     pub(super) fn owners(&self, request: &Request, track: u32) -> impl Iterator<Item = usize> {
-        let (now_ms, surface, market) = (request.now_ms, &self.surfaces[request.surface], served_as(request.market));
+        let now_ms = request.now_ms;
+        let surface = &self.surfaces[request.surface];
+        let market = served_as(request.market);
         self.promoted[track as usize].iter().copied().filter(move |campaign| {
             let Spec { start_ms, end_ms, surfaces, markets, .. } = &self.campaigns[*campaign].spec;
             let is_market = |code: &String| code.as_bytes().try_into().is_ok_and(|code| served_as(code) == market);
@@ -435,7 +438,8 @@ impl World {
     pub(super) fn fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
         let Options { seed, reports, slots, speed, late, report_after_ms, .. } = self.options;
         let row = visit ^ u64::from(candidate.track) << 40;
-        let (fate, delay) = (uniform(seed, row, FATE), uniform(seed, row, DELAY));
+        let fate = uniform(seed, row, FATE);
+        let delay = uniform(seed, row, DELAY);
         let is_recorded = self.options.recording.is_some();
         // A recording's chances already allow for the tracks that listeners do not reach.
         let (reports, unplayed, not_skipped) = match is_recorded {
@@ -511,7 +515,8 @@ impl World {
 
     fn generate(&self, number: u64) -> Request {
         let Options { seed, rescale, flight_ms, odd_input, slate_length, .. } = self.options;
-        let (now_ms, listener) = (self.visit_ms(number), bits(seed, number, LISTENER) % LISTENERS);
+        let now_ms = self.visit_ms(number);
+        let listener = bits(seed, number, LISTENER) % LISTENERS;
         let surface = (listener % SCALES.len() as u64) as usize;
         let odd = number.checked_sub(self.visits / 3).filter(|_| odd_input);
         let odd_factor = odd.and_then(|odd| ODD_FACTORS.get((2 * odd / ODD_REQUESTS) as usize)).unwrap_or(&1.0);

@@ -53,7 +53,8 @@ pub(super) async fn create(client: &mut MeteredClient, options: &Options) -> any
     if let Some(failure) = import.failures.first() {
         bail!("the cluster refused the campaign {}: {}", failure.name, failure.reason);
     }
-    let (created, wanted) = (import.created + import.unchanged, planned.len() as u64);
+    let created = import.created + import.unchanged;
+    let wanted = planned.len() as u64;
     ensure!(created == wanted, "the cluster created only {created} of {wanted} campaigns");
     Ok(planned)
 }
@@ -65,6 +66,7 @@ pub(super) fn request<'a>(
     relevance: f64,
 ) -> ScoreRequest {
     let candidates = campaigns.into_iter().map(|campaign| Candidate { track_id: campaign.track.clone(), relevance });
-    let (surface, market) = ("radio".into(), "US".into());
+    let surface = "radio".into();
+    let market = "US".into();
     ScoreRequest { listener_id, surface, market, candidates: candidates.collect(), slots: 1, ..ScoreRequest::default() }
 }

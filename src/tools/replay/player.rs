@@ -71,7 +71,8 @@ impl Player {
     pub(super) async fn play_all(self: &Arc<Self>) -> anyhow::Result<()> {
         let connections = self.options.connections.clamp(1, self.options.in_flight.max(1));
         let start = |connection: usize| {
-            let (player, options) = (self.clone(), self.options.clone());
+            let player = self.clone();
+            let options = self.options.clone();
             let rows = (connection..self.plays.len()).step_by(connections).len() as u64;
             let playing = async move {
                 let client = MeteredClient::new(options.client, options.timeouts)?;
@@ -89,7 +90,8 @@ impl Player {
 
     /// Scores one row and reports the outcomes of its placement.
     async fn play(self: Arc<Self>, mut client: MeteredClient, row: usize) -> anyhow::Result<()> {
-        let (mut second_client, mut is_billed) = (client.clone(), false);
+        let mut second_client = client.clone();
+        let mut is_billed = false;
         if let Some((campaign, placement)) = self.score(&mut client, row).await? {
             let stream = Event::stream(MIN_STREAM_MS);
             let (_, result) = tokio::try_join!(
@@ -162,7 +164,8 @@ impl Player {
         if let Some(writer) = &self.writer {
             writer.sent(campaign, event.kind, &placement.token)?;
         }
-        let (started, retries) = (Instant::now(), client.retries);
+        let started = Instant::now();
+        let retries = client.retries;
         let result = client.report(&placement.token, event).await;
         if let Some(writer) = &self.writer {
             writer.done(campaign, event.kind, result, &placement.token)?;

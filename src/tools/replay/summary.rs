@@ -104,7 +104,8 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rows, placed, billed, impressions, saves, too_late, retries, findings, .. } = self;
-        let (seconds, share) = (self.took_ms as f64 / 1e3, 100.0 * *placed as f64 / (*rows).max(1) as f64);
+        let seconds = self.took_ms as f64 / 1e3;
+        let share = 100.0 * *placed as f64 / (*rows).max(1) as f64;
         let latency = |p50_us: u64, p99_us: u64| {
             format!("median {:.2} ms, 99th percentile {:.2} ms", p50_us as f64 / 1e3, p99_us as f64 / 1e3)
         };
@@ -125,7 +126,8 @@ impl fmt::Display for Summary {
         writeln!(f, "retried    {retries} calls; the longest retried report took {} ms", self.longest_outage_ms)?;
         writeln!(f, "score      {}", latency(self.score_p50_us, self.score_p99_us))?;
         writeln!(f, "report     {}", latency(self.report_p50_us, self.report_p99_us))?;
-        let (again, old) = (self.audited + self.repeated, self.forgotten);
+        let again = self.audited + self.repeated;
+        let old = self.forgotten;
         writeln!(f, "audit      {again} billed streams were reported again as a check; {old} were too old to check")?;
         for note in &findings.notes {
             writeln!(f, "WRONG      {note}")?;

@@ -77,7 +77,9 @@ fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
 }
 
 fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
-    let (name, owner, budget_micros) = (name.into(), "label".into(), plays * 10);
+    let name = name.into();
+    let owner = "label".into();
+    let budget_micros = plays * 10;
     CampaignSpec { name, owner, track_ids, budget_micros, price_micros: 10, start_ms, end_ms, ..Default::default() }
 }
 
@@ -87,7 +89,8 @@ fn decision_log() -> Recording {
     let mut text =
         String::from("{\"type\": \"claim\", \"at_ms\": 5}\n{\"type\": \"decision\", \"mode\": \"preview\"}\n");
     for request in (0..600).rev() {
-        let (at_ms, surface) = (1_805_011_200_000u64 + request * 6_000, ["mix", "Radio"][request as usize % 2]);
+        let at_ms = 1_805_011_200_000u64 + request * 6_000;
+        let surface = ["mix", "Radio"][request as usize % 2];
         let head =
             format!(r#""type": "decision", "atMs": "{at_ms}", "listener": "u{request}", "surface": "{surface}""#);
         let lists = r#""track_ids": ["a", "b", "c", "c", "d"], "relevances": [3, 1, 0.8, 9, null]"#;
@@ -98,7 +101,8 @@ fn decision_log() -> Recording {
 
 #[test]
 fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_by_hand() {
-    let (mut recording, month) = (decision_log(), [START_MS, START_MS + 30 * DAY_MS]);
+    let mut recording = decision_log();
+    let month = [START_MS, START_MS + 30 * DAY_MS];
     let radio =
         CampaignSpec { surfaces: vec!["radio".into()], frequency_cap: 1, ..campaign("c", vec!["c".into()], 60, month) };
     let notes = recording.add_campaigns(vec![(2, radio), (3, campaign("b", vec!["b".into()], 5, month))], START_MS);

@@ -109,7 +109,8 @@ async fn a_written_record_can_be_compared_with_the_node_later() {
 async fn a_stopped_replay_finishes_what_is_under_way_and_judges_it() {
     let (addr, _serving) = FakeNode::start(Fault::None).await;
     let options = options(addr.to_string(), None);
-    let (stop, progress) = (options.stop.clone(), Arc::new(Progress::default()));
+    let stop = options.stop.clone();
+    let progress = Arc::new(Progress::default());
     let seen = progress.clone();
     let stopping = async {
         while seen.rows.load(Ordering::Relaxed) < 100 {

@@ -51,7 +51,8 @@ impl MeteredClient {
         // The record needs every placement, so the client may not release any.
         let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..config.score_retries };
         let client = Client::production(ClientConfig { deadlines, score_retries, ..config })?;
-        let (client, scores) = (client.with_fail_fast(false), client.with_fail_fast(true));
+        let scores = client.with_fail_fast(true);
+        let client = client.with_fail_fast(false);
         Ok(MeteredClient { client, scores, outage, retries: 0, longest_outage: Duration::ZERO })
     }
 
@@ -92,7 +93,8 @@ impl MeteredClient {
         &mut self,
         call: impl Fn() -> Call,
     ) -> Result<(Reply, Duration), CallError> {
-        let (first, mut backoff) = (Instant::now(), SCORE_RETRY);
+        let first = Instant::now();
+        let mut backoff = SCORE_RETRY;
         loop {
             let started = Instant::now();
             match call().await {

@@ -48,7 +48,8 @@ impl Findings {
     /// Counts the result of a campaign's event if it breaks the contract.
     pub fn check_result(&mut self, campaign: &str, event: Event, result: EventResult) {
         if let EventResult::Wrong(status) = result {
-            let (status, expected) = (status.as_str_name(), event.expected().as_str_name());
+            let status = status.as_str_name();
+            let expected = event.expected().as_str_name();
             self.wrong_answer(format!("{campaign}: {event} was answered with {status} instead of {expected}"));
         }
     }
@@ -58,7 +59,8 @@ impl Findings {
     pub fn check_amount(&mut self, campaign: &str, price_micros: u64, reported: &Reported) {
         let expected = if reported.status == OutcomeStatus::Billed { price_micros } else { 0 };
         if reported.billed_micros != expected {
-            let (status, micros) = (reported.status.as_str_name(), reported.billed_micros);
+            let status = reported.status.as_str_name();
+            let micros = reported.billed_micros;
             self.wrong_answer(format!("{campaign}: {status} came with {micros} billed micros instead of {expected}"));
         }
     }

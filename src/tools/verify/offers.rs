@@ -25,7 +25,8 @@ impl Findings {
             self.wrong_answer("a packed request with offers was answered with placements or scores".into());
         }
         if reply.offers.is_empty() != (reply.offers_expire_ms == 0) {
-            let (count, expiry_ms) = (reply.offers.len(), reply.offers_expire_ms);
+            let count = reply.offers.len();
+            let expiry_ms = reply.offers_expire_ms;
             self.wrong_answer(format!("a reply with {count} offers gave {expiry_ms} as their expiry"));
         }
         if !reply.offers.is_sorted_by(|one, next| one.candidate < next.candidate) {
@@ -53,7 +54,8 @@ impl Findings {
         }
         for (offer, result) in offers.iter().zip(&results) {
             if let Some(fault) = claim_fault(offer, result, may_have_expired) {
-                let (Offer { campaign, track_id, .. }, status) = (offer, result.status().as_str_name());
+                let Offer { campaign, track_id, .. } = offer;
+                let status = result.status().as_str_name();
                 self.wrong_answer(format!("{campaign}: the claim for {track_id} was answered with {status} {fault}"));
             }
         }
@@ -121,7 +123,9 @@ mod tests {
     use super::*;
 
     fn offer() -> Offer {
-        let (track_id, campaign, owner) = ("t".into(), "c".into(), "o".into());
+        let track_id = "t".into();
+        let campaign = "c".into();
+        let owner = "o".into();
         Offer {
             candidate: 1,
             track_id,
@@ -149,7 +153,8 @@ mod tests {
             (2, Offer { price_micros: 10, ..free.clone() }, 1),
             (2, Offer { quote: vec![1], ..free }, 1),
         ] {
-            let (track_ids, relevances) = (vec!["s".into(), "t".into()], vec![2.0, 1.0]);
+            let track_ids = vec!["s".into(), "t".into()];
+            let relevances = vec![2.0, 1.0];
             let request = ScoreRequest { track_ids, relevances, slate_length, ..Default::default() };
             let reply = ScoreResponse { offers: vec![offer], offers_expire_ms: 1, ..Default::default() };
             let mut findings = Findings::default();
@@ -159,7 +164,8 @@ mod tests {
     }
 
     fn wrong_offers(change: fn(&mut ScoreRequest, &mut ScoreResponse)) -> u64 {
-        let (track_ids, markets) = (vec!["t".into()], vec!["SE".into()]);
+        let track_ids = vec!["t".into()];
+        let markets = vec!["SE".into()];
         let spec = CampaignSpec { owner: "o".into(), track_ids, markets, price_micros: 10, ..Default::default() };
         let mut request =
             ScoreRequest { track_ids: vec!["s".into(), "t".into()], market: "SE".into(), ..Default::default() };

@@ -119,7 +119,8 @@ mod tests {
         let stream = Event::stream(30_000);
         let short = Event::stream(29_999);
         let unused = Event::of(OutcomeKind::NotUsed);
-        let (played, skipped) = (Event::end_of_play(30_000), Event::end_of_play(29_999));
+        let played = Event::end_of_play(30_000);
+        let skipped = Event::end_of_play(29_999);
         let table = [
             (played, S::Billed, false, Counted),
             (played, S::Released, false, Wrong(S::Released)),

@@ -93,7 +93,9 @@ impl Tally {
             ("releases", self.released, ledger.released),
         ];
         for (what, count, in_ledger) in counts {
-            let (name, acked, most) = (&self.name, count.acked, count.acked + count.unknown);
+            let name = &self.name;
+            let acked = count.acked;
+            let most = count.acked + count.unknown;
             if in_ledger < count.acked {
                 findings.lost_outcomes += count.acked - in_ledger;
                 findings.note(format!("{name}: {acked} {what} were acknowledged, but the ledger has {in_ledger}"));

@@ -310,7 +310,9 @@ impl Workload {
     async fn bill(&self, client: &Client, placements: Vec<v1::Placement>, billed: &mut u64) -> Result<(), String> {
         let events = placements.iter().map(|placement| stream(&placement.token)).collect();
         let results = client.report(events).await.map_err(|refusal| format!("report: {refusal}"))?;
-        let (record, event, mut result_of_all) = (&mut *self.record.lock(), Event::stream(MIN_STREAM_MS), Ok(()));
+        let record = &mut *self.record.lock();
+        let event = Event::stream(MIN_STREAM_MS);
+        let mut result_of_all = Ok(());
         for (placement, reported) in placements.into_iter().zip(results) {
             let Some(tally) = record.tallies.get_mut(&placement.campaign) else {
                 record.findings.wrong_answer(format!("a placement names the unknown campaign {}", placement.campaign));

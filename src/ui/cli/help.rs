@@ -85,11 +85,13 @@ pub(crate) fn apply(program: Command) -> Command {
 
 /// Lists the usual commands under headings, because clap prints them all in one list. `--help` ends with `appendix`.
 fn grouped(command: Command, groups: &Groups, appendix: &str) -> Command {
-    let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    let header = *command.get_styles().get_header();
+    let literal = *command.get_styles().get_literal();
     let width = command.get_subcommands().map(|below| below.get_name().len()).max().unwrap_or(0);
     let section = |heading: &str, commands: Vec<&Command>| {
         let line = |below: &&Command| {
-            let (name, about) = (below.get_name(), below.get_about().map(ToString::to_string).unwrap_or_default());
+            let name = below.get_name();
+            let about = below.get_about().map(ToString::to_string).unwrap_or_default();
             format!("\n  {literal}{name:width$}{literal:#}  {about}")
         };
         format!("{header}{heading}:{header:#}{}", commands.iter().map(line).collect::<Vec<_>>().concat())

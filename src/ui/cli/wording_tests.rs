@@ -43,7 +43,8 @@ fn a_typed_option_wins_over_the_column_of_a_file() {
 
 #[test]
 fn a_failed_record_is_told_by_its_code_and_fields_and_never_by_its_text() {
-    let (import, text) = ("campaign import plan.csv", "`spec.hold_ms`: 5 ms");
+    let import = "campaign import plan.csv";
+    let text = "`spec.hold_ms`: 5 ms";
     for (line, code, fields, expected) in [
         ("campaign update c", reason::INVALID_REQUEST, &["spec.end_ms", "spec.owner"][..], "--end: why; --owner: why"),
         (import, reason::ALREADY_EXISTS, &[], &*format!("{text}. To change the campaign, use --update")),

@@ -39,7 +39,8 @@ impl<'a> Amounts<'a> {
     }
 
     pub(super) fn show_units(self, units: i64) -> String {
-        let (unit, width) = (10_u64.pow(self.decimals), self.decimals as usize);
+        let unit = 10_u64.pow(self.decimals);
+        let width = self.decimals as usize;
         let amount = signed(units, |units| match width {
             0 => count(units),
             _ => format!("{}.{:0width$}", count(units / unit), units % unit),

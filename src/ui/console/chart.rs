@@ -122,7 +122,8 @@ impl Chart {
         let y = |amount| SIZE * (1.0 - amount as f64 / top);
         let through = |points: &[Point]| path(&frame.times_ms, top, points);
         let draw = |Series { title, class, shape }| {
-            let (mut fill, mut line) = (String::new(), String::new());
+            let mut fill = String::new();
+            let mut line = String::new();
             match shape {
                 Shape::Line(points) => line = through(&points),
                 Shape::Area(points) => {
@@ -138,7 +139,8 @@ impl Chart {
                 Shape::Bars(bars) => {
                     for (period, amount) in bars.into_iter().filter(|(_, amount)| *amount > 0) {
                         let margin = (x(period.end) - x(period.start)) * BAR_MARGIN;
-                        let (left, right) = (x(period.start) + margin, x(period.end) - margin);
+                        let left = x(period.start) + margin;
+                        let right = x(period.end) - margin;
                         write!(fill, "M{left:.1} {SIZE}V{:.1}H{right:.1}V{SIZE}Z", y(amount))
                             .expect("writing to a string failed");
                     }

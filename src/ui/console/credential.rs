@@ -58,7 +58,8 @@ fn token<'a>(protection: &Protection, headers: &'a HeaderMap) -> Option<&'a str>
         pairs.filter(|(other, _)| *other == name).find_map(|(_, token)| ours(token))
     };
     // A proxy may end TLS without saying so, and only forms have an origin that reveals it.
-    let (secure, plain) = (cookie(secure_cookie(protection)), cookie(PLAIN_COOKIE).filter(|_| !protection.has_tls));
+    let secure = cookie(secure_cookie(protection));
+    let plain = cookie(PLAIN_COOKIE).filter(|_| !protection.has_tls);
     bearer.or(if uses_tls(protection, headers) { secure.or(plain) } else { plain.or(secure) })
 }
 

@@ -80,7 +80,9 @@ pub(super) fn campaign_link(name: &str) -> String {
 }
 
 async fn set_state(visit: Visit, form: Fields, wanted: CampaignState) -> Answer {
-    let (name, etag, request_id) = (form.get("name").to_owned(), form.get("etag").to_owned(), String::new());
+    let name = form.get("name").to_owned();
+    let etag = form.get("etag").to_owned();
+    let request_id = String::new();
     let result = match wanted {
         CampaignState::Paused => {
             visit.client.pause_campaign(PauseCampaignRequest { name, etag, request_id }).await.map(drop)

@@ -85,7 +85,8 @@ impl<'a> Layout<'a> {
             info.is_some_and(|info| info.roles.contains(&i32::from(*role)) && section.suits(info))
         });
         let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
-        let (tabs, is_label) = (tabs.collect(), info.is_some_and(is_label));
+        let tabs = tabs.collect();
+        let is_label = info.is_some_and(is_label);
         Self { title, content: render(page), tabs, json_link: None, info, is_live: false, is_label }
     }
 

@@ -110,7 +110,8 @@ type Routes = Router<Arc<Console>>;
 /// Starts the console's threads, and returns its pages for the node's client port.
 pub fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> {
     let threads = Threads::for_console().context("cannot start the threads for the console")?;
-    let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
+    let clock = Arc::clone(&env.clock);
+    let rng = Arc::clone(&env.rng);
     Ok(Box::new(move |network, workload| {
         let console = Arc::new(Console { protection, clock, network, rng, threads, workload });
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {

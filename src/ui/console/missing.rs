@@ -94,7 +94,8 @@ pub(super) fn unless_down<T, E: Into<Problem>>(
     call: impl Future<Output = Result<T, E>>,
     outage: impl Future<Output = Option<String>>,
 ) -> Pin<Box<impl Future<Output = Result<T, Problem>>>> {
-    let (call, outage) = (Box::pin(call), Box::pin(outage));
+    let call = Box::pin(call);
+    let outage = Box::pin(outage);
     Box::pin(async move {
         let found = async {
             sleep(CHECK_AFTER).await;

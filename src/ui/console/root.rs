@@ -29,7 +29,8 @@ impl Root {
     /// The configuration has checked the URL, and that its path needs no escaping.
     pub fn new(url: &str) -> Self {
         let url: Uri = url.parse().expect("the console's URL was not checked");
-        let (scheme, host) = (url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default().to_lowercase());
+        let scheme = url.scheme_str().unwrap_or_default();
+        let host = url.host().unwrap_or_default().to_lowercase();
         let port = url.port_u16().filter(|port| !matches!((scheme, *port), ("http", 80) | ("https", 443)));
         let origin = format!("{scheme}://{host}{}", port.map(|port| format!(":{port}")).unwrap_or_default());
         Self { origin, host, path: url.path().trim_end_matches('/').to_owned() }

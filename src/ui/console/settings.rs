@@ -52,7 +52,8 @@ pub(super) fn shown(setting: &Setting, spec: &CampaignSpec, currency: &str) -> S
     match (setting.kind, setting.entries(spec)) {
         (Kind::Start(field), _) => text::time(*field.of(spec), &spec.time_zone),
         (Kind::End(field), _) => {
-            let (ms, zone) = (*field.of(spec), &spec.time_zone);
+            let ms = *field.of(spec);
+            let zone = &spec.time_zone;
             let last_minute = local(ms.saturating_sub(1), zone);
             let day = last_minute.strip_suffix(" 23:59").map(|day| format!(" (the end of {day})"));
             text::time(ms, zone) + &day.unwrap_or_default()

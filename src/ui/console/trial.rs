@@ -94,7 +94,8 @@ pub(super) fn routes() -> Routes {
 /// A link to the form, filled in with a request that this campaign targets.
 pub(super) fn link_for(spec: &CampaignSpec) -> String {
     let candidates: Vec<String> = spec.track_ids.iter().take(LINKED_TRACKS_MAX).map(|id| format!("{id}:0.9")).collect();
-    let (market, surface) = (spec.markets.first().map_or("US", String::as_str), spec.surfaces.first());
+    let market = spec.markets.first().map_or("US", String::as_str);
+    let surface = spec.surfaces.first();
     let surface = surface.map_or("", String::as_str);
     link("/try", &[("market", market), ("surface", surface), ("candidate", &candidates.join("\n"))])
 }
@@ -188,7 +189,9 @@ fn arguments(request: &ScoreRequest) -> Vec<String> {
 }
 
 fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_links: bool) -> Scored {
-    let (mut tracks, mut others, mut room) = (Vec::new(), Vec::new(), DECISIONS_MAX);
+    let mut tracks = Vec::new();
+    let mut others = Vec::new();
+    let mut room = DECISIONS_MAX;
     for (position, candidate) in request.candidates.iter().enumerate() {
         let repeats = || request.candidates.iter().map(|other| other.track_id == candidate.track_id);
         if repeats().position(|is_same| is_same) != Some(position) {
@@ -217,7 +220,8 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
     let missing =
         missing.map(|one| format!("The campaigns of shard {} are missing: {}.", one.shard, why_missing(one.reason())));
     let missing = missing.chain(omitted_decisions(response));
-    let (wanted, all) = (tracks.iter().filter(|track| track.score > 0.0).count(), tracks.len() + others.len());
+    let wanted = tracks.iter().filter(|track| track.score > 0.0).count();
+    let all = tracks.len() + others.len();
     Scored {
         summary: format!("Campaigns want to promote {wanted} of {}", counted(all as u64, "candidate")),
         missing: missing.collect(),
@@ -252,7 +256,8 @@ fn offer(decisions: &[&CampaignDecision]) -> String {
 
 fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
     use DecisionReason::{Outbid, Pacing, Promoted, RelevanceFloor};
-    let (reason, needed) = (decision.reason(), decision.relevance_needed);
+    let reason = decision.reason();
+    let needed = decision.relevance_needed;
     let has_threshold = matches!(reason, Promoted | Outbid | Pacing | RelevanceFloor) && needed < f64::MAX;
     Row {
         campaign: decision.campaign.clone(),

@@ -88,7 +88,8 @@ impl FromRequestParts<Arc<Console>> for Visit {
         let workload = Arc::clone(&console.workload);
         let place = Arc::new(admit(&workload, Pool::Pages, tenant).await?);
         request.extensions.insert(Arc::clone(&place));
-        let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
+        let query = Fields::of_query(&request.uri);
+        let path = request.uri.path().to_owned();
         Ok(Self {
             client,
             info,
@@ -150,7 +151,8 @@ pub(super) async fn connect(
         Credential::Token(token) => (token.map(str::to_owned), None),
         Credential::Person(person) => (None, Some(person)),
     };
-    let (clock, rng) = (Arc::clone(&console.clock), Arc::clone(&console.rng));
+    let clock = Arc::clone(&console.clock);
+    let rng = Arc::clone(&console.rng);
     let env = CallerEnv { clock, network: (console.network)(person), rng };
     let deadlines = Deadlines::each(CALL_MAX);
     let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new([OWN_URL]) };

@@ -82,7 +82,8 @@ pub fn interval(forecast: &Forecast) -> String {
 /// The expected plays of a campaign with their interval. It is `None` if they are not known.
 pub fn expected(forecast: &Forecast) -> Option<String> {
     let Forecast { expected_plays, low_plays, high_plays, goal_plays, .. } = *forecast;
-    let (goal, expected) = (plays(&thousands(goal_plays)), plays(&about(expected_plays, goal_plays)));
+    let goal = plays(&thousands(goal_plays));
+    let expected = plays(&about(expected_plays, goal_plays));
     let likely = if low_plays == high_plays { String::new() } else { format!(", probably {}", interval(forecast)) };
     is_known(forecast.limit()).then(|| match goal_plays {
         _ if high_plays == 0 => "Expect no plays.".to_owned(),

@@ -155,14 +155,16 @@ fn try_find<'a>(node: Node<'a>, around: &'static [&str]) -> Result<Finds<'a>, St
     let Some((depth, inner)) = wrapped else {
         return Ok(Box::new(once(Ok(Found { node, around: Given::default() }))));
     };
-    let (name, deeper) = (around[depth], &around[depth + 1..]);
+    let name = around[depth];
+    let deeper = &around[depth + 1..];
     // It would be lost: somebody has edited the output of a command in the wrong place.
     if let Some((key, lost)) = members.iter().find(|(key, _)| SCHEMA.has_field(&full_name("CampaignSpec"), key)) {
         return Err(format!("line {}, {key}: this setting is next to `{name}`. Move it into `spec`", lost.line()));
     }
     match name {
         "campaigns" => {
-            let (campaigns, has_more) = (inner.items()?, member("more").is_some_and(Node::is_true));
+            let campaigns = inner.items()?;
+            let has_more = member("more").is_some_and(Node::is_true);
             let count = campaigns.len();
             Ok(Box::new(campaigns.into_iter().zip(1..).flat_map(move |(campaign, number)| {
                 let is_cut = has_more && number == count;

@@ -72,8 +72,8 @@ pub fn shortened(message: &str) -> Cow<'_, str> {
     if message.len() <= 2 * KEPT_BYTES {
         return message.into();
     }
-    let (head, tail) =
-        (message.floor_char_boundary(KEPT_BYTES), message.ceil_char_boundary(message.len() - KEPT_BYTES));
+    let head = message.floor_char_boundary(KEPT_BYTES);
+    let tail = message.ceil_char_boundary(message.len() - KEPT_BYTES);
     format!("{} … {}", &message[..head], &message[tail..]).into()
 }
 

@@ -50,10 +50,12 @@ pub struct AmountDue {
 impl AmountDue {
     /// `rows` are all rows of one owner.
     fn new(rows: &[ReportRow], currency: &str) -> Self {
-        let (due_micros, decimals) = (due_micros(&statement_figures(rows)), minor_unit::decimals(currency));
+        let due_micros = due_micros(&statement_figures(rows));
+        let decimals = minor_unit::decimals(currency);
         let due_minor_units = decimals.map(|decimals| minor_unit::rounded(due_micros, decimals));
         let amount_due = due_minor_units.zip(decimals).map(|(units, decimals)| {
-            let (unit, width) = (10_u64.pow(decimals), decimals as usize);
+            let unit = 10_u64.pow(decimals);
+            let width = decimals as usize;
             let fraction = |units: u64| if width == 0 { String::new() } else { format!(".{:0width$}", units % unit) };
             signed(units, |units| format!("{}{}", units / unit, fraction(units)))
         });
@@ -62,7 +64,8 @@ impl AmountDue {
 
     /// The sentence under the owner's statement, if the currency has a name.
     pub fn sentence(&self, currency: &str) -> Option<String> {
-        let (rounded, exact) = (self.amount_due.as_ref()?, signed(self.due_micros, money));
+        let rounded = self.amount_due.as_ref()?;
+        let exact = signed(self.due_micros, money);
         Some(format!("Amount due: {rounded} {currency} (exactly {exact})."))
     }
 }
@@ -205,7 +208,8 @@ pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
     header.extend(
         if is_statement { of_statement.into() } else { Vec::from_iter(figures) }.into_iter().map(str::to_owned),
     );
-    let (has_tracks, has_audience) = (group_by.contains(&ReportDimension::Track), summary.audience.is_some());
+    let has_tracks = group_by.contains(&ReportDimension::Track);
+    let has_audience = summary.audience.is_some();
     header.extend(["title", "artist"].into_iter().filter(|_| has_tracks).map(str::to_owned));
     header.extend(audience::CSV_COLUMNS.into_iter().filter(|_| has_audience).map(str::to_owned));
     let has_displaced = summary.total.is_some_and(|total| total.displaced > 0);

@@ -281,7 +281,8 @@ mod tests {
             "20000",
             "none",
         ];
-        let (mut terms, mut again) = (OwnerTerms::default(), OwnerTerms::default());
+        let mut terms = OwnerTerms::default();
+        let mut again = OwnerTerms::default();
         for (term, text) in TERMS.iter().zip(typed) {
             assert_eq!((term.text)(&terms), None, "{}", term.name);
             (term.read)(&mut terms, text).unwrap();

@@ -97,7 +97,8 @@ fn moment(text: &str) -> Result<Timestamp, String> {
     let no_time = |_| wrong("is not a time like 2026-05-01T08:00:00Z, +2h or now");
     let parts = TIMES.parse_pieces(text).map_err(no_time)?;
     if parts.time().is_none() {
-        let (day, next) = (parts.date(), parts.date().tomorrow().unwrap_or(parts.date()));
+        let day = parts.date();
+        let next = parts.date().tomorrow().unwrap_or(parts.date());
         return Err(wrong(&format!(
             "has no time of day. Write {day}T00:00:00Z for the start of that day in UTC, or {next}T00:00:00Z for its \
              end"
@@ -239,7 +240,8 @@ mod tests {
 
     #[test]
     fn offsets_of_one_command_begin_at_one_moment() {
-        let (first, at_ms) = (parse("+30d"), now_ms());
+        let first = parse("+30d");
+        let at_ms = now_ms();
         while now_ms() == at_ms {
             std::hint::spin_loop();
         }

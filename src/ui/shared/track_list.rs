@@ -81,7 +81,8 @@ impl Reading {
     pub fn choice(&self) -> Choice {
         let with_mapped =
             |known: Vec<String>| known.into_iter().chain(self.mapped.iter().map(|(from, _)| from.clone())).collect();
-        let (key_columns, other_columns) = (with_mapped(names([ID])), with_mapped(names(ID + 1..COLUMNS.len())));
+        let key_columns = with_mapped(names([ID]));
+        let other_columns = with_mapped(names(ID + 1..COLUMNS.len()));
         Choice { name: self.sheet.clone(), key_columns, other_columns }
     }
 
@@ -114,7 +115,8 @@ pub(crate) fn each_row(
     mut take: impl FnMut(u64, Result<Row, String>) -> Result<(), String>,
 ) -> Result<(), String> {
     used.iter().try_for_each(|at| table.check_unique(*at)).map_err(|error| error.to_string())?;
-    let (header, mut skipped) = (table.header().to_vec(), 0);
+    let header = table.header().to_vec();
+    let mut skipped = 0;
     for row in table {
         match row.map(|row| Row { line: row.line - added, ..row }) {
             Ok(row) if is_other_header(&row, used[0], &header) => {

@@ -166,7 +166,8 @@ pub fn labels(option: &str, typed: &[String]) -> Result<Option<BTreeMap<String, 
 
 /// Entries like `key=value` as labels.
 pub(crate) fn pairs(entries: &[String]) -> Result<BTreeMap<String, String>, String> {
-    let (mut labels, has_values) = (BTreeMap::new(), entries.iter().any(|entry| entry.contains('=')));
+    let mut labels = BTreeMap::new();
+    let has_values = entries.iter().any(|entry| entry.contains('='));
     for entry in entries {
         let (key, value) = label(entry)?;
         // `note=this, that`: nobody means a label `that` without a value.

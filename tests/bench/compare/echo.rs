@@ -51,7 +51,8 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
     let mut rows = Vec::new();
     let flows = [("offers and a claim of five", recommended()), ("five slots", with_slots(5))];
     for (place, (flow, mix)) in flows.into_iter().enumerate() {
-        let (requests, length) = (requests(&mix), Duration::from_secs(args.seconds.into()));
+        let requests = requests(&mix);
+        let length = Duration::from_secs(args.seconds.into());
         // The first requests only tell the node that there is traffic.
         runtime.block_on(node.measure(&requests, args.clients, AWAKE_AFTER))?;
         let (scored, claimed) = runtime.block_on(node.replies(&requests[0]))?;

@@ -21,7 +21,8 @@ pub(crate) const CLAIM: &str = "/andante.v1.ScoreService/Claim";
 
 /// Sends an encoded request and returns the encoded reply.
 pub(crate) async fn call(channel: &Channel, method: &'static str, message: Bytes) -> anyhow::Result<Bytes> {
-    let (mut client, mut request) = (Grpc::new(channel.clone()), Request::new(message));
+    let mut client = Grpc::new(channel.clone());
+    let mut request = Request::new(message);
     request.set_timeout(DEADLINE);
     client.ready().await?;
     Ok(client.unary(request, PathAndQuery::from_static(method), Unchanged).await?.into_inner())

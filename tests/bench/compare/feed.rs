@@ -40,7 +40,8 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime, one_thread: &Runtime) -> a
     runtime.block_on(async {
         let cluster = Cluster::start(Setup::new(&program, 3, 16));
         cluster.until_balanced();
-        let (settled, reader) = (Settled::new(&cluster).await?, Reader::start(&cluster).await?);
+        let settled = Settled::new(&cluster).await?;
+        let reader = Reader::start(&cluster).await?;
         let figure = settled.measure(10, 1_500_000, args.clients, LAG_LOAD).await?;
         reader.stop().await?.print(&format!("three nodes at {:.0} billings a second", figure.per_s));
         anyhow::Ok(())
@@ -63,7 +64,8 @@ pub(crate) struct Read {
 
 impl Reader {
     pub(crate) async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
-        let (client, stop) = (Client::production(ClientConfig::new(cluster.addresses()))?, CancellationToken::new());
+        let client = Client::production(ClientConfig::new(cluster.addresses()))?;
+        let stop = CancellationToken::new();
         client.create_feed_reader(&CreateFeedReaderRequest { name: NAME.into(), ..Default::default() }).await?;
         Ok(Self { task: tokio::spawn(follow(client, stop.clone())), stop })
     }
@@ -77,8 +79,8 @@ impl Reader {
 async fn follow(client: Client, stop: CancellationToken) -> anyhow::Result<Read> {
     let mut feed = client.read_feed(ReadFeedRequest { reader: NAME.into(), follow: true, ..Default::default() });
     let mut log = client.watch_decisions(WatchDecisionsRequest { reader: NAME.into(), sample_share: SAMPLE_SHARE });
-    let (mut read, mut seconds) =
-        (Read { lags_ms: Histogram::new(3)?, decisions: 0 }, interval(Duration::from_secs(1)));
+    let mut read = Read { lags_ms: Histogram::new(3)?, decisions: 0 };
+    let mut seconds = interval(Duration::from_secs(1));
     loop {
         tokio::select! {
             message = feed.next() => {

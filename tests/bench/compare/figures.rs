@@ -41,7 +41,8 @@ impl Meter {
 
     /// `done`: what the servers did since the start.
     pub(crate) fn stop(self, done: usize) -> Figure {
-        let (wall_s, cpu_s) = (self.since.elapsed().as_secs_f64(), cpu_s(&self.pids) - self.cpu_s);
+        let wall_s = self.since.elapsed().as_secs_f64();
+        let cpu_s = cpu_s(&self.pids) - self.cpu_s;
         Figure { per_s: done as f64 / wall_s, cpu_micros: cpu_s * 1e6 / done as f64 }
     }
 }

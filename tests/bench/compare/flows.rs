@@ -215,7 +215,8 @@ impl Side {
     }
 
     async fn round(&self, length: Duration) -> anyhow::Result<Round> {
-        let (rankers, rate) = (self.rankers.clone(), f64::from(self.rankers.flow.rate));
+        let rankers = self.rankers.clone();
+        let rate = f64::from(self.rankers.flow.rate);
         let count = (length.as_secs_f64() * rate) as usize;
         let meter = Meter::start(&self.pids);
         let schedule = at_rate(Instant::now(), rate).take(count);

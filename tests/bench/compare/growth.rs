@@ -55,7 +55,9 @@ async fn compare(
     for round in 0..=args.rounds {
         let mut figures: Vec<Figure> = Vec::new();
         for Node { scored, .. } in nodes {
-            let (meter, started, mut calls) = (Meter::start(&scored.pids), Instant::now(), 0);
+            let meter = Meter::start(&scored.pids);
+            let started = Instant::now();
+            let mut calls = 0;
             while started.elapsed().as_secs() < args.seconds.into() {
                 call(scored).await?;
                 calls += 1;

@@ -46,14 +46,17 @@ struct Round {
 }
 
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
-    let (mut sides, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
+    let mut sides = Vec::new();
+    let length = Duration::from_secs(args.seconds.into());
     for program in &args.programs {
         let node = Node::start(program, &[], SCORED_CAMPAIGNS.min(args.label_campaigns as usize)).await?;
-        let (noisy, small) = (node.label("noisy").await?, node.label("small").await?);
+        let noisy = node.label("noisy").await?;
+        let small = node.label("small").await?;
         noisy.import((0..args.label_campaigns).map(|number| spec(&node, "noisy", number, 0))).await?;
         small.import((0..SMALL_CAMPAIGNS).map(|number| spec(&node, "small", number, 0))).await?;
         let rate_per_s = node.highest_rate(args.clients, length).await? / 2.0;
-        let (campaigns, imports) = (args.label_campaigns, AtomicU64::new(0));
+        let campaigns = args.label_campaigns;
+        let imports = AtomicU64::new(0);
         sides.push(Side { node, noisy, small, campaigns, rate_per_s, imports, rounds: Vec::new() });
     }
     for number in 1..=args.rounds {
@@ -106,7 +109,8 @@ async fn report(label: &Caller, by: ReportDimension) -> bool {
 impl Side {
     async fn round(&self, length: Duration) -> anyhow::Result<Round> {
         let quiet = self.node.send(self.rate_per_s, length).await?;
-        let (noisy_calls, until) = (AtomicU64::new(0), Instant::now() + WARM_UP + length);
+        let noisy_calls = AtomicU64::new(0);
+        let until = Instant::now() + WARM_UP + length;
         let noise = join_all((0..NOISY_CALLS).map(|caller| self.make_noise(caller, &noisy_calls)));
         // The calls of the noisy label are cancelled at the end.
         let (noisy, small_report) = tokio::select! {
@@ -129,12 +133,14 @@ impl Side {
                 0 if caller.is_multiple_of(2) => report(&self.noisy, ReportDimension::Campaign).await,
                 0 => report(&self.noisy, ReportDimension::Day).await,
                 1 => {
-                    let (search, order) = ("77".into(), CampaignOrder::Behind.into());
+                    let search = "77".into();
+                    let order = CampaignOrder::Behind.into();
                     let request = ListCampaignsRequest { search, order, ..Default::default() };
                     self.noisy.call(Method::ListCampaigns, vec![encode(&request)]).await.is_ok()
                 }
                 _ => {
-                    let (import, created) = (self.imports.fetch_add(1, Relaxed), IMPORTED / 20);
+                    let import = self.imports.fetch_add(1, Relaxed);
+                    let created = IMPORTED / 20;
                     let old = (0..IMPORTED.min(self.campaigns)).map(|at| (import * IMPORTED + at) % self.campaigns);
                     let numbers = (0..created).map(|at| self.campaigns + import * created + at).chain(old);
                     self.noisy.import(numbers.map(|number| spec(&self.node, "noisy", number, import + 1))).await.is_ok()

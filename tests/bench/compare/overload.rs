@@ -30,7 +30,8 @@ struct Confined {
 impl Confined {
     fn new(node: &Node, share: f64) -> anyhow::Result<Self> {
         let pid = node.cluster.members[0].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        let (pid, stop) = (pid.context("the node does not run")?, CancellationToken::new());
+        let pid = pid.context("the node does not run")?;
+        let stop = CancellationToken::new();
         let stopped = stop.clone();
         let thread = thread::spawn(move || {
             while !stopped.is_cancelled() {
@@ -54,7 +55,8 @@ impl Drop for Confined {
 
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
     anyhow::ensure!(args.core_share > 0.0 && args.core_share <= 1.0, "--core-share must be above 0 and at most 1");
-    let (mut sides, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
+    let mut sides = Vec::new();
+    let length = Duration::from_secs(args.seconds.into());
     for program in &args.programs {
         sides.push((Node::start(program, &["taskset", "--cpu-list", "0"], CAMPAIGNS).await?, Vec::new()));
     }

@@ -34,7 +34,8 @@ const SERVED_SHARE_MIN: f64 = 0.95;
 
 /// Both programs answer requests for offers. The second one also answers the same requests with a slate length.
 pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let (baseline, program) = (&args.programs[0], &args.programs[1]);
+    let baseline = &args.programs[0];
+    let program = &args.programs[1];
     let large = || Mix { candidates: 500, placements: 0, ..mix(Flow::Offers) };
     let packed = [
         Side::start(baseline, large()).await?,
@@ -132,11 +133,13 @@ impl Side {
     }
 
     async fn sample(&self) -> anyhow::Result<Sample> {
-        let (mut sample, share) = (Sample::default(), |count: usize| count as f64 / SAMPLE as f64);
+        let mut sample = Sample::default();
+        let share = |count: usize| count as f64 / SAMPLE as f64;
         for number in 0..SAMPLE {
             let [scored, claimed] = self.caller.request(number).await?;
             sample.reply_bytes += share(scored.len());
-            let (scored, claimed) = (ScoreResponse::decode(scored)?, ClaimResponse::decode(claimed)?);
+            let scored = ScoreResponse::decode(scored)?;
+            let claimed = ClaimResponse::decode(claimed)?;
             let claimed = claimed.results.iter().filter(|result| result.placement.is_some());
             sample.offers += share(scored.offers.len());
             sample.placements += share(scored.placements.len() + claimed.count());

@@ -74,10 +74,13 @@ impl Redis {
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
-        let (connections, script, requests) = (self.connections.clone(), self.script.clone(), requests.clone());
+        let connections = self.connections.clone();
+        let script = self.script.clone();
+        let requests = requests.clone();
         let call = move |client: usize, number: u64| {
-            let (script, connection, requests) =
-                (script.clone(), connections[client % CONNECTIONS].clone(), requests.clone());
+            let script = script.clone();
+            let connection = connections[client % CONNECTIONS].clone();
+            let requests = requests.clone();
             async move { score(&script, connection, &requests[number as usize % requests.len()]).await.map(drop) }
         };
         load(clients, length, &[self.process.id()], call).await
@@ -98,7 +101,8 @@ async fn score(
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let (slots, length) = (requests(&with_slots(SLOTS)), Duration::from_secs(args.seconds.into()));
+    let slots = requests(&with_slots(SLOTS));
+    let length = Duration::from_secs(args.seconds.into());
     let flows = [("offers and a claim of five", requests(&recommended())), ("five slots", slots.clone())];
     let mut rows = Vec::new();
     for nodes in [1, 3] {

@@ -127,7 +127,8 @@ impl Scored {
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
-        let (channels, requests) = (self.channels.clone(), requests.clone());
+        let channels = self.channels.clone();
+        let requests = requests.clone();
         let call = move |client: usize, number: u64| {
             let request = requests[number as usize % requests.len()].clone();
             score_and_claim(channels[client % channels.len()].clone(), request).map_ok(drop)
@@ -163,7 +164,8 @@ pub(crate) async fn load<Call: Future<Output = anyhow::Result<()>> + Send + 'sta
     call: impl Fn(usize, u64) -> Call + Send + Sync + 'static,
 ) -> anyhow::Result<Figure> {
     // A client starts a call whenever it finishes one, so counting the starts counts the finished calls.
-    let (started, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
+    let started = Arc::new(AtomicUsize::new(0));
+    let stop = CancellationToken::new();
     let counter = started.clone();
     let calling = closed_loop(clients, u64::MAX, stop.clone(), move |client, number| {
         counter.fetch_add(1, Ordering::Relaxed);
@@ -171,7 +173,8 @@ pub(crate) async fn load<Call: Future<Output = anyhow::Result<()>> + Send + 'sta
     });
     let measuring = async {
         sleep(WARM_UP).await;
-        let (meter, before) = (Meter::start(pids), started.load(Ordering::Relaxed));
+        let meter = Meter::start(pids);
+        let before = started.load(Ordering::Relaxed);
         sleep(length).await;
         stop.cancel();
         Ok(meter.stop(started.load(Ordering::Relaxed) - before))

@@ -63,7 +63,8 @@ async fn in_batches(
     sides: &[Settled; 2],
     batches: &[(usize, usize)],
 ) -> anyhow::Result<Vec<Row>> {
-    let (mut rows, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
+    let mut rows = Vec::new();
+    let length = Duration::from_secs(args.seconds.into());
     for &(batch, per_s_max) in batches {
         let mut row = Row::new(format!("{what}, {batch} in each call"));
         // A side is busy for half of a round, and for one more turn at its end.
@@ -182,12 +183,16 @@ impl Settled {
 
     /// Collects at least `count` tokens.
     async fn fetch(&self, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
-        let (tokens, enough) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
-        let (channels, shared) = (self.channels.clone(), (tokens.clone(), enough.clone()));
+        let tokens = Arc::new(Mutex::new(Vec::new()));
+        let enough = CancellationToken::new();
+        let channels = self.channels.clone();
+        let shared = (tokens.clone(), enough.clone());
         let Shape { campaigns, tracks, markets } = self.shape;
         let fetching = closed_loop(channels.len(), u64::MAX, enough, move |client, number| {
-            let (mut client, (tokens, enough)) = (ScoreServiceClient::new(channels[client].clone()), shared.clone());
-            let (turn, first) = (number as usize * CANDIDATES / campaigns, number as usize * CANDIDATES % campaigns);
+            let mut client = ScoreServiceClient::new(channels[client].clone());
+            let (tokens, enough) = shared.clone();
+            let turn = number as usize * CANDIDATES / campaigns;
+            let first = number as usize * CANDIDATES % campaigns;
             let candidate = |i| Candidate { track_id: track(i, turn % tracks), relevance: 1.0 };
             let mut request = Request::new(ScoreRequest {
                 listener_id: format!("listener-{number}"),

@@ -53,14 +53,15 @@ impl Caller {
     }
 
     async fn call_until(&self, method: Method, messages: Vec<Bytes>, deadline: Instant) -> Result<Bytes, Status> {
-        let (mut client, mut request) = (Grpc::new(self.channel.clone()), Request::new(tokio_stream::iter(messages)));
+        let mut client = Grpc::new(self.channel.clone());
+        let mut request = Request::new(tokio_stream::iter(messages));
         request.metadata_mut().insert("authorization", self.authorization.clone());
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         let call = async {
             client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             let path = PathAndQuery::from_static(method.path());
-            let (mut replies, mut last) =
-                (client.streaming(request, path, Unchanged).await?.into_inner(), Bytes::new());
+            let mut replies = client.streaming(request, path, Unchanged).await?.into_inner();
+            let mut last = Bytes::new();
             while let Some(reply) = replies.message().await? {
                 last = reply;
             }
@@ -115,7 +116,8 @@ impl Node {
         let authorization: MetadataValue<Ascii> = format!("Bearer {}", token.trim()).parse()?;
         let ranker = |channel| Caller { channel, authorization: authorization.clone() };
         let rankers: Arc<[Caller]> = connect(&cluster.addresses())?.into_iter().map(ranker).collect();
-        let (mix, end_ms) = (Mix { campaigns, ..mix(Flow::Offers) }, SystemClock::default().now_ms() + DAY_MS);
+        let mix = Mix { campaigns, ..mix(Flow::Offers) };
+        let end_ms = SystemClock::default().now_ms() + DAY_MS;
         rankers[0].import(mix.specs(end_ms).into_iter()).await?;
         let requests = (0..REQUESTS).map(|number| encode(&mix.request(number))).collect();
         Ok(Self { cluster, end_ms, rankers, requests })
@@ -123,7 +125,8 @@ impl Node {
 
     /// A label with a token and a connection of its own.
     pub(crate) async fn label(&self, owner: &str) -> anyhow::Result<Caller> {
-        let (roles, owners) = (vec![Role::Campaign.into()], vec![owner.to_owned()]);
+        let roles = vec![Role::Campaign.into()];
+        let owners = vec![owner.to_owned()];
         let request = CreateTokenRequest { name: owner.into(), roles, owners, ..Default::default() };
         let created = self.rankers[0].call(Method::CreateToken, vec![encode(&request)]).await?;
         let authorization = format!("Bearer {}", CreateTokenResponse::decode(created)?.token).parse()?;
@@ -132,7 +135,8 @@ impl Node {
 
     /// Returns a function that sends the score request with a number, and says whether it was answered in time.
     fn scorer(&self) -> impl Fn(u64, Instant) -> futures::future::BoxFuture<'static, bool> + Send + Sync + use<> {
-        let (rankers, requests) = (self.rankers.clone(), self.requests.clone());
+        let rankers = self.rankers.clone();
+        let requests = self.requests.clone();
         move |number, deadline| {
             let ranker = rankers[number as usize % rankers.len()].clone();
             let request = requests[number as usize % requests.len()].clone();
@@ -154,12 +158,16 @@ impl Node {
 
     /// Returns the failed and the answered requests after a warm-up.
     async fn keep_busy(&self, clients: usize, length: Duration) -> anyhow::Result<[u32; 2]> {
-        let (score, stop, from) = (self.scorer(), CancellationToken::new(), Instant::now() + WARM_UP);
+        let score = self.scorer();
+        let stop = CancellationToken::new();
+        let from = Instant::now() + WARM_UP;
         let counts = Arc::new(Mutex::new([0; 2]));
-        let (counter, stopper) = (counts.clone(), stop.clone());
+        let counter = counts.clone();
+        let stopper = stop.clone();
         let request = move |_, number| {
             let scored = score(number, Instant::now() + CALL_DEADLINE);
-            let (counter, stop) = (counter.clone(), stopper.clone());
+            let counter = counter.clone();
+            let stop = stopper.clone();
             async move {
                 let is_answered = scored.await;
                 match Instant::now().checked_duration_since(from) {
@@ -176,10 +184,14 @@ impl Node {
 
     /// Sends score requests at a fixed rate. Those of the warm-up do not count.
     pub(crate) async fn send(&self, rate_per_s: f64, length: Duration) -> anyhow::Result<Sent> {
-        let (score, start, sent) = (self.scorer(), Instant::now(), Arc::new(Mutex::new(Sent::default())));
-        let (from, record) = (start + WARM_UP, sent.clone());
+        let score = self.scorer();
+        let start = Instant::now();
+        let sent = Arc::new(Mutex::new(Sent::default()));
+        let from = start + WARM_UP;
+        let record = sent.clone();
         let request = move |number, due: Instant| {
-            let (scored, sent) = (score(number, due + SCORE_DEADLINE), record.clone());
+            let scored = score(number, due + SCORE_DEADLINE);
+            let sent = record.clone();
             async move {
                 let is_late = due.elapsed() > SCORE_DEADLINE / 2;
                 let is_answered = scored.await && due.elapsed() <= SCORE_DEADLINE;

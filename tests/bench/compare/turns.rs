@@ -45,10 +45,13 @@ pub(crate) async fn round<Sent: Future<Output = anyhow::Result<()>> + Send + 'st
     length: Duration,
 ) -> anyhow::Result<Vec<Figure>> {
     let meters: Vec<Meter> = sides.iter().map(|(pids, _)| Meter::start(pids)).collect();
-    let (started, mut sent, mut spent) = (Instant::now(), 0, vec![Duration::ZERO; sides.len()]);
+    let started = Instant::now();
+    let mut sent = 0;
+    let mut spent = vec![Duration::ZERO; sides.len()];
     while started.elapsed() < length {
         for ((_, send), spent) in sides.iter().zip(&mut spent) {
-            let (send, turn) = (send.clone(), Instant::now());
+            let send = send.clone();
+            let turn = Instant::now();
             closed_loop(clients, TURN, CancellationToken::new(), move |client, number| send(client, sent + number))
                 .await?;
             *spent += turn.elapsed();

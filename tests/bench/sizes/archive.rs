@@ -61,8 +61,10 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     for (what, folder) in [("sled", "state"), ("log", "log"), ("snapshots", "snapshots")] {
         column.push((what, mb(disk_bytes(&cluster.members[0].data_dir.join(folder))?)));
     }
-    let (second, begun) = (cluster.add(), Instant::now());
-    let (first, token) = (cluster.members[0].peer.to_string(), cluster.json(0, &["access", "join-token"]));
+    let second = cluster.add();
+    let begun = Instant::now();
+    let first = cluster.members[0].peer.to_string();
+    let token = cluster.json(0, &["access", "join-token"]);
     cluster.members[second].args.extend(["--join".into(), first]);
     cluster.members[second].env.push(("ANDANTE_JOIN_TOKEN", token["join_token"].as_str().unwrap_or_default().into()));
     cluster.run(second);
@@ -80,7 +82,8 @@ pub(crate) fn templates(days: u64) -> Vec<CampaignBackup> {
 
 /// A campaign with five tracks that has delivered in every hour of its last days. A quarter of its plays were skipped.
 fn template(owner: usize, days: u64) -> CampaignBackup {
-    let (now_ms, campaign) = (SystemClock::default().now_ms(), campaign_key("template"));
+    let now_ms = SystemClock::default().now_ms();
+    let campaign = campaign_key("template");
     let tracks: Vec<String> = (0..5).map(|track| format!("track-{owner}-{track}")).collect();
     let spec = Spec {
         name: "template".into(),
@@ -95,11 +98,13 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
         hold_ms: 600_000,
         ..Spec::default()
     };
-    let (mut book, start_ms) = (Book::new(), spec.start_ms);
+    let mut book = Book::new();
+    let start_ms = spec.start_ms;
     let mut apply = |kind| book.apply(&Command { kind: Some(kind) });
     apply(command::Kind::Create(Create { spec: Some(spec), now_ms: start_ms, ..Create::default() }));
     for (number, now_ms) in (1..).zip((start_ms..now_ms).step_by(HOUR_MS as usize)) {
-        let (holder, issue_until_ms) = (Some(Holder::default()), now_ms + 1_000);
+        let holder = Some(Holder::default());
+        let issue_until_ms = now_ms + 1_000;
         let grants = vec![Grant { campaign, incarnation: 1, number, n: 60, holder, issue_until_ms, day: None }];
         apply(command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() }));
         let outcome = |sequence: u32| Outcome {
@@ -115,7 +120,8 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
             market: u16::from_be_bytes(*MARKETS[sequence as usize / 2 % MARKETS.len()]).into(),
             ..Outcome::default()
         };
-        let (outcomes, surfaces) = ((0..60).map(outcome).collect(), (1..).zip(SURFACES.map(str::to_owned)).collect());
+        let outcomes = (0..60).map(outcome).collect();
+        let surfaces = (1..).zip(SURFACES.map(str::to_owned)).collect();
         apply(command::Kind::Settle(Settle {
             outcomes,
             one_play: true,
@@ -134,13 +140,16 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
 
 /// Restores copies of the templates with names and tracks of their own.
 pub(crate) async fn restore(cluster: &Cluster, templates: &[CampaignBackup], size: usize) -> anyhow::Result<()> {
-    let (client, backup_id) = (Client::production(ClientConfig::new(cluster.addresses()))?, vec![1; 16]);
-    let (settings, campaigns) = (client.cluster_settings().await?.settings, size as u64);
+    let client = Client::production(ClientConfig::new(cluster.addresses()))?;
+    let backup_id = vec![1; 16];
+    let settings = client.cluster_settings().await?.settings;
+    let campaigns = size as u64;
     let begin =
         BeginRestoreRequest { backup_id: backup_id.clone(), incarnation: 1, next_incarnation: 2, ..Default::default() };
     client.begin_restore(&BeginRestoreRequest { settings, campaigns, ..begin }).await?;
     let copy = |number: usize| {
-        let (mut backup, name) = (templates[number % templates.len()].clone(), format!("release-{number:07}"));
+        let mut backup = templates[number % templates.len()].clone();
+        let name = format!("release-{number:07}");
         let campaign = backup.campaign.get_or_insert_default();
         campaign.key = campaign_key(&name);
         let spec = campaign.spec.get_or_insert_default();

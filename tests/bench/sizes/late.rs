@@ -17,7 +17,8 @@ const START_MS: u64 = 20_900 * DAY_MS;
 /// Each campaign gets one allowance an hour, for `days` days.
 pub(crate) fn measure(campaigns: usize, days: u64) -> anyhow::Result<Column> {
     // The books stay alive, so that a later one cannot reuse the memory of an earlier one.
-    let (mut books, mut column) = (Vec::new(), Column::new());
+    let mut books = Vec::new();
+    let mut column = Column::new();
     for (what, tokens) in
         [("each token, at 1 an hour", 1), ("each token, at 10 an hour", 10), ("each token, at 1,000 an hour", 1_000)]
     {
@@ -47,7 +48,9 @@ fn create(book: &mut Book, name: String) -> u64 {
 }
 
 fn deliver(book: &mut Book, keys: &[u64], hour: u64, n: u32) {
-    let (now_ms, number, holder) = (START_MS + hour * HOUR_MS, hour as u32 + 1, Some(Holder::default()));
+    let now_ms = START_MS + hour * HOUR_MS;
+    let number = hour as u32 + 1;
+    let holder = Some(Holder::default());
     let grant = |(campaign, incarnation): (&u64, u32)| Grant {
         campaign: *campaign,
         incarnation,

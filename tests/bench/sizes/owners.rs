@@ -25,7 +25,8 @@ fn name(number: usize) -> String {
 
 /// Returns the numbers of all owners and of the suspended ones.
 async fn list(client: &Client) -> anyhow::Result<(usize, usize)> {
-    let (mut request, mut counts) = (v1::ListOwnersRequest { page_size: PAGE_SIZE, ..Default::default() }, (0, 0));
+    let mut request = v1::ListOwnersRequest { page_size: PAGE_SIZE, ..Default::default() };
+    let mut counts = (0, 0);
     loop {
         let page = client.list_owners(request.clone()).await?;
         counts = (counts.0 + page.owners.len(), counts.1 + page.owners.iter().filter(|owner| owner.suspended).count());
@@ -45,7 +46,8 @@ pub(crate) async fn measure(size: usize) -> anyhow::Result<Column> {
     };
     let begun = Instant::now();
     stream::iter(0..size).map(set_up).buffer_unordered(CALLS_AT_ONCE).try_collect::<()>().await?;
-    let (set_up_s, begun) = (begun.elapsed().as_secs_f64(), Instant::now());
+    let set_up_s = begun.elapsed().as_secs_f64();
+    let begun = Instant::now();
     for number in size - size / SUSPENDED_PART..size {
         let request =
             v1::SetSuspensionRequest { owner: name(number), suspended: true, reason: "invoice overdue".into() };
@@ -53,7 +55,8 @@ pub(crate) async fn measure(size: usize) -> anyhow::Result<Column> {
     }
     let suspending_s = begun.elapsed().as_secs_f64();
 
-    let (lists, meter) = (LISTED_MIN.div_ceil(size), Meter::start(&pids(&cluster)));
+    let lists = LISTED_MIN.div_ceil(size);
+    let meter = Meter::start(&pids(&cluster));
     for _ in 0..lists {
         let counts = list(&client).await?;
         ensure!(counts == (size, size / SUSPENDED_PART), "the list has these owners and suspensions: {counts:?}");
@@ -61,7 +64,8 @@ pub(crate) async fn measure(size: usize) -> anyhow::Result<Column> {
     let listing = meter.stop(lists);
 
     let logged = || cluster.members[0].metric("andante_log_written_bytes_total").context("the node has no such metric");
-    let (logged_before, meter) = (logged()?, Meter::start(&pids(&cluster)));
+    let logged_before = logged()?;
+    let meter = Meter::start(&pids(&cluster));
     for number in 0..BOOKINGS {
         let spec = CampaignSpec {
             name: format!("campaign-{number}"),
@@ -74,7 +78,8 @@ pub(crate) async fn measure(size: usize) -> anyhow::Result<Column> {
         };
         client.create_campaign(v1::CreateCampaignRequest { request_id: spec.name.clone(), spec: Some(spec) }).await?;
     }
-    let (booking, booking_bytes) = (meter.stop(BOOKINGS), (logged()? - logged_before) / BOOKINGS as f64);
+    let booking = meter.stop(BOOKINGS);
+    let booking_bytes = (logged()? - logged_before) / BOOKINGS as f64;
     Ok(vec![
         ("setting all credit limits", format!("{set_up_s:.1} s")),
         ("suspending a tenth of the owners", format!("{suspending_s:.1} s")),

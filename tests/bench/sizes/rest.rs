@@ -75,7 +75,8 @@ fn write_campaigns(file: &Path, count: usize) -> anyhow::Result<()> {
     for number in 0..count {
         let track = |i: usize| format!("track-{:08}", (number * 5 + i * 7_919) % (count * 4));
         let tracks: Vec<String> = (0..5).map(track).collect();
-        let (owner, tracks) = (number % 997, tracks.join("; "));
+        let owner = number % 997;
+        let tracks = tracks.join("; ");
         writeln!(file, "release-{number:07},label-{owner},{tracks},DE; FR,{end_ms},50,0.002")?;
     }
     Ok(file.flush()?)

@@ -18,7 +18,8 @@ pub(super) fn unfolded(visitor: &Visitor, target: &str) -> String {
 fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns() {
     let node = Guarded::start();
     let json = |line: &str| serde_json::from_str::<Value>(&node.run(&format!("{line} --json"))).expect("JSON");
-    let (register, sheet) = (node.cluster.dir().join("register.csv"), node.cluster.dir().join("sheet.csv"));
+    let register = node.cluster.dir().join("register.csv");
+    let sheet = node.cluster.dir().join("sheet.csv");
     let tracks = "track_id,title,artist,owner\nfj-1,Vinter,Mörk Älv,fjord\nfj-2,=Is,Mörk Älv,fjord\nfj-3,Sol,Ö,fjord\n";
     let campaigns = "name,display name,owner,tracks,start,end,budget,price,time zone\n\
                      now,Mörk Älv,fjord,\"fj-1,fj-2,fj-3\",now,+2h,500.00,0.02,UTC\n\

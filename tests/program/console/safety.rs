@@ -14,7 +14,8 @@ fn a_login_lasts_until_the_logout_or_the_revocation_and_its_token_stays_secret()
     let node = Guarded::start();
     let stranger = node.stranger();
     for (method, path) in routes().iter().filter(|(_, path)| !OPEN.contains(&path.as_str())) {
-        let (page, json) = (stranger.send(method, path, ""), stranger.send(method, &format!("{path}?format=json"), ""));
+        let page = stranger.send(method, path, "");
+        let json = stranger.send(method, &format!("{path}?format=json"), "");
         assert!(page.status == 303 && page.header("location").starts_with("/login?"), "{method} {path}: {page:?}");
         assert_eq!(json.status, 401, "{method} {path}: {json:?}");
     }
@@ -27,7 +28,8 @@ fn a_login_lasts_until_the_logout_or_the_revocation_and_its_token_stays_secret()
     let login = stranger.post("/login", &format!("token={token}&next=%2Fowners"));
     assert_eq!((login.status, login.header("location")), (303, "/owners"));
     assert_eq!(login.header("set-cookie"), format!("__Host-andante={token}; Path=/; HttpOnly; SameSite=Lax; Secure"));
-    let (browser, script) = (node.log_in(&token), stranger.with("authorization", &format!("Bearer {token}")));
+    let browser = node.log_in(&token);
+    let script = stranger.with("authorization", &format!("Bearer {token}"));
     assert_eq!((browser.get("/campaigns").status, script.get("/campaigns?format=json").status), (200, 200));
     assert_eq!(stranger.get(&format!("/campaigns?format=json&token={token}x")).status, 401);
     for (_, path) in routes().iter().filter(|(method, _)| *method == "GET") {
@@ -79,8 +81,10 @@ fn roles_and_owners_limit_every_page() {
         node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
     }
     let visitor = |options: &str| node.log_in(&node.run(&format!("access token create visitor {options}")));
-    let (reader, ranker) = (visitor("--role reader"), visitor("--role score"));
-    let (label, operator) = (visitor("--role campaign --owner northlight"), node.log_in(&node.operator));
+    let reader = visitor("--role reader");
+    let ranker = visitor("--role score");
+    let label = visitor("--role campaign --owner northlight");
+    let operator = node.log_in(&node.operator);
     let hidden = || {
         let read: Value = serde_json::from_str(&node.run("campaign get hidden-ep --json")).expect("JSON");
         ["etag", "spec"].map(|key| read["campaign"].get(key).expect("a key of campaigns").clone())

@@ -102,7 +102,8 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     node.run("adjust n-2 --owner only-adjusted --credit 0.50 --reason gift");
 
     // A week may end while the test runs.
-    let (operator, weeks) = (node.log_in(&node.operator), "last-week..this-week");
+    let operator = node.log_in(&node.operator);
+    let weeks = "last-week..this-week";
     let statement = json(&format!("report {weeks} --statement --owner fjord --time-zone UTC"));
     assert_eq!(statement["owners"][0]["amount_due"], "2.75");
     let account = "2.75 EUR Not final yet";

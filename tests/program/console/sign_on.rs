@@ -54,7 +54,8 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
     assert_eq!(feed(&cluster, &["feed", "read", "audit"]), "");
     // These names lie on several shards, so the node forwards some of the changes.
     for number in 0..4 {
-        let (own, other) = (format!("own-{number}"), format!("hidden-{number}"));
+        let own = format!("own-{number}");
+        let other = format!("hidden-{number}");
         run(&cluster, &format!("campaign create {other} --owner rival --track a --end +3d --budget 9.00 --price 0.02"));
         assert_eq!(create(&own, "northlight", "10.00", "0.02").status, 303);
         let pause = |name: &str| both.post("/campaign/pause", &format!("name={name}")).status;

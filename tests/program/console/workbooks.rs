@@ -117,7 +117,8 @@ fn parent_of(pid: &str) -> Option<u32> {
 /// has read its input. The child is stopped, so that its limit on CPU time cannot be what ends it.
 fn stalled_upload(cluster: &Cluster) -> (TcpStream, String) {
     let form = form(&workbook(10_000, "<sst></sst>", &"<row><c/></row>".repeat(20_000)));
-    let (address, bytes) = (cluster.members[0].grpc, form.len());
+    let address = cluster.members[0].grpc;
+    let bytes = form.len();
     let head = format!("host: {address}\r\ncontent-type: {FORM_TYPE}\r\ncontent-length: {bytes}");
     let mut connection = TcpStream::connect(address).expect("the node listens");
     write!(connection, "POST {UPLOAD} HTTP/1.1\r\n{head}\r\n\r\n{form}").expect("the request is sent");

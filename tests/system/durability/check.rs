@@ -35,7 +35,8 @@ pub(crate) fn check(trace: &str, tokens: &[Vec<u8>]) -> Result<Verdict, String> 
         let is_one = move |c: &&Call| names.contains(&c.name.as_str()) && c.file.ends_with(LOG_SUFFIX);
         calls.iter().filter(is_one).collect::<Vec<_>>()
     };
-    let (writes, syncs) = (log(&["pwrite64", "write", "writev"]), log(&["fdatasync", "fsync"]));
+    let writes = log(&["pwrite64", "write", "writev"]);
+    let syncs = log(&["fdatasync", "fsync"]);
     let mut verdict = Verdict::default();
     for (index, token) in tokens.iter().enumerate() {
         let (stream, request) = requests.get(token).ok_or(format!("Report {index} is not in the trace"))?;

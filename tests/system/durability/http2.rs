@@ -50,7 +50,8 @@ impl Splitter {
             let length = number(&header[..3]) as usize;
             let Some(payload) = self.buffer.get(at + HEADER_BYTES..at + HEADER_BYTES + length) else { break };
             let stream = number(&header[5..9]) & 0x7fff_ffff;
-            let (payload, begun) = (payload.to_vec(), self.begun);
+            let payload = payload.to_vec();
+            let begun = self.begun;
             frames.push(Frame { kind: header[3], flags: header[4], stream, payload, begun });
             at += HEADER_BYTES + length;
             // Only the first frame can have begun earlier.

@@ -16,7 +16,8 @@ const REFUSED: i32 = 4;
 
 #[test]
 fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
-    let (mode, runtime) = (Mode::counted(), Runtime::new().expect("a runtime"));
+    let mode = Mode::counted();
+    let runtime = Runtime::new().expect("a runtime");
     let old = mode.start(3);
     let client = mode.client(&runtime, old.addresses(), ScoreRetries::default());
     runtime.block_on(import(&client, (CAMPAIGNS..CAMPAIGNS + QUIET_CAMPAIGNS).map(spec)));

@@ -32,8 +32,10 @@ fn attempt(cluster: &Cluster, asked: usize, args: &[&str]) {
 fn until_executor_leads(cluster: &Cluster, asked: usize) -> GetClusterStatusResponse {
     until("the directory's leader to lead the shard", || {
         let status = cluster.members[asked].status().filter(|status| status.health() == ClusterHealth::Healthy)?;
-        let (executor, shard) = (status.directory.as_ref()?.leader, &status.shards[0]);
-        let (last, to) = (shard.target[2].to_string(), executor.to_string());
+        let executor = status.directory.as_ref()?.leader;
+        let shard = &status.shards[0];
+        let last = shard.target[2].to_string();
+        let to = executor.to_string();
         if !shard.target.contains(&executor) {
             attempt(cluster, asked, &["move", "0", "--from", &last, "--to", &to, "--wait"]);
         } else if shard.target[0] != executor {

@@ -20,9 +20,11 @@ fn timed_an_idle_node_uses_at_most_five_percent_of_a_core() {
     let cluster = Mode { shards: SHARDS, ..Mode::timed() }.start(3);
     cluster.until_balanced();
     let used = || [0, 1, 2].map(|i| processor_seconds(cluster.members[i].pid().expect("the node runs")));
-    let (before, since) = (used(), Instant::now());
+    let before = used();
+    let since = Instant::now();
     std::thread::sleep(WINDOW);
-    let (after, seconds) = (used(), since.elapsed().as_secs_f64());
+    let after = used();
+    let seconds = since.elapsed().as_secs_f64();
     let shares = [0, 1, 2].map(|i| (after[i] - before[i]) / seconds);
     show(format!("three idle nodes with {SHARDS} shards use {:.1?} % of a core", shares.map(|share| share * 100.0)));
     assert!(shares.iter().all(|share| *share <= CORE_SHARE_MAX));

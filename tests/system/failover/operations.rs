@@ -49,7 +49,8 @@ fn move_drain_and_replace(mode: &Mode, moves: usize) -> Periods {
     load.end_period("at the start");
 
     // Undisturbed periods alternate with the moves, so that other work on the machine affects both alike.
-    let (mut undisturbed, mut moving) = (Period::default(), Period::default());
+    let mut undisturbed = Period::default();
+    let mut moving = Period::default();
     for [shard, from, to] in &plan_moves(&status, moves) {
         let args = ["move", shard, "--from", from, "--to", to];
         // Starting the program costs more than a move, so the undisturbed period starts it too.

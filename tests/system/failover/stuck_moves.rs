@@ -61,7 +61,8 @@ impl Move {
 
     /// Starts the move and returns the number of its operation, or `None` if the cluster refuses it.
     fn begin(&self, more: &[&str]) -> Option<String> {
-        let (from, to) = (self.nodes[2].to_string(), self.to.to_string());
+        let from = self.nodes[2].to_string();
+        let to = self.to.to_string();
         let (code, printed) = self.run(&[&["move", "0", "--from", &from, "--to", &to, "--json"], more].concat());
         (code == 0).then(|| serde_json::from_str::<Value>(&printed).expect("JSON")["operation"].to_string())
     }

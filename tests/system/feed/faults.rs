@@ -65,14 +65,16 @@ fn the_files_equal_the_ledgers_after_kills_of_nodes_and_exporters_and_a_shard_mo
 /// The batch that is reserved for the exporter in the only shard.
 fn reserved(plays: &Plays) -> v1::ReserveFeedBatchResponse {
     let from = plays.reader("parquet").cursors.remove(0);
-    let (reader, until_position) = ("parquet".to_owned(), from.position + 1);
+    let reader = "parquet".to_owned();
+    let until_position = from.position + 1;
     let request = v1::ReserveFeedBatchRequest { reader, until_position, from: Some(from), name: "probe".into() };
     plays.runtime.block_on(plays.client.reserve_feed_batch(&request)).expect("the call is answered")
 }
 
 /// Runs an exporter that cannot write, and kills it once it has reserved a batch. Returns the path of the batch's file.
 fn leave_a_reserved_batch(plays: &Plays) -> String {
-    let (feed, aside) = (plays.path("export/feed"), plays.path("aside"));
+    let feed = plays.path("export/feed");
+    let aside = plays.path("aside");
     fs::rename(&feed, &aside).expect("renames");
     symlink("not-mounted", &feed).expect("links");
     plays.spawn(EXPORT).until_it_prints("will be retried", 1);
@@ -82,7 +84,8 @@ fn leave_a_reserved_batch(plays: &Plays) -> String {
 
 /// Bills until the backlog has dropped all the rows that the exporter has not acknowledged yet, and some more.
 fn overflow(plays: &Plays) -> u64 {
-    let (reader, mut billed) = (plays.reader("parquet"), 0);
+    let reader = plays.reader("parquet");
+    let mut billed = 0;
     while plays.reader("parquet").dropped_rows <= reader.dropped_rows + reader.lag_rows {
         billed += plays.bill(100).len() as u64;
     }
@@ -126,7 +129,8 @@ fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dr
     // rows are no gap.
     let in_batch = bill();
     let path = leave_a_reserved_batch(&plays);
-    let (file, content) = (plays.path("export").join(&path), plays.path("rows.parquet"));
+    let file = plays.path("export").join(&path);
+    let content = plays.path("rows.parquet");
     let from = reserved(&plays).from_position;
     duckdb.query(
         plays.cluster.dir(),

@@ -44,9 +44,12 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
     exporter.until_it_prints("recording", 1);
 
     // All plays are for the same few tracks and one listener, so only the id tells them apart.
-    let (honest, farmed) = (place(&plays, "anna", 120), place(&plays, "farm", 210));
-    let (mut log, mut events) = (String::from("token,stream_ms,hold_out\n"), Vec::new());
-    let (mut unbilled, mut labels) = (BTreeMap::new(), BTreeMap::new());
+    let honest = place(&plays, "anna", 120);
+    let farmed = place(&plays, "farm", 210);
+    let mut log = String::from("token,stream_ms,hold_out\n");
+    let mut events = Vec::new();
+    let mut unbilled = BTreeMap::new();
+    let mut labels = BTreeMap::new();
     for (number, v1::Placement { token, placement_id, .. }) in honest.iter().enumerate() {
         let [long, short] = [187, 4].map(Duration::from_secs);
         let (played, report, cause, label) = match number % 7 {
@@ -75,7 +78,8 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
     assert_eq!(pairs(&found, ["placement_id", "cause"]), unbilled);
     for (version, length) in [(1, 58), (2, 64), (3, 64)] {
         let token: Vec<u8> = [version].into_iter().chain((0..=255).rev()).take(length).collect();
-        let (text, id) = (token_to_text(&token), placement_id::of_token(&token).expect("an id"));
+        let text = token_to_text(&token);
+        let id = placement_id::of_token(&token).expect("an id");
         assert_eq!(with_macro(&format!("SELECT placement_id_of('{text}') AS id")), [json!({"id": id})]);
         assert_eq!(succeed(&mut andante(&plays.cluster, &["feed", "id", &text])).expect("runs").trim(), id);
     }

@@ -19,7 +19,8 @@ fn plays_count_once_after_a_recovery_whether_or_not_they_are_reported_again() {
     // The old copy has these rows, but not their acknowledgement.
     kept.extend(plays.bill(2 * CAMPAIGNS));
     let lost = plays.place(4 * CAMPAIGNS);
-    let (data, old_copy) = (plays.cluster.members[0].data_dir.clone(), plays.path("old-copy"));
+    let data = plays.cluster.members[0].data_dir.clone();
+    let old_copy = plays.path("old-copy");
     plays.cluster.terminate(0);
     copy_dir(&data, &old_copy);
     plays.cluster.restart(0);
@@ -55,7 +56,8 @@ fn plays_count_once_after_a_recovery_whether_or_not_they_are_reported_again() {
             plays.report(replayed);
         }
         plays.fails(9, EXPORT, "forced recovery");
-        let (billed, micros) = (kept.len() + replayed.len(), (kept.len() + replayed.len()) as u64 * PRICE_MICROS);
+        let billed = kept.len() + replayed.len();
+        let micros = (kept.len() + replayed.len()) as u64 * PRICE_MICROS;
         assert_eq!(duckdb.reconcile(&plays), [micros, 0]);
         assert_eq!(duckdb.reconcile_files(&plays), [micros, 0]);
         let sql = format!(

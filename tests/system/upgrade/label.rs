@@ -61,7 +61,8 @@ impl Label {
     /// Claims an offer for a track, and returns its campaign and its token.
     fn place(&self, track: &str) -> Option<(String, Vec<u8>)> {
         // Any boost lifts the track over its rival.
-        let (track_ids, relevances) = (vec!["rival".to_owned(), track.to_owned()], vec![1.0, 0.9999]);
+        let track_ids = vec!["rival".to_owned(), track.to_owned()];
+        let relevances = vec![1.0, 0.9999];
         let request =
             v1::ScoreRequest { offers: true, track_ids, relevances, slate_length: 1, ..workload::request([], 0) };
         let offer = self.runtime.block_on(self.client.score(request)).expect("scores").offers.pop()?;

@@ -77,7 +77,8 @@ fn first_blocked<S: Specification>(initial: S, calls: &[Call<S::Operation>], ste
     returns.sort_unstable();
     let mut state = initial.clone();
     // Beginnings up to a return before `low` have an order, from `high` on they have none.
-    let (mut low, mut high) = (0, returns.len() - 1);
+    let mut low = 0;
+    let mut high = returns.len() - 1;
     while low < high {
         let middle = (low + high) / 2;
         match order::find(&initial, calls, returns[middle].0, steps_max) {

@@ -344,7 +344,8 @@ proptest! {
         let (mut machine, watch) = DirectoryMachine::new();
         let mut records = BTreeMap::new();
         for (index, command) in (1..).zip([bootstrap(4)].iter().chain(&commands)) {
-            let (digest, before) = (machine.digest(), watch.borrow().clone());
+            let digest = machine.digest();
+            let before = watch.borrow().clone();
             let reply = reply(&mut machine, index, command);
             if !matches!(reply, Reply::Done(_)) {
                 prop_assert_eq!(machine.digest(), digest);

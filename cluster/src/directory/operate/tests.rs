@@ -73,7 +73,8 @@ impl World {
 
     fn join(&mut self) -> NodeId {
         let next = self.now().cluster.as_ref().expect("formed").last_node_id + 1;
-        let (address, join_nonce) = (format!("n:{next}"), Bytes::from(vec![next as u8; 16]));
+        let address = format!("n:{next}");
+        let join_nonce = Bytes::from(vec![next as u8; 16]);
         self.done(Command::AddNode(AddNode { address, feature_level: 3, join_nonce, ..Default::default() })).node_id
     }
 
@@ -146,7 +147,8 @@ impl World {
     }
 
     fn begin(&mut self, kind: OperationKind, node: NodeId, goal: Goal) -> Result<u64, String> {
-        let (now, seen) = (self.now(), self.seen(Duration::ZERO));
+        let now = self.now();
+        let seen = self.seen(Duration::ZERO);
         let steps = match kind {
             OperationKind::Heal => automatic::heal(&now, &seen, node)?.operation.unwrap_or_default().steps,
             _ => {
@@ -173,7 +175,8 @@ impl World {
     }
 
     fn cordon(&mut self, node: NodeId, until_ms: u64) {
-        let (moves_at_once, step_timeout_ms) = (1, TIMEOUT_MS);
+        let moves_at_once = 1;
+        let step_timeout_ms = TIMEOUT_MS;
         let mut cordon = Operation { node_id: node, until_ms, moves_at_once, step_timeout_ms, ..Default::default() };
         cordon.set_kind(OperationKind::Cordon);
         self.done(Command::BeginOperation(BeginOperation { operation: Some(cordon), ..Default::default() }));
@@ -236,7 +239,8 @@ impl World {
 
     /// What the directory's leader does for nodes that have joined, if no operation gets on; `false`: nothing.
     fn rebalance(&mut self) -> bool {
-        let (now, seen) = (self.now(), self.seen(Duration::ZERO));
+        let now = self.now();
+        let seen = self.seen(Duration::ZERO);
         let is_away = |node| self.away.contains(&node);
         let is_busy = now.open_operations().any(|operation| execute::makes_progress(&now, operation, &is_away));
         let next = if is_busy { None } else { automatic::rebalance(&now, &seen) };

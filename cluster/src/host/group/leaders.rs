@@ -158,7 +158,8 @@ impl LeaderTable {
     /// The connection to a node was opened or closed.
     pub(crate) fn set_reachable(&self, node: NodeId, reachable: bool) {
         let changed = {
-            let (mut down, mut changed_at) = (self.down.write(), self.changed_at.write());
+            let mut down = self.down.write();
+            let mut changed_at = self.changed_at.write();
             let changed = if reachable { down.remove(&node) } else { down.insert(node) };
             // The first connection changes nothing in `down`.
             if changed || !changed_at.contains_key(&node) {
@@ -175,13 +176,15 @@ impl LeaderTable {
     /// connected, or is this node.
     pub(crate) fn reachable(&self, node: NodeId) -> Option<(bool, Duration)> {
         // Both locks at once: state and time must belong together.
-        let (down, changed_at) = (self.down.read(), self.changed_at.read());
+        let down = self.down.read();
+        let changed_at = self.changed_at.read();
         changed_at.get(&node).map(|at| (!down.contains(&node), at.elapsed()))
     }
 
     /// The directory lists these nodes.
     pub(crate) fn set_listed(&self, nodes: impl Iterator<Item = NodeId>) {
-        let (mut listed_at, now) = (self.listed_at.write(), Instant::now());
+        let mut listed_at = self.listed_at.write();
+        let now = Instant::now();
         *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect_map();
     }
 
@@ -300,7 +303,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_is_away_since_it_disconnected_and_not_since_it_connected() {
-        let (table, hour) = (LeaderTable::new(1, 4), Duration::from_secs(3_600));
+        let table = LeaderTable::new(1, 4);
+        let hour = Duration::from_secs(3_600);
         assert_eq!(table.reachable(2), None);
         table.set_reachable(2, true);
         tokio::time::advance(hour).await;
@@ -316,7 +320,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_never_connected_is_away_since_the_directory_lists_it() {
-        let (table, hour) = (LeaderTable::new(1, 4), Duration::from_secs(3_600));
+        let table = LeaderTable::new(1, 4);
+        let hour = Duration::from_secs(3_600);
         table.set_listed([1, 2].into_iter());
         tokio::time::advance(hour).await;
         table.set_listed([1, 2, 3].into_iter());

@@ -114,7 +114,8 @@ impl Group {
     /// Notes that the replica wants to stand although its node is unfit, and returns whether the others have had their
     /// chance.
     pub(crate) fn has_deferred(&self) -> bool {
-        let (mut deferred, now) = (self.deferred.lock(), Instant::now());
+        let mut deferred = self.deferred.lock();
+        let now = Instant::now();
         let first = deferred.filter(|(_, last)| now - *last < WISH_LASTS).map_or(now, |(first, _)| first);
         *deferred = Some((first, now));
         now - first >= DEFERRED_FOR

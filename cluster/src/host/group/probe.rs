@@ -65,7 +65,9 @@ impl Group {
         if let Some(probe) = last.as_ref().filter(|probe| probe.at.elapsed() < PROBE_LIFE) {
             return probe.clone();
         }
-        let (raft, clock, has_failed) = (self.raft.clone(), clock.clone(), self.probes.has_failed.clone());
+        let raft = self.raft.clone();
+        let clock = clock.clone();
+        let has_failed = self.probes.has_failed.clone();
         let probing = tokio::spawn(async move {
             let probe = write_probe(raft, clock, PROBE_TIMEOUT + allowance, last).await;
             has_failed.store(!probe.error.is_empty(), Ordering::Relaxed);

@@ -120,7 +120,8 @@ mod tests {
     }
 
     fn join(machine: &mut DirectoryMachine, index: u64) {
-        let (address, join_nonce) = (format!("n{index}:1"), Bytes::from(vec![index as u8; 16]));
+        let address = format!("n{index}:1");
+        let join_nonce = Bytes::from(vec![index as u8; 16]);
         let add = AddNode { address, join_nonce, feature_level: 1, ..Default::default() };
         apply(machine, index, Command::AddNode(add));
     }
@@ -136,7 +137,8 @@ mod tests {
         join(&mut machine, 3);
         let value = Some(Bytes::from_static(b"kept"));
         apply(&mut machine, 4, Command::PutSetting(PutSetting { name: "a".into(), value, expected_revision: None }));
-        let (name, value) = (Authority::SETTING.to_owned(), Some(Bytes::from_static(b"signer")));
+        let name = Authority::SETTING.to_owned();
+        let value = Some(Bytes::from_static(b"signer"));
         apply(&mut machine, 5, Command::PutSetting(PutSetting { name, value, expected_revision: None }));
 
         let id = LogId { leader_id: LeaderId { term: 9, node_id: 2 }, index: 70 };

@@ -272,7 +272,8 @@ impl Survivors {
         }
         let read =
             |node: &StoppedNode| Commands::read(node, shard.group(), describe).map_err(OfflineError::at(node.dir()));
-        let (original, copy) = (read(original)?, read(copy)?);
+        let original = read(original)?;
+        let copy = read(copy)?;
         Ok(Some([original.missing_in(&copy), copy.missing_in(&original)]).filter(|[_, copy]| copy.entries > 0))
     }
 }
@@ -336,7 +337,8 @@ mod tests {
     #[test]
     fn a_directory_that_is_named_twice_is_read_once() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let (dir, missing) = (dir.path().to_owned(), dir.path().join("missing"));
+        let missing = dir.path().join("missing");
+        let dir = dir.path().to_owned();
         let named = [dir.clone(), dir.join("."), missing.clone(), dir.join("")];
         assert_eq!(distinct(&named), [dir, missing]);
     }

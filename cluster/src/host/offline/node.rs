@@ -123,7 +123,8 @@ impl StoppedNode {
     /// Restores a state from which the log can be replayed without a gap. It uses the snapshot if possible, and the
     /// durable records if the snapshot is missing or damaged.
     fn restore_base(&self, log: &GroupLog, machine: &mut dyn Machine) -> io::Result<Applied> {
-        let (group, purged) = (log.group(), log.purged().map(|id| id.index));
+        let group = log.group();
+        let purged = log.purged().map(|id| id.index);
         let (applied, records) = match self.copy.read_snapshot(group) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => (Applied::default(), Vec::new()),
             read => read?,

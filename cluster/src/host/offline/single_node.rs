@@ -62,7 +62,8 @@ impl Survivors {
         mut records: impl FnMut(ShardId) -> Vec<Record>,
         report: &[u8],
     ) -> Result<PathBuf, OfflineError> {
-        let (node, dir) = (self.node_id(), self.nodes[0].dir());
+        let node = self.node_id();
+        let dir = self.nodes[0].dir();
         let member = self.directory.nodes.get(&node).ok_or(OfflineError::Removed(node))?;
         let member = Member { address: member.address.clone() };
         let failed = || OfflineError::at(dir);
@@ -112,7 +113,8 @@ impl Survivors {
 
     /// Returns the entry with which a group continues. It is later than any entry that the surviving nodes know.
     fn first_entry(&self, group: GroupId) -> io::Result<LogId> {
-        let (mut term, mut index) = (0, 0);
+        let mut term = 0;
+        let mut index = 0;
         for node in &self.nodes {
             term = node.term(group)?.max(term);
             index = node.last(group)?.map_or(0, |id| id.index).max(index);
@@ -131,7 +133,8 @@ struct NewStores {
 impl NewStores {
     fn create(survivors: &Survivors, new: &Path) -> io::Result<Self> {
         fs::create_dir_all(new)?;
-        let (stores, blocking) = (&survivors.env.stores, &*survivors.env.blocking);
+        let stores = &survivors.env.stores;
+        let blocking = &*survivors.env.blocking;
         Ok(Self {
             log: stores.open_log(&new.join(LOG_DIR), blocking)?,
             state: stores.open_state(&new.join(STATE_DIR), blocking)?,
@@ -191,12 +194,14 @@ pub fn is_interrupted(data_dir: &Path) -> bool {
 /// Replaces the old data with the new data. The old log is moved out first and the new log is moved in last, so the
 /// node can never start with a mix of both. Every step can be repeated.
 fn replace(data_dir: &Path, former: &str) -> io::Result<PathBuf> {
-    let (new, former) = (data_dir.join(NEW), data_dir.join(former));
+    let new = data_dir.join(NEW);
+    let former = data_dir.join(former);
     fs::create_dir_all(&former)?;
     match_file_owner(data_dir, &former)?;
     let parts = [LOG_DIR, STATE_DIR, SNAPSHOT_DIR, REPORT];
     for part in parts.iter().filter(|part| new.join(part).exists()) {
-        let (old, kept) = (data_dir.join(part), former.join(part));
+        let old = data_dir.join(part);
+        let kept = former.join(part);
         if old.exists() && kept.exists() {
             // The node was started during the replacement and created an empty folder.
             fs::remove_dir_all(&old)?;
@@ -264,12 +269,15 @@ mod tests {
     /// Interrupts a replacement after each step, with and without an attempt to start the node in between.
     #[test]
     fn an_interrupted_replacement_can_be_finished_after_every_step() {
-        let (away, back) = (true, false);
+        let away = true;
+        let back = false;
         let moves = [(LOG_DIR, away), (STATE_DIR, away), (SNAPSHOT_DIR, away), (SNAPSHOT_DIR, back), (STATE_DIR, back)];
         for done in 0..=moves.len() {
             for was_started in [false, true] {
                 let dir = tempfile::tempdir().expect("a temporary folder");
-                let (data, new, former) = (dir.path(), dir.path().join(NEW), dir.path().join("former"));
+                let data = dir.path();
+                let new = dir.path().join(NEW);
+                let former = dir.path().join("former");
                 fill(data, "old");
                 fill(&new, "new");
                 for (dir, text) in [(data, "old"), (&*new, "new")] {

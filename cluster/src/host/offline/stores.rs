@@ -76,7 +76,8 @@ impl StoppedStores {
         applied: Applied,
         limit: ReplayLimit,
     ) -> io::Result<Applied> {
-        let (group, last) = (log.group(), log.last().map(|id| id.index));
+        let group = log.group();
+        let last = log.last().map(|id| id.index);
         let end = match limit {
             ReplayLimit::End => last,
             ReplayLimit::Committed => self.committed(group, &applied, last)?,
@@ -130,7 +131,8 @@ impl StoppedStores {
         end: Option<u64>,
         mut visit: impl FnMut(Entry),
     ) -> io::Result<()> {
-        let (mut next, end) = (after.map_or(0, |index| index + 1), end.map_or(0, |index| index + 1));
+        let mut next = after.map_or(0, |index| index + 1);
+        let end = end.map_or(0, |index| index + 1);
         while next < end {
             let entries = self.log.read(group, next..end, READ_BYTES)?;
             if entries.first().map(|entry| entry.index) != Some(next) {

@@ -67,7 +67,8 @@ fn soon() -> Instant {
 }
 
 async fn start(join: Option<&Host>) -> Node {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let counts: BTreeMap<ShardId, Arc<AtomicU64>> = (0..SHARDS).map(|shard| (ShardId(shard), Arc::default())).collect();
     let made = counts.clone();
     let factory: MachineFactory = Arc::new(move |shard| Box::new(Count(made[&shard].clone())));
@@ -139,7 +140,8 @@ async fn a_replica_that_leaves_takes_everything_with_it_and_comes_back_from_noth
         nodes[1].host.submit(*shard, Bytes::new(), soon()).await.expect("applied");
     }
     // Two shards on different nodes swap places, which stays balanced.
-    let (a, b) = (ShardId(0), *before.iter().find(|(_, nodes)| **nodes != before[&ShardId(0)]).expect("spread").0);
+    let a = ShardId(0);
+    let b = *before.iter().find(|(_, nodes)| **nodes != before[&ShardId(0)]).expect("spread").0;
     let swapped = BTreeMap::from([(a, before[&b].clone()), (b, before[&a].clone())]);
     let leaves = *before[&a].iter().find(|node| !before[&b].contains(node)).expect("not on the same nodes");
     let left = &nodes[leaves as usize - 1];

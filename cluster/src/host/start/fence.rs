@@ -110,7 +110,8 @@ impl Fence {
 
     /// Waits until a tentative start can be confirmed.
     async fn until_confirmed(&self) {
-        let (begun, mut has_warned) = (Instant::now(), false);
+        let begun = Instant::now();
+        let mut has_warned = false;
         while let Some(former) = self.former_address() {
             let linked: Vec<NodeId> =
                 self.peers().into_iter().filter(|node| self.shared.peers.is_linked(*node)).collect();
@@ -201,7 +202,8 @@ impl Fence {
     /// kept as a vote: durable with the next batch of the log, and guarded like votes.
     async fn record(&mut self, marks: bool) -> io::Result<()> {
         let Shared { node_id, peers, log, .. } = &*self.shared;
-        let (own, others) = (peers.own_start(), peers.latest_starts());
+        let own = peers.own_start();
+        let others = peers.latest_starts();
         let own = if marks { marked(own) } else { own };
         let record = MarkRecord {
             number: own.marks.last().map_or(0, |mark| mark.number),

@@ -21,7 +21,8 @@ const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits until the directory can be read; forms the cluster first if there is none. Only a single node waits until it
 /// leads: in a larger cluster the others may need this node to elect a leader.
 pub(super) async fn form(shared: &Shared, directory: &Group, identity: &NodeIdentity) -> Result<Cluster, StartError> {
-    let (deadline, feature_level) = (deadline(), shared.feature_level);
+    let deadline = deadline();
+    let feature_level = shared.feature_level;
     if !identity.formed || is_alone(&directory.replica.applied().membership, shared.node_id) {
         let mut leadership = directory.leadership.clone();
         let leads = leadership.wait_for(|now| matches!(now, Leadership::Leader { .. }));
@@ -38,7 +39,8 @@ pub(super) async fn form(shared: &Shared, directory: &Group, identity: &NodeIden
             last_node_id: identity.node_id,
             ..Default::default()
         };
-        let (node_id, address) = (identity.node_id, shared.member.address.clone());
+        let node_id = identity.node_id;
+        let address = shared.member.address.clone();
         let zone = shared.zone.clone();
         let node = NodeRecord { node_id, address, feature_level, zone, ..Default::default() };
         let bootstrap = Bootstrap { cluster: Some(cluster), node: Some(node) };

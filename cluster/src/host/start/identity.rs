@@ -64,7 +64,8 @@ impl DataDir {
 
     /// Moves a part that can't be trusted aside for inspection; does nothing if there is no such directory.
     pub(crate) fn quarantine(&self, name: &str, boot_id: u64) -> io::Result<()> {
-        let (from, to) = (self.part(name), self.part(&format!("{name}.damaged-{boot_id}")));
+        let from = self.part(name);
+        let to = self.part(&format!("{name}.damaged-{boot_id}"));
         match fs::rename(&from, &to) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e),

@@ -217,8 +217,10 @@ impl Host {
         self.buckets = shared.directory.borrow().buckets.clone();
         secure(&shared, &directory).await?;
         if let PeerSecurity::Mutual(mutual) = security {
-            let (clock, blocking) = (shared.env.clock.clone(), shared.env.blocking.clone());
-            let (dir, directory) = (config.data_dir.clone(), shared.directory.clone());
+            let clock = shared.env.clock.clone();
+            let blocking = shared.env.blocking.clone();
+            let dir = config.data_dir.clone();
+            let directory = shared.directory.clone();
             self.running.push(
                 tasks.vital("peer_certificate", keep_fresh(mutual, dir, directory, shared.node_id, clock, blocking)),
             );
@@ -240,7 +242,8 @@ impl Host {
                 data.write_identity(&identity)?;
             }
         }
-        let (stores, blocking) = (shared.env.stores.clone(), shared.env.blocking.clone());
+        let stores = shared.env.stores.clone();
+        let blocking = shared.env.blocking.clone();
         self.running
             .push(tasks.vital("disk_space", shared.disk.clone().run(stores, blocking, config.data_dir.clone())));
         self.running.push(tasks.vital("replicas", follow_directory(shared.clone())));
@@ -286,7 +289,10 @@ async fn restore(
     let here = shards_here(&stores, &directory.borrow(), identity);
     let machines = here.into_iter().map(|shard| (shard.group(), factory(shard))).collect();
     restored.extend(restore_records(env, &stores.state, machines).await.ok_or_else(panicked)?);
-    let (on_thread, fatal, data, boot_id) = (env.clone(), fatal.clone(), data.clone(), identity.boot_id);
+    let on_thread = env.clone();
+    let fatal = fatal.clone();
+    let data = data.clone();
+    let boot_id = identity.boot_id;
     let checked = env.blocking.call(move || {
         let restored = stores.check(&on_thread, &data, boot_id, restored, &fatal)?;
         Ok((stores, restored))
@@ -337,7 +343,8 @@ async fn secure(shared: &Shared, directory: &Group) -> Result<(), StartError> {
         ));
     }
     let authority = Authority::generate(shared.cluster_id, shared.env.clock.now_ms()).map_err(|e| refused(&e))?;
-    let (name, value) = (Authority::SETTING.to_owned(), Some(Bytes::from(authority.encode())));
+    let name = Authority::SETTING.to_owned();
+    let value = Some(Bytes::from(authority.encode()));
     let put = directory_command::Command::PutSetting(PutSetting { name, value, expected_revision: Some(0) });
     match shared.tell_directory(put, form::deadline()).await.map_err(|e| refused(&e))? {
         directory_reply::Reply::Done(_) | directory_reply::Reply::Mismatch(_) => Ok(()),

@@ -120,10 +120,12 @@ pub(super) async fn restore_records(
     state: &Arc<dyn StateStore>,
     machines: Vec<(GroupId, Box<dyn Machine>)>,
 ) -> Option<Vec<RestoredRecords>> {
-    let (begun, groups) = (Instant::now(), machines.len());
+    let begun = Instant::now();
+    let groups = machines.len();
     let waiting = Arc::new(Mutex::new(machines.into_iter().enumerate()));
     let restored = join_all((0..RESTORED_AT_ONCE).map(|_| {
-        let (waiting, state) = (waiting.clone(), state.clone());
+        let waiting = waiting.clone();
+        let state = state.clone();
         env.blocking.call(move || {
             let next = || waiting.lock().next();
             let restored = iter::from_fn(next).map(|(position, (group, mut machine))| {
@@ -144,7 +146,8 @@ pub(super) async fn restore_records(
 impl OpenStores {
     /// Opens the stores; blocking. A state store that is damaged as a whole is put into quarantine.
     fn open(env: &Env, data: &DataDir, boot_id: u64) -> Result<Self, StartError> {
-        let (stores, blocking) = (&env.stores, &*env.blocking);
+        let stores = &env.stores;
+        let blocking = &*env.blocking;
         let log = stores.open_log(&data.part(LOG_DIR), blocking).map_err(failed("log"))?;
         let snapshots = stores.open_snapshots(&data.part(SNAPSHOT_DIR), blocking).map_err(failed("snapshots"))?;
         let state = match stores.open_state(&data.part(STATE_DIR), blocking) {
@@ -230,7 +233,8 @@ impl Restored {
 pub(super) async fn open_stores(env: &Env, data: &Arc<DataDir>, boot_id: u64) -> Result<OpenStores, StartError> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
-        let (on_thread, data) = (env.clone(), data.clone());
+        let on_thread = env.clone();
+        let data = data.clone();
         let opened = env.blocking.call(move || OpenStores::open(&on_thread, &data, boot_id)).await;
         let panicked = || StartError::Io { what: "opening the stores", source: io::Error::other("a thread panicked") };
         match opened.ok_or_else(panicked)? {

@@ -45,7 +45,8 @@ impl Host {
     ) -> Result<Self, StartError> {
         let opened = Arc::new(Mutex::new(BTreeSet::new()));
         let recording: MachineFactory = Arc::new({
-            let (factory, opened) = (factory.clone(), opened.clone());
+            let factory = factory.clone();
+            let opened = opened.clone();
             move |shard| {
                 opened.lock().insert(shard);
                 factory(shard)
@@ -85,7 +86,8 @@ impl Host {
             ..Operation::default()
         };
         operation.set_kind(OperationKind::Replace);
-        let (deadline, mut backoff) = (Instant::now() + BEGIN_TIMEOUT, RETRY);
+        let deadline = Instant::now() + BEGIN_TIMEOUT;
+        let mut backoff = RETRY;
         loop {
             // The directory's leader begins the replacement itself if this node has the former one's address.
             let directory = self.shared.directory.borrow().clone();

@@ -56,7 +56,8 @@ impl Writer {
 
     /// Reads that begin, end or stop in the middle of a log, and around it.
     fn reads(&self, group: u32) -> Vec<(Range<u64>, usize)> {
-        let (start, end) = (self.groups[&group].start(), self.groups[&group].end());
+        let start = self.groups[&group].start();
+        let end = self.groups[&group].end();
         let middle = start.midpoint(end);
         vec![
             (0..u64::MAX, usize::MAX),
@@ -103,8 +104,8 @@ async fn closed(log: &dyn LogStore) -> Vec<Option<io::ErrorKind>> {
 /// How calls of a store that is closed or has failed end.
 pub(crate) async fn outcomes(log: &dyn LogStore) -> Vec<Option<io::ErrorKind>> {
     let group = GroupId(0);
-    let (append, vote) =
-        (append(log, group, entries(1_000..1_001, "late")).await, save_vote(log, group, b"late").await);
+    let append = append(log, group, entries(1_000..1_001, "late")).await;
+    let vote = save_vote(log, group, b"late").await;
     let results = [append, vote, log.read(group, 0..1, 1).map(drop), log.close()];
     results.into_iter().map(|result| result.err().map(|error| error.kind())).collect()
 }

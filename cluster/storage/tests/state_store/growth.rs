@@ -33,7 +33,8 @@ fn write(store: &dyn StateStore, round: u32, expected: &mut Records) {
 /// The rounds write 48 MB, and their records never have more than 0.5 MB.
 #[test]
 fn records_that_never_change_do_not_keep_the_file_growing() {
-    let (disk, mut expected) = (SledDisk::default(), Records::new());
+    let disk = SledDisk::default();
+    let mut expected = Records::new();
     let mut store = disk.open();
     for round in 0..400 {
         write(&*store, round, &mut expected);
@@ -48,7 +49,8 @@ fn records_that_never_change_do_not_keep_the_file_growing() {
 
 #[test]
 fn a_compaction_in_several_steps_keeps_all_changes_and_survives_a_crash_after_each() {
-    let (disk, mut expected) = (SledDisk::default(), Records::new());
+    let disk = SledDisk::default();
+    let mut expected = Records::new();
     let other: Records = (0..9).map(|key| (vec![key], bytes(1 << 20, key))).collect();
     let store = disk.open();
     store.replace(G2, &mut records_iter(&other), b"other").unwrap();
@@ -57,7 +59,8 @@ fn a_compaction_in_several_steps_keeps_all_changes_and_survives_a_crash_after_ea
     let store = disk.open();
     assert_eq!(load(&*store, G2).unwrap(), other);
 
-    let (copy, mut steps) = (disk.dir().join("compacting/db"), 0);
+    let copy = disk.dir().join("compacting/db");
+    let mut steps = 0;
     for round in 0..2_000 {
         let before_bytes = store.size_bytes();
         write(&*store, round, &mut expected);

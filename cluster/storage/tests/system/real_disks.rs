@@ -169,8 +169,10 @@ fn fill_with_snapshots(snapshots: &dyn SnapshotStore, set_full: &dyn Fn(bool)) -
 #[test]
 fn probe_full_disk() {
     probe(|dir| {
-        let (stores, fills) = (MemoryStores::default(), is_alone());
-        let (real, twin) = (|full| fill(dir, fills && full), |full| stores.set_full(fills && full));
+        let stores = MemoryStores::default();
+        let fills = is_alone();
+        let real = |full| fill(dir, fills && full);
+        let twin = |full| stores.set_full(fills && full);
 
         let open = || SledState::open(&dir.join("state")).unwrap();
         let seen = fill_with_records(&open(), &real);

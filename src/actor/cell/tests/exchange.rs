@@ -16,7 +16,8 @@ struct Pair {
 impl Pair {
     /// The leader has tokens. The follower has none, has had one opportunity, and has got the answer to its report.
     fn new(guidance: &Guidance) -> Self {
-        let (leader, follower) = (served_until(u64::MAX / 2), cell(0));
+        let leader = served_until(u64::MAX / 2);
+        let follower = cell(0);
         leader.inbox().publish_guidance(guidance);
         follower.shard.follow(0);
         follower.shard.leader_answered(u64::MAX / 2, 0);

@@ -166,8 +166,8 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
         _ => None,
     };
     let [short, skip] = outweighed(marks, counted, rules);
-    let (is_billed, streams) =
-        (status == Status::Billed, if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
+    let is_billed = status == Status::Billed;
+    let streams = if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams };
     // With `measures_late`, the stream has been counted already.
     let counts_stream = note == Some(Note::Stream) && !outcome.measures_late;
     let lift = [counts_stream.then_some(streams), is_billed.then_some(Count::Micros)];

@@ -72,7 +72,8 @@ impl Book {
         let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
             return self.find_deleted(outcome, Missing::Campaign);
         };
-        let (state, number) = (self.state(at), outcome.number);
+        let state = self.state(at);
+        let number = outcome.number;
         if state.incarnation != outcome.incarnation && !mutant!(IncarnationIgnored) {
             return self.find_deleted(outcome, Missing::Allowance);
         }
@@ -102,7 +103,8 @@ impl Book {
     fn find_in_tail(&self, at: u32, outcome: &Outcome) -> Result<Token, Missing> {
         let state = self.state(at);
         let found = tails::find(state.id(), outcome.number, &self.archive).ok_or(Missing::Forgotten)?;
-        let (allowance, issued_ms) = (found.allowance(), issued_ms(outcome, 0));
+        let allowance = found.allowance();
+        let issued_ms = issued_ms(outcome, 0);
         if outcome.sequence >= allowance.n {
             return Err(Missing::Sequence);
         }
@@ -158,7 +160,8 @@ fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_str
     if outcome.sequence >= allowance.n {
         return Err(Missing::Sequence);
     }
-    let (marks, issued_ms) = (allowance.marks(outcome.sequence), issued_ms(outcome, allowance.granted_ms));
+    let marks = allowance.marks(outcome.sequence);
+    let issued_ms = issued_ms(outcome, allowance.granted_ms);
     Ok(Token {
         at: None,
         place: if allowance.is_open() { Place::Open(marks) } else { Place::Closed(marks) },

@@ -39,7 +39,8 @@ impl Book {
             black_box((recent.rows.len(), recent.owners.len(), recent.surfaces.len(), recent.pending.is_full()));
         }
         for (state, _) in states() {
-            let (spec, terms) = (&*state.spec, state.token_terms.last());
+            let spec = &*state.spec;
+            let terms = state.token_terms.last();
             black_box((spec.billable, spec.min_stream_ms, spec.owner.len(), terms.map(|terms| terms.owner.len())));
         }
         for (recent, _) in histories() {

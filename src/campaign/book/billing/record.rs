@@ -36,7 +36,8 @@ impl Book {
         rules: &Rules<'_>,
         amounts: &mut Vec<u64>,
     ) {
-        let (at, now_ms) = (token.at.expect("a deleted campaign does not change"), rules.now_ms);
+        let at = token.at.expect("a deleted campaign does not change");
+        let now_ms = rules.now_ms;
         let owner = self.other_owner(at, token, outcome.number, change.money == Money::Credit);
         self.change_money(at, |state| {
             if !matches!(change.money, Money::Stays | Money::Release) {

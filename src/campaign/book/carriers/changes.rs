@@ -69,7 +69,8 @@ fn targets(before: &Spec, after: &Spec) -> Vec<FieldChange> {
 fn months(before: &Spec, after: &Spec) -> Vec<(Spec, Spec)> {
     let mut months = vec![(before.clone(), after.clone())];
     if before.next_month().or(after.next_month()).is_some() {
-        let (mut before, mut after) = (before.clone(), after.clone());
+        let mut before = before.clone();
+        let mut after = after.clone();
         before.renew();
         after.renew();
         months.push((before, after));

@@ -239,7 +239,8 @@ impl Book {
         let id = self.state(at).id();
         let record: ChangeLog = self.archive.records(id).decode(Section::Changes).expect(CHECKED);
         let mut log = OptInLog::decode(&record.opt_ins[..]).expect(CHECKED);
-        let (result, opt_ins) = (change(&mut log), log.encode_to_vec());
+        let result = change(&mut log);
+        let opt_ins = log.encode_to_vec();
         if opt_ins != record.opt_ins {
             self.archive.put(id, Section::Changes, &ChangeLog { opt_ins, ..record });
         }

@@ -16,7 +16,8 @@ use crate::{
 
 impl Book {
     pub(in crate::book) fn change_feed(&mut self, command: &FeedCommand) -> Reply {
-        let (readers, next_position) = (&mut self.feed.state.readers, self.feed.state.next_position);
+        let readers = &mut self.feed.state.readers;
+        let next_position = self.feed.state.next_position;
         let found = readers.binary_search_by(|reader| reader.name.cmp(&command.reader));
         let reader = match (&command.action, found) {
             (None, _) => return refused(Refusal::UnknownCommand, "the command is unknown to this version"),
@@ -75,8 +76,10 @@ impl Book {
 
     /// Inserts a reader at this place of the list, and appends its opening rows.
     fn add_reader(&mut self, at: usize, command: &FeedCommand, all_outcomes: bool) -> FeedReader {
-        let (created_ms, position) = (self.time(command.now_ms), self.feed.state.next_position);
-        let (name, id) = (command.reader.clone(), command.reader_id);
+        let created_ms = self.time(command.now_ms);
+        let position = self.feed.state.next_position;
+        let name = command.reader.clone();
+        let id = command.reader_id;
         let reader = FeedReader { name, id, all_outcomes, created_ms, position, ..FeedReader::default() };
         self.feed.state.readers.insert(at, reader);
         let removed: Vec<_> = self.removed.within(Bound::Unbounded, None).map(|(_, id)| id).collect();

@@ -55,7 +55,8 @@ impl Book {
             None => Kind::Unspecified,
         };
         let Outcome { number, sequence, stream_ms, listener, hold_out, track, surface, market, arm, .. } = *outcome;
-        let (kind, issued_s) = (kind.into(), u32::try_from(issued_ms / 1_000).unwrap_or(u32::MAX));
+        let kind = kind.into();
+        let issued_s = u32::try_from(issued_ms / 1_000).unwrap_or(u32::MAX);
         let outcome = Outcome {
             number,
             sequence,
@@ -114,7 +115,8 @@ impl Book {
         splits_owners: bool,
     ) {
         let Some(spec) = campaign.spec.as_ref().filter(|_| self.feed.has_readers()) else { return };
-        let (has_billed, description) = (campaign.settled_micros > 0, splits_owners.then(|| describe(spec)));
+        let has_billed = campaign.settled_micros > 0;
+        let description = splits_owners.then(|| describe(spec));
         if !has_billed && description.as_ref().is_none_or(|description| *description == Description::default()) {
             return;
         }
@@ -154,7 +156,8 @@ impl Book {
         let state = self.stored(campaign.key).map(|stored| stored.state());
         let state = state.filter(|state| state.incarnation == campaign.incarnation);
         let records = self.archive.records((campaign.key, campaign.incarnation));
-        let (history, mut totals) = (histories::read(state.as_deref(), &records).expect(CHECKED), BTreeMap::new());
+        let history = histories::read(state.as_deref(), &records).expect(CHECKED);
+        let mut totals = BTreeMap::new();
         let opening = history.opening.iter().map(|opening| (&*opening.owner, opening.tally));
         for (owner, tally) in opening.chain(history.periods(Dimension::Day).map(|day| (day.owner, day.tally))) {
             if tally.micros != 0 || tally.credited_micros != 0 {
@@ -168,7 +171,9 @@ impl Book {
     pub(in crate::book) fn feed_adjustment(&mut self, event: FeedEvent, adjustment: &Adjustment, at_ms: u64) {
         if self.feed.has_readers() {
             let Adjustment { id, owner, amount_micros, reason, author, feeds_id, .. } = adjustment.clone();
-            let (event, at_ms, day) = (event.into(), at_ms.max(adjustment.at_ms), adjustment.day());
+            let event = event.into();
+            let at_ms = at_ms.max(adjustment.at_ms);
+            let day = adjustment.day();
             let amount_micros = Some(amount_micros);
             self.append_to_feed(&FeedRow {
                 event,

@@ -201,7 +201,8 @@ impl Heard {
     /// Forgets the plays before this time, which must not be after the latest play. It stops when the pages that it has
     /// changed had `plays_max` plays. Returns those pages, and the number of their plays.
     pub(crate) fn forget_before(&mut self, from_ms: u64, plays_max: usize) -> (Vec<u16>, usize) {
-        let (mut changed, mut visited) = (Vec::new(), 0);
+        let mut changed = Vec::new();
+        let mut visited = 0;
         self.pages.retain(|number, page| {
             if page.oldest_ms < from_ms && visited < plays_max {
                 let kept: Arc<[Play]> = page.plays.iter().filter(|play| play.heard_ms >= from_ms).copied().collect();
@@ -258,7 +259,8 @@ impl Heard {
     }
 
     fn is_full(&self, group: u16, now_ms: u64, limit: FrequencyLimit) -> bool {
-        let (plays, max) = (self.plays(group), listeners_max(group));
+        let plays = self.plays(group);
+        let max = listeners_max(group);
         plays.len() >= max && latest_plays(plays).filter(|play| limit.covers(play.heard_ms, now_ms)).count() >= max
     }
 
@@ -417,7 +419,9 @@ mod tests {
 
     #[test]
     fn pages_follow_the_number_of_plays_and_change_no_count() {
-        let (mut grouped, mut paged, mut cell) = (Heard::default(), Heard::default(), Heard::default());
+        let mut grouped = Heard::default();
+        let mut paged = Heard::default();
+        let mut cell = Heard::default();
         // One listener in four belongs to the first group, which overflows.
         let listener = |number: u64| crate::merge::chance(number, 0) >> if number.is_multiple_of(4) { 12 } else { 0 };
         for number in 0..6_000 {

@@ -212,7 +212,8 @@ impl Rows {
 
     /// Removes and returns the rows whose key passes the test.
     pub(crate) fn extract(&mut self, test: impl Fn(RowKey) -> bool) -> Self {
-        let (all, mut extracted) = (std::mem::take(self), Self::default());
+        let all = std::mem::take(self);
+        let mut extracted = Self::default();
         for (key, tally) in all.keys.into_iter().zip(all.tallies) {
             if test(key) { &mut extracted } else { &mut *self }.push(key, tally);
         }
@@ -251,7 +252,8 @@ impl Rows {
 
     /// The field `rows` of a record.
     pub(crate) fn encode(&self) -> Vec<u64> {
-        let (mut numbers, mut previous) = (Vec::with_capacity(self.keys.len() * 8), 0);
+        let mut numbers = Vec::with_capacity(self.keys.len() * 8);
+        let mut previous = 0;
         for (key, tally) in self.rows(0..self.keys.len()) {
             let mask_at = numbers.len() + 1;
             numbers.extend([key.0 - previous, 0]);
@@ -270,7 +272,8 @@ impl Rows {
         // A usual row has a key, a mask and four or more counts.
         let usual = numbers.len() / 6;
         let mut rows = Self { keys: Vec::with_capacity(usual), tallies: Vec::with_capacity(usual) };
-        let (mut numbers, mut key) = (numbers.iter().copied(), 0_u64);
+        let mut numbers = numbers.iter().copied();
+        let mut key = 0_u64;
         while let Some(step) = numbers.next() {
             key = key.checked_add(step).filter(|_| step > 0 || rows.keys.is_empty()).ok_or_else(damaged)?;
             let mut mask = numbers.next().filter(|mask| mask >> COUNTS == 0).ok_or_else(damaged)?;

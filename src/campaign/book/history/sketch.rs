@@ -29,7 +29,8 @@ pub(crate) fn code(listener: u64) -> u32 {
     let hash = xxh3_64(&listener.to_le_bytes());
     let rest = hash << REGISTER_BITS;
     let rank = rest.leading_zeros().min(u64::BITS - REGISTER_BITS) + 1;
-    let (register, extra) = (hash >> (u64::BITS - REGISTER_BITS), (rest << rank) >> (u64::BITS - EXTRA_BITS));
+    let register = hash >> (u64::BITS - REGISTER_BITS);
+    let extra = (rest << rank) >> (u64::BITS - EXTRA_BITS);
     ((register as u32) << RANK_BITS | rank) << EXTRA_BITS | extra as u32
 }
 
@@ -125,7 +126,9 @@ impl Sketch {
         if registers.len() != REGISTERS / 2 || *floor as usize >= RANKS {
             return Err(DAMAGED.into());
         }
-        let (floor, mut ranks, mut high) = (*floor as u8, Box::new([0; REGISTERS]), high_registers.iter());
+        let floor = *floor as u8;
+        let mut ranks = Box::new([0; REGISTERS]);
+        let mut high = high_registers.iter();
         for (pair, bits) in ranks.as_chunks_mut().0.iter_mut().zip(registers) {
             *pair = [floor + (bits & HIGH), floor + (bits >> 4)];
         }
@@ -212,8 +215,10 @@ mod tests {
             high in prop::option::of(15..64_u32),
         ) {
             let second = (first + sizes[0]).saturating_sub(overlap);
-            let (one, other) = (first..first + sizes[0], second..second + sizes[1]);
-            let (mut merged, mut whole) = (of(one.clone()), of(other.clone().chain(one)));
+            let one = first..first + sizes[0];
+            let other = second..second + sizes[1];
+            let mut merged = of(one.clone());
+            let mut whole = of(other.clone().chain(one));
             [&mut merged, &mut whole].into_iter().for_each(|sketch| sketch.add(high.map(|rank| rank << EXTRA_BITS).into_iter()));
             merged.merge(&of(other));
             prop_assert_eq!(&merged, &whole);

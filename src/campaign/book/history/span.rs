@@ -67,7 +67,8 @@ impl Spans {
 
     /// These days, if they are whole months or whole weeks.
     pub fn of_days(days: RangeInclusive<u32>) -> Option<Self> {
-        let (first, last) = (*days.start(), *days.end());
+        let first = *days.start();
+        let last = *days.end();
         let is_whole = |of: fn(u32) -> u32| {
             first.checked_sub(1).is_none_or(|before| of(before) != of(first)) && of(last.saturating_add(1)) != of(last)
         };
@@ -106,7 +107,8 @@ fn month_of(day: u32) -> u32 {
 fn first_day(month: u64) -> u64 {
     const DAYS_BEFORE: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
     let leap_days_through = |year: u64| year / 4 - year / 100 + year / 400;
-    let (years, within) = (month / 12, month % 12);
+    let years = month / 12;
+    let within = month % 12;
     let last_february = 1969 + years + u64::from(within >= 2);
     years * 365 + DAYS_BEFORE[within as usize] + leap_days_through(last_february) - leap_days_through(1969)
 }

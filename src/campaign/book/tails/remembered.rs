@@ -57,7 +57,8 @@ impl Remembered {
     }
 
     pub(crate) fn set_fate(&mut self, sequence: u32, fate: Fate) {
-        let (byte, shift) = (&mut self.states[sequence as usize / 4], sequence % 4 * 2);
+        let byte = &mut self.states[sequence as usize / 4];
+        let shift = sequence % 4 * 2;
         *byte = *byte & !(3 << shift) | (fate as u8) << shift;
     }
 
@@ -104,7 +105,8 @@ impl Remembered {
 impl Tail {
     /// Encodes allowances that are sorted by number.
     pub(crate) fn of(allowances: &[Remembered]) -> Self {
-        let (mut tail, mut previous) = (Self::default(), [0; TERMS]);
+        let mut tail = Self::default();
+        let mut previous = [0; TERMS];
         for allowance in allowances {
             let terms = allowance.terms();
             tail.terms.extend(terms.iter().zip(previous).map(|(term, before)| term.wrapping_sub(before).cast_signed()));
@@ -125,7 +127,9 @@ impl Tail {
     /// Unpacks the allowances that [`Tail::of`] has packed. Returns `None` if the record is damaged or empty.
     pub(crate) fn allowances(&self) -> Option<Vec<Remembered>> {
         let (differences, []) = self.terms.as_chunks::<TERMS>() else { return None };
-        let (mut allowances, mut terms, mut states) = (Vec::new(), [0_u64; TERMS], &self.states[..]);
+        let mut allowances = Vec::new();
+        let mut terms = [0_u64; TERMS];
+        let mut states = &self.states[..];
         if ![0, differences.len()].contains(&self.measured_streams.len())
             || ![0, NOTES * differences.len()].contains(&self.notes.len())
         {
@@ -135,11 +139,13 @@ impl Tail {
             let previous_number = terms[0];
             terms.iter_mut().zip(differences).for_each(|(term, step)| *term = term.wrapping_add_signed(*step));
             let [number, n, price_micros, min_stream_ms, day, next_day_ms, until_s] = terms;
-            let (n, day) = (u32::try_from(n).ok()?, day.try_into().ok()?);
+            let n = u32::try_from(n).ok()?;
+            let day = day.try_into().ok()?;
             if number <= previous_number || n > ALLOWANCE_TOKENS_MAX || !(1..=MICROS_MAX).contains(&price_micros) {
                 return None;
             }
-            let (number, states) = (number.try_into().ok()?, states.split_off(..n.div_ceil(4) as usize)?.to_vec());
+            let number = number.try_into().ok()?;
+            let states = states.split_off(..n.div_ceil(4) as usize)?.to_vec();
             let measured_streams = Bitmap::from_bytes(self.measured_streams.get(position).cloned().unwrap_or_default());
             let note = |kind| Bitmap::from_bytes(self.notes.get(NOTES * position + kind).cloned().unwrap_or_default());
             let notes: [Bitmap; NOTES] = std::array::from_fn(note);
@@ -189,11 +195,16 @@ mod tests {
                 1..9,
             ),
         ) {
-            let (mut allowances, mut number) = (Vec::new(), 0);
+            let mut allowances = Vec::new();
+            let mut number = 0;
             for (step, price_micros, [min_stream_ms, next_day_ms, until_s], fates) in &drawn {
                 number += step;
-                let (n, states) = (fates.len() as u32, vec![0xff; fates.len().div_ceil(4)]);
-                let (price_micros, min_stream_ms, next_day_ms, until_s) = (*price_micros, *min_stream_ms, *next_day_ms, *until_s);
+                let n = fates.len() as u32;
+                let states = vec![0xff; fates.len().div_ceil(4)];
+                let price_micros = *price_micros;
+                let min_stream_ms = *min_stream_ms;
+                let next_day_ms = *next_day_ms;
+                let until_s = *until_s;
                 let measured_streams = Bitmap::from_bytes(vec![*step as u8 % 3; fates.len() / 8]);
                 let notes = [1, 2, 4, 8].map(|bit| Bitmap::from_bytes(vec![*step as u8 & bit; fates.len() / 8]));
                 let mut one = Remembered {

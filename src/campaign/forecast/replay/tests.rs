@@ -17,7 +17,8 @@ const BIDDERS: [(u8, u8); 3] = [(1, 1), (1, 2), (2, 2)];
 #[test]
 fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
     let mut rng = StdRng::seed_from_u64(1);
-    let (mut with_both_rounds, mut with_withdrawal) = (0, 0);
+    let mut with_both_rounds = 0;
+    let mut with_withdrawal = 0;
     for number in 0..10_000 {
         let length = rng.random_range(1..=10);
         let room = rng.random_range(1..=length);

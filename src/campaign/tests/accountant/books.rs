@@ -139,7 +139,8 @@ impl Books {
 
     /// The tracks and the listeners of these days. `is_kept` says whether a campaign still has its history.
     pub(super) fn reach(&self, days: &RangeInclusive<u32>, is_kept: impl Fn(&Play) -> bool) -> Reach {
-        let (mut reach, mut heard) = (Reach::default(), BTreeSet::new());
+        let mut reach = Reach::default();
+        let mut heard = BTreeSet::new();
         for play in self.plays.iter().filter(|play| days.contains(&play.day)) {
             if play.fate == Fate::Billed {
                 *reach.dues.entry((play.owner.clone(), play.track.into())).or_default() +=

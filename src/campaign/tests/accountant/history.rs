@@ -191,7 +191,8 @@ impl History {
 
     /// Returns the refusal, and the loss that it names.
     fn update(&mut self, at: usize, spec: &Spec, accepted_loss_micros: Option<u64>) -> (Refusal, u64) {
-        let (now_ms, keeps_terms) = (self.product.now_ms, self.product.is_level_5);
+        let now_ms = self.product.now_ms;
+        let keeps_terms = self.product.is_level_5;
         let update = Update { spec: Some(spec.clone()), now_ms, recalls: true, keeps_terms, ..Update::default() };
         let old = self.spec(&spec.name).expect("the campaign exists");
         let reply = self.product.ask(Command::Update(update), accepted_loss_micros);
@@ -211,9 +212,11 @@ impl History {
         let now_ms = self.product.now_ms;
         let budget_micros = (self.books.used(at, now_ms) + self.pick(&[0, 10, 40])).max(13).min(spec.budget_micros);
         let loss_micros = self.books.needed_budget(at, now_ms).saturating_sub(budget_micros);
-        let (spec, is_exact) = (Spec { budget_micros, ..spec }, !self.books.campaigns[at].has_hidden_reserve);
+        let spec = Spec { budget_micros, ..spec };
+        let is_exact = !self.books.campaigns[at].has_hidden_reserve;
         if is_exact && self.product.is_level_5 {
-            let (book, needed_micros) = (&self.product.book, self.books.needed_budget(at, now_ms));
+            let book = &self.product.book;
+            let needed_micros = self.books.needed_budget(at, now_ms);
             let foreseen = book.lowest_budget_micros(book.campaign_by_name(&spec.name).expect("exists"), now_ms);
             let recallable_micros = self.books.sum(at, |play| play.is_reserved(now_ms));
             let is_right = (needed_micros - recallable_micros..=needed_micros).contains(&foreseen);
@@ -239,7 +242,9 @@ impl History {
     }
 
     fn delete(&mut self, name: &'static str) -> Result<(), Fault> {
-        let (at, now_ms, keeps_terms) = (self.named[name], self.product.now_ms, self.product.is_level_5);
+        let at = self.named[name];
+        let now_ms = self.product.now_ms;
+        let keeps_terms = self.product.is_level_5;
         let delete = || Command::Delete(Delete { name: name.into(), now_ms, keeps_terms, ..Delete::default() });
         self.books.campaigns[at].is_deleted = true;
         // After a forced deletion, the campaign remains for as long as money is reserved.
@@ -258,11 +263,14 @@ impl History {
     }
 
     fn place(&mut self, name: &'static str) -> Result<(), Fault> {
-        let (n, life_ms) = (self.pick(&[1, 3, 6]), self.pick(&[5, 40]) * MINUTE_MS);
+        let n = self.pick(&[1, 3, 6]);
+        let life_ms = self.pick(&[5, 40]) * MINUTE_MS;
         let (Some(spec), Some(granted)) = (self.spec(name), self.product.grant(name, n, life_ms)) else {
             return Ok(());
         };
-        let (at, now_ms, first) = (self.named[name], self.product.now_ms, granted.day.expect("the grant names it"));
+        let at = self.named[name];
+        let now_ms = self.product.now_ms;
+        let first = granted.day.expect("the grant names it");
         let campaign = &mut self.books.campaigns[at];
         require(first.number >= campaign.earliest_day, "a day is reopened", || format!("{first:?} of {campaign:?}"))?;
         campaign.latest_day = Some((first.number, first.ends_ms));
@@ -300,7 +308,8 @@ impl History {
                 is_kept_on_day: false,
             });
         }
-        let (used_micros, day_micros) = (self.books.used(at, now_ms), self.books.used_on(at, first.number, now_ms));
+        let used_micros = self.books.used(at, now_ms);
+        let day_micros = self.books.used_on(at, first.number, now_ms);
         for (kind, situation, day, used_micros, limit_micros) in [
             (
                 "a placement takes what a budget cut has left",
@@ -345,7 +354,8 @@ impl History {
     }
 
     fn report_play(&mut self, position: usize, is_reversal: bool) -> Result<(), Fault> {
-        let (play, now_ms) = (self.books.plays[position].clone(), self.product.now_ms);
+        let play = self.books.plays[position].clone();
+        let now_ms = self.product.now_ms;
         let campaign = self.books.campaigns[play.campaign].clone();
         let present_owner = self.product.book.campaign(play.token.campaign).map(|state| state.spec.owner.clone());
         let has_changed_hands = present_owner.is_some_and(|owner| owner != play.owner);
@@ -399,8 +409,10 @@ impl History {
         if !self.product.is_level_5 {
             return Ok(());
         }
-        let (id, at_ms) = (self.rng.random_range(0..6).to_string(), self.product.now_ms);
-        let (owner, amount_micros) = (self.pick(&OWNERS[..2]).to_owned(), self.pick(&[-25, 40]));
+        let id = self.rng.random_range(0..6).to_string();
+        let at_ms = self.product.now_ms;
+        let owner = self.pick(&OWNERS[..2]).to_owned();
+        let amount_micros = self.pick(&[-25, 40]);
         let expected = match self.books.adjustments.get(&id) {
             None => (Refusal::Unspecified, false),
             Some((known, _, micros)) if (known, *micros) == (&owner, amount_micros) => (Refusal::Unspecified, true),
@@ -425,7 +437,8 @@ impl History {
         let Some((book, books, named, made_ms)) = self.backup.take() else { return Ok(()) };
         let before = self.books.dues();
         (self.books, self.named) = (books, named);
-        let (is_restore, served_longer) = (self.pick(&[true, false]), self.pick(&[true, false]));
+        let is_restore = self.pick(&[true, false]);
+        let served_longer = self.pick(&[true, false]);
         if is_restore {
             self.product.restore(&book, made_ms);
             self.books.plays.iter_mut().for_each(|play| play.is_given_up = true);
@@ -436,7 +449,8 @@ impl History {
         }
         self.see(if is_restore { "restore" } else { "recovery" }, true);
         self.product.wait(2 * HOUR_MS);
-        let (after, statements) = (self.books.dues(), self.product.statements());
+        let after = self.books.dues();
+        let statements = self.product.statements();
         for key in before.keys().chain(after.keys()).filter(|key| before.get(key) != after.get(key)) {
             require(statements.may_be_incomplete(&(key.1..=key.1)), "a loss is not flagged", || format!("{key:?}"))?;
         }
@@ -449,14 +463,17 @@ impl History {
     }
 
     fn compare_statements(&mut self) {
-        let (statements, now_ms, expected) = (self.product.statements(), self.product.now_ms, self.books.dues());
+        let statements = self.product.statements();
+        let now_ms = self.product.now_ms;
+        let expected = self.books.dues();
         let dues = statements.dues();
         self.faults.extend(
             require(dues == expected, "a statement differs", || format!("{dues:?} instead of {expected:?}")).err(),
         );
         for first in (FIRST_DAY - PERIOD_DAYS..=(now_ms / DAY_MS) as u32).step_by(PERIOD_DAYS as usize) {
             for owner in OWNERS {
-                let (days, details) = (period(first), || format!("{owner} from day {first}, at {now_ms}"));
+                let days = period(first);
+                let details = || format!("{owner} from day {first}, at {now_ms}");
                 let range = (owner.to_owned(), first)..=(owner.to_owned(), *days.end());
                 let due: i64 = dues.range(range).map(|(_, micros)| micros).sum();
                 let is_final = statements.is_final(owner, &days);
@@ -504,7 +521,8 @@ impl History {
         };
         let statements = self.product.statements();
         let compare = |days: RangeInclusive<u32>| {
-            let (found, expected) = (statements.reach(&days), self.books.reach(&days, is_kept));
+            let found = statements.reach(&days);
+            let expected = self.books.reach(&days, is_kept);
             let details = || format!("{days:?}: {found:?} instead of {expected:?}");
             require(found == expected, "the tracks or the listeners of a period differ", details).err()
         };

@@ -54,7 +54,9 @@ impl Product {
 
     pub(super) fn wait(&mut self, ms: u64) {
         self.now_ms += ms;
-        let (skew_margin_ms, retry_window_ms, purge_after_ms) = (5_000, 300_000, 1);
+        let skew_margin_ms = 5_000;
+        let retry_window_ms = 300_000;
+        let purge_after_ms = 1;
         // A leader closes only if the book says that something is due.
         let due_ms = self.book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
         // A closed allowance is forgotten a retry window after the command that has closed it.
@@ -85,13 +87,15 @@ impl Product {
             issue_until_ms: self.now_ms + life_ms,
             day: Some(Day { number, ends_ms: (u64::from(number + 1) * DAY_MS).saturating_add_signed(-ahead_ms) }),
         };
-        let (now_ms, keeps_terms) = (self.now_ms, self.is_level_5);
+        let now_ms = self.now_ms;
+        let keeps_terms = self.is_level_5;
         let tick = Tick { now_ms, grants: vec![grant], freezes_terms: true, keeps_terms, ..Tick::default() };
         self.apply(Kind::Tick(tick)).grants.remove(0).allowance
     }
 
     pub(super) fn report(&mut self, token: Outcome, is_reversal: bool) -> OutcomeStatus {
-        let (outcomes, now_ms) = (vec![token], self.now_ms);
+        let outcomes = vec![token];
+        let now_ms = self.now_ms;
         let settle = Settle {
             outcomes,
             now_ms,
@@ -108,13 +112,15 @@ impl Product {
     }
 
     pub(super) fn feed(&mut self, reader: &str, action: Action) {
-        let (now_ms, splits_owners) = (self.now_ms, self.is_level_5);
+        let now_ms = self.now_ms;
+        let splits_owners = self.is_level_5;
         let command = FeedCommand { reader: reader.into(), reader_id: 1, now_ms, action: Some(action), splits_owners };
         assert_eq!(self.apply(Kind::Feed(command)).refusal(), Refusal::Unspecified);
     }
 
     pub(super) fn rows(&self, reader: &str) -> Vec<FeedRow> {
-        let (mut rows, mut position) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut position = 0;
         while let Some(page) = self.book.feed_page(reader, position, 1 << 20).filter(|page| page.until > page.from) {
             page.for_each_row(|_, row| rows.push(row.clone()));
             position = page.until;
@@ -165,7 +171,8 @@ impl Statements<'_> {
     /// Money that has no track gets the name of its row.
     pub(super) fn reach(&self, days: &RangeInclusive<u32>) -> Reach {
         let spans = Spans::of_days(days.clone()).expect("whole months or weeks");
-        let (mut reach, mut audiences) = (Reach::default(), BTreeMap::<&str, Audience>::new());
+        let mut reach = Reach::default();
+        let mut audiences = BTreeMap::<&str, Audience>::new();
         for (history, _) in &self.histories {
             for part in history.parts(&spans) {
                 let name = |member| if let Member::Named(name) = member { name } else { format!("{member:?}") };
@@ -182,7 +189,8 @@ impl Statements<'_> {
     }
 
     pub(super) fn is_final(&self, owner: &str, days: &RangeInclusive<u32>) -> bool {
-        let (Product { book, now_ms, .. }, owners) = (self.product, &[owner.to_owned()]);
+        let Product { book, now_ms, .. } = self.product;
+        let owners = &[owner.to_owned()];
         let period = Period { owners, first_day: *days.start(), last_day: *days.end(), now_ms: *now_ms };
         let open_until_ms = self.histories.iter().filter_map(|(history, state)| {
             Some(period.open_until_ms(state.as_ref()?, history, book.first_late_window_end_ms()))

@@ -153,7 +153,8 @@ fn allowances(recorder: &mut Recorder) {
     recorder.apply(Kind::Recall(Recall { campaign, incarnation, now_ms: recorder.now_ms }));
     recorder.now_ms += RECALL_MS - 1;
     for round in 0..CLOSED_ALLOWANCES_MAX / OPEN_ALLOWANCES_MAX + 2 {
-        let (first, open) = (recorder.grant("granted", 1, 60_000), &recorder.book.campaign(campaign).unwrap().open);
+        let first = recorder.grant("granted", 1, 60_000);
+        let open = &recorder.book.campaign(campaign).unwrap().open;
         let shrinks = open.keys().map(|&number| Shrink { campaign, incarnation, number, issued: 0, holder }).collect();
         let grants = (0..=OPEN_ALLOWANCES_MAX as u32).map(|at| Grant { number: first.number + at, ..first }).collect();
         tick(recorder, Tick { shrinks, grants, ..Tick::default() });
@@ -191,7 +192,8 @@ fn late_plays(recorder: &mut Recorder) {
         for wait_ms in [HOUR_MS, 60_000] {
             let grant = recorder.grant(name, 60, 5_000);
             let Grant { campaign, incarnation, number, .. } = grant;
-            let (kind, issued_s) = (OutcomeKind::Stream.into(), (recorder.now_ms / 1_000) as u32);
+            let kind = OutcomeKind::Stream.into();
+            let issued_s = (recorder.now_ms / 1_000) as u32;
             let first =
                 Outcome { campaign, incarnation, number, kind, stream_ms: 60_000, issued_s, ..Outcome::default() };
             outcomes.push((0..60).map(move |sequence| Outcome { sequence, ..first }));
@@ -218,7 +220,9 @@ fn purges(recorder: &mut Recorder) {
         caller: None,
     }));
     recorder.wait(3 * DAY_MS);
-    let (name, state, now_ms) = ("full".into(), State::Deleting.into(), recorder.now_ms);
+    let name = "full".into();
+    let state = State::Deleting.into();
+    let now_ms = recorder.now_ms;
     recorder.apply(Kind::SetState(SetState { name, state, now_ms, ..SetState::default() }));
     assert!(recorder.book.campaign(campaign_key("full")).is_none());
     recorder.wait(2 * DAY_MS + HISTORY_KEPT_MS - 1);

@@ -44,7 +44,8 @@ pub(super) fn upgraded(seed: u64) -> Recorder {
 
 /// A shard that is restored from the backup of a book, with steps out of order and other commands in between.
 pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
-    let (mut draw, backup) = (Draw::new(seed), original.back_up());
+    let mut draw = Draw::new(seed);
+    let backup = original.back_up();
     draw.recorder.now_ms = original.shard_time_ms();
     draw.recorder.feed("first", 1, Some(Action::Create(true)));
     let campaigns = RestoreCampaigns {
@@ -58,7 +59,8 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     let lost =
         Some(LostTime { from_ms: draw.recorder.now_ms, until_ms: draw.recorder.now_ms + DAY_MS, late_window_ms: 0 });
     let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
-    let (all, count) = (Step::Campaigns(campaigns.clone()), campaigns.campaigns.len());
+    let all = Step::Campaigns(campaigns.clone());
+    let count = campaigns.campaigns.len();
     let twice = Step::Campaigns(RestoreCampaigns { campaigns: [&campaigns.campaigns[..]; 2].concat(), ..campaigns });
     let restore = |id: u8, step: &Step| Kind::Restore(Restore { backup_id: vec![id; 16], step: Some(step.clone()) });
     draw.recorder.apply(restore(1, &all));
@@ -247,7 +249,8 @@ impl Draw {
     }
 
     fn spec(&mut self, name: &str) -> Spec {
-        let (start_ms, counts_plays) = (self.recorder.now_ms + self.pick(&[0, 0, 30_000]), self.one_in(6));
+        let start_ms = self.recorder.now_ms + self.pick(&[0, 0, 30_000]);
+        let counts_plays = self.one_in(6);
         let counts_plays = self.since(4, counts_plays);
         let mut spec = Spec {
             name: name.into(),
@@ -279,19 +282,22 @@ impl Draw {
 
     /// Creates, updates, pauses, resumes, ends or deletes a campaign.
     fn change(&mut self) {
-        let (name, now_ms) = (self.pick(&NAMES), self.recorder.now_ms);
+        let name = self.pick(&NAMES);
+        let now_ms = self.recorder.now_ms;
         let request_id = self.rng.random_range(0..60).to_string().replace('0', "");
         let existing = self.recorder.book.campaign_by_name(name).cloned().filter(|_| !self.one_in(12));
         let Some(existing) = existing else {
             let create = Create { request_id, spec: Some(self.spec(name)), now_ms };
             return self.ask(owner_command::Command::Create(create));
         };
-        let (incarnation, revision) = (existing.incarnation, existing.revision);
+        let incarnation = existing.incarnation;
+        let revision = existing.revision;
         let versions = [(0, 0), (incarnation, revision), (incarnation, 0), (0, revision + 1), (incarnation + 1, 0)];
         let choices = if self.one_in(5) { 5 } else { 3 };
         let (expected_incarnation, expected_revision) = self.pick(&versions[..choices]);
         let expected_incarnation = self.since(2, expected_incarnation);
-        let (replans, keeps_plan) = ((3..5).contains(&self.level), self.level >= 5);
+        let replans = (3..5).contains(&self.level);
+        let keeps_plan = self.level >= 5;
         let state = match existing.state {
             State::Active => self.pick(
                 &[[None; 8].as_slice(), &[Some(State::Paused), Some(State::Ended), Some(State::Deleting)]].concat(),
@@ -302,9 +308,11 @@ impl Draw {
         let name = name.into();
         let command = match state {
             None => {
-                let (mut spec, setting) = ((*existing.spec).clone(), self.rng.random_range(0..10));
+                let mut spec = (*existing.spec).clone();
+                let setting = self.rng.random_range(0..10);
                 self.vary(&mut spec, setting);
-                let (spec, recalls) = (Some(spec), self.level >= 4);
+                let spec = Some(spec);
+                let recalls = self.level >= 4;
                 let update = Update {
                     request_id,
                     spec,
@@ -359,7 +367,8 @@ impl Draw {
             caller.stamp = self.pick(&[None, None, None, Some(0), Some(self.recorder.now_ms)]);
         }
         let caller = self.since(4, Some(caller));
-        let (asked_ms, hash) = (self.recorder.now_ms, self.pick(&[1, 1, 2]));
+        let asked_ms = self.recorder.now_ms;
+        let hash = self.pick(&[1, 1, 2]);
         let content = Content { hash, start_ms: 0, end_ms: asked_ms + self.pick(&[DAY_MS, DAY_MS + 50_000]), asked_ms };
         let kind = match command {
             owner_command::Command::Create(create) if self.level >= 3 && self.one_in(3) => {
@@ -386,13 +395,16 @@ impl Draw {
         tick.follows_late_reports = self.level >= 6;
         tick.allows_many_holders = self.level >= 6;
         for _ in 0..2 {
-            let (name, n, life_ms) =
-                (self.pick(&NAMES), self.pick(&[1, 2, 5, 9]), self.pick(&[5_000, 60_000, HOUR_MS]));
+            let name = self.pick(&NAMES);
+            let n = self.pick(&[1, 2, 5, 9]);
+            let life_ms = self.pick(&[5_000, 60_000, HOUR_MS]);
             let mut grant = self.recorder.grant(name, n, life_ms);
             // Some days end during the allowance's life.
             let day = grant.day.map(|day| if self.one_in(4) { Day { ends_ms: now_ms + 30_000, ..day } } else { day });
             grant.day = self.since(4, day).filter(|_| !self.one_in(20));
-            let (campaign, incarnation, holder) = (grant.campaign, grant.incarnation, grant.holder);
+            let campaign = grant.campaign;
+            let incarnation = grant.incarnation;
+            let holder = grant.holder;
             if self.one_in(5) {
                 let issued = self.rng.random_range(0..4);
                 tick.shrinks.push(Shrink { campaign, incarnation, number: grant.number - 1, issued, holder });
@@ -447,7 +459,8 @@ impl Draw {
             3 => outcome.campaign = campaign_key("none"),
             _ => {}
         }
-        let (last, usual_skips_permille) = (self.one_in(2), self.pick(&[0, 250, 1_500]));
+        let last = self.one_in(2);
+        let usual_skips_permille = self.pick(&[0, 250, 1_500]);
         Outcome {
             kind: if self.one_in(2) {
                 OutcomeKind::Stream.into()
@@ -498,7 +511,9 @@ impl Draw {
 
     /// Raises the fence of an opt-in, or creates or changes a carrier.
     fn opt_in(&mut self) {
-        let (name, now_ms, owner) = (self.pick(&NAMES[2..]), self.recorder.now_ms, OWNERS[0]);
+        let name = self.pick(&NAMES[2..]);
+        let now_ms = self.recorder.now_ms;
+        let owner = OWNERS[0];
         let name = if self.level >= 6 && self.one_in(3) { CARRIER } else { name };
         let fence = OptInFence { owner: owner_key(owner), stamp: now_ms - self.pick(&[0, 0, 0, DAY_MS]) };
         if self.one_in(5) {
@@ -508,7 +523,8 @@ impl Draw {
         let mut spec = existing.as_ref().map_or_else(|| self.spec(name), |state| (*state.spec).clone());
         let [tracks, next] =
             [(); 2].map(|()| TRACKS[self.rng.random_range(0..=5)..].iter().map(|id| (*id).into()).collect());
-        let (from_ms, markets) = (now_ms + self.pick(&[0, HOUR_MS, DAY_MS]), self.one_in(3).then(|| "SE".into()));
+        let from_ms = now_ms + self.pick(&[0, HOUR_MS, DAY_MS]);
+        let markets = self.one_in(3).then(|| "SE".into());
         let targets = Some(OptInTargets { markets: Vec::from_iter(markets), surfaces: Vec::new() });
         let next = self.one_in(2).then(|| NextMonth { from_ms, tracks: next, targets, ..NextMonth::default() });
         let mut withdrawn = Vec::new();
@@ -541,7 +557,8 @@ impl Draw {
     }
 
     fn feed(&mut self) {
-        let (reader, reader_id) = (self.pick(&["first", "second"]), if self.one_in(10) { 2 } else { 1 });
+        let reader = self.pick(&["first", "second"]);
+        let reader_id = if self.one_in(10) { 2 } else { 1 };
         let page = self.recorder.book.feed_page(reader, 0, 1 << 20);
         let (from, until) = page.map_or((0, 0), |page| (page.from, page.until));
         let until = self.pick(&[until, until, from.midpoint(until), until + 1_000_000]);

@@ -39,7 +39,8 @@ impl Recorder {
     /// Lets time pass, and closes what has expired.
     pub(super) fn wait(&mut self, ms: u64) {
         self.now_ms += ms;
-        let (now_ms, purge_after_ms) = (self.now_ms, 2 * DAY_MS);
+        let now_ms = self.now_ms;
+        let purge_after_ms = 2 * DAY_MS;
         self.apply(Kind::CloseExpired(CloseExpired {
             now_ms,
             skew_margin_ms: 5_000,

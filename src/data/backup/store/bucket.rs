@@ -160,7 +160,8 @@ impl InBucket<'_> {
         let mut chunks = self.0.store.get(key).await.map_err(failed("reading", key))?.into_stream();
         let create =
             |path| files::private_file(path).map(|file| (File::from_std(file), path)).map_err(BackupError::io(path));
-        let (mut file, mut hash) = (to.map(create).transpose()?, blake3::Hasher::new());
+        let mut file = to.map(create).transpose()?;
+        let mut hash = blake3::Hasher::new();
         while hash.count() <= bytes
             && let Some(chunk) = chunks.try_next().await.map_err(failed("reading", key))?
         {

@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn a_backup_from_the_future_is_neither_the_newest_nor_pushes_out_another() {
         let at = |hour: u64| StoredBackup::read(&name(hour * HOUR_MS, id_prefix(CLUSTER)), true).expect("is a name");
-        let (all, now_ms) = (vec![at(1), at(2), at(720)], 3 * HOUR_MS);
+        let all = vec![at(1), at(2), at(720)];
+        let now_ms = 3 * HOUR_MS;
         assert_eq!(newest(&all, CLUSTER, now_ms), Some(&at(2)));
         assert_eq!(choose(&all, None, now_ms), Ok(Some(&at(2))));
         assert_eq!(obsolete(all.clone(), CLUSTER, 1, now_ms), [at(1)]);

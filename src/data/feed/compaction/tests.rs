@@ -55,7 +55,8 @@ async fn put(target: &Target, path: &str, content: impl Into<Bytes>) {
 
 /// Writes the file with the positions `2 * number` and the next one.
 async fn export(target: &Target, table: &Table<FeedRow>, number: u64, currency: &str) -> String {
-    let (positions, kind) = (2 * number..2 * number + 2, FeedRowKind::Billing.into());
+    let positions = 2 * number..2 * number + 2;
+    let kind = FeedRowKind::Billing.into();
     let row = |position| FeedRow {
         position,
         kind,
@@ -125,7 +126,8 @@ async fn a_kill_after_any_request_loses_no_row_and_the_next_run_leaves_each_row_
 #[tokio::test(start_paused = true)]
 async fn two_compactions_that_see_different_files_leave_each_row_once() {
     for steps in 0..25 {
-        let ([slow, fast], [_, reference]) = (buckets(), buckets());
+        let [slow, fast] = buckets();
+        let [_, reference] = buckets();
         let expected = export_many(&reference, 6).await;
         for number in 2..6 {
             export(&fast, &NARROW, number, "").await;
@@ -147,7 +149,8 @@ async fn two_compactions_that_see_different_files_leave_each_row_once() {
 #[tokio::test(start_paused = true)]
 async fn every_row_keeps_its_columns_and_metadata_and_other_files_stay() {
     let dir = tempfile::tempdir().expect("a folder");
-    let ([_, bucket], directory) = (buckets(), Target::Directory(dir.path().to_owned()));
+    let [_, bucket] = buckets();
+    let directory = Target::Directory(dir.path().to_owned());
     for target in [&bucket, &directory] {
         for number in 0..24 {
             let (table, currency) = [(&FEED, "EUR"), (&NARROW, "EUR"), (&FEED, "EUR"), (&FEED, "")][number % 4];

@@ -27,7 +27,8 @@ fn flushed(compression: Compression, text: &str) -> Vec<u8> {
 }
 
 fn read(compression: Compression, parts: &[&[u8]]) -> (String, Option<ErrorKind>) {
-    let (bytes, mut text) = (parts.concat(), Vec::new());
+    let bytes = parts.concat();
+    let mut text = Vec::new();
     let error = compression.decode(Box::new(&bytes[..])).read_to_end(&mut text).err();
     (String::from_utf8_lossy(&text).into_owned(), error.map(|error| error.kind()))
 }
@@ -37,7 +38,8 @@ const BOTH: [Compression; 2] = [Compression::Gzip, Compression::Zstandard];
 #[test]
 fn a_part_that_was_flushed_and_never_finished_loses_nothing() {
     for way in BOTH {
-        let (open, closed) = (flushed(way, &lines(0..50)), finished(way, &lines(50..90)));
+        let open = flushed(way, &lines(0..50));
+        let closed = finished(way, &lines(50..90));
         assert_eq!(read(way, &[&open]), (lines(0..50), None));
         assert_eq!(read(way, &[&open, &closed, &[0; 700]]), (lines(0..90), None));
         let expected = (format!("a,18\u{fffd}\n{}", lines(50..90)), Some(ErrorKind::UnexpectedEof));
@@ -48,7 +50,8 @@ fn a_part_that_was_flushed_and_never_finished_loses_nothing() {
 #[test]
 fn a_wrong_checksum_shows_where_the_damaged_part_begins() {
     for way in BOTH {
-        let (first, mut second) = (finished(way, &lines(0..50)), finished(way, &lines(50..90)));
+        let first = finished(way, &lines(0..50));
+        let mut second = finished(way, &lines(50..90));
         assert_eq!(way.find_damage(Box::new(&[&first[..], &second[..20]].concat()[..])), None);
         *second.last_mut().expect("has bytes") ^= 1;
         assert_eq!(way.find_damage(Box::new(&[&first[..], &second].concat()[..])), Some(first.len() as u64));
@@ -58,7 +61,8 @@ fn a_wrong_checksum_shows_where_the_damaged_part_begins() {
 proptest! {
     #[test]
     fn a_part_that_is_cut_anywhere_invents_no_line_and_costs_no_later_part(cut: prop::sample::Index, is_gzip: bool) {
-        let (way, text) = (BOTH[usize::from(is_gzip)], lines(0..300));
+        let way = BOTH[usize::from(is_gzip)];
+        let text = lines(0..300);
         let first = finished(way, &text);
         // The headers stay whole, as they do in any real write.
         let kept = 10 + cut.index(first.len() - 10);

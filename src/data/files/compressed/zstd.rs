@@ -42,11 +42,14 @@ impl<'a> Frames<'a> {
             [low, middle, high, ..] => u32::from_le_bytes([low, middle, high, 0]) as usize,
             _ => 0,
         };
-        let (is_last, is_raw, is_run) = (header & 1 == 1, header & 6 == 0, header & 6 == 2);
+        let is_last = header & 1 == 1;
+        let is_raw = header & 6 == 0;
+        let is_run = header & 6 == 2;
         let body_bytes = if is_run { 1 } else { (header >> 3).min(BLOCK_BYTES_MAX) };
         let size = BLOCK_HEADER_BYTES + body_bytes + if is_last && self.has_checksum { CHECKSUM_BYTES } else { 0 };
         let bytes = self.source.at_least(size)?;
-        let (is_whole, block) = (bytes.len() >= size, &bytes[..size.min(bytes.len())]);
+        let is_whole = bytes.len() >= size;
+        let block = &bytes[..size.min(bytes.len())];
         // The library would accept any bytes in these places. In binary data, such as a page of Parquet, they may look
         // like a frame by chance.
         let unchecked = if is_raw { 0 } else { BLOCK_HEADER_BYTES + body_bytes };

@@ -56,7 +56,8 @@ impl<'a> Document<'a> {
     }
 
     fn syntax(&self, error: &serde_json::Error) -> JsonError {
-        let (line, column) = (error.line().saturating_sub(1), error.column());
+        let line = error.line().saturating_sub(1);
+        let column = error.column();
         let found = self.text.lines().nth(line).and_then(|line| line.as_bytes().get(column.saturating_sub(1)));
         let text = cause(error);
         let cause = match (text.as_str(), found) {
@@ -316,7 +317,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_has_values_or_an_error_on_one_of_its_lines(text in r#"([\[\]{}:,\n 1é"\\]|"a":|\{\}|null){0,12}"#) {
-            let (document, lines) = (Document::new(&text), 1..=text.split('\n').count() as u64);
+            let document = Document::new(&text);
+            let lines = 1..=text.split('\n').count() as u64;
             match document.values() {
                 Ok(values) => prop_assert!(values.iter().all(|node| lines.contains(&node.line()))),
                 Err(error) => prop_assert!(lines.contains(&error.line), "{error}"),

@@ -162,7 +162,8 @@ fn receive(
     bytes_max: u64,
     check: &dyn Fn() -> Result<(), ChildError>,
 ) -> Result<Vec<u8>, ChildError> {
-    let (mut output, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let mut output = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     while output.len() as u64 <= bytes_max {
         check()?;
         match socket.read(&mut buffer) {
@@ -214,7 +215,9 @@ pub fn run_if_child() -> Option<ExitCode> {
 }
 
 fn serve() -> io::Result<()> {
-    let (mut input, mut first_line, mut bytes) = (io::stdin().lock(), String::new(), Vec::new());
+    let mut input = io::stdin().lock();
+    let mut first_line = String::new();
+    let mut bytes = Vec::new();
     input.read_line(&mut first_line)?;
     let request: Request = serde_json::from_str(&first_line)?;
     restrict(&request)?;
@@ -239,7 +242,8 @@ fn restrict(request: &Request) -> io::Result<()> {
     let lower = |resource, soft: u64, hard: u64| {
         let inherited = getrlimit(resource);
         let lowest = |limit: u64, inherited: Option<u64>| Some(limit.min(inherited.unwrap_or(limit)));
-        let (current, maximum) = (lowest(soft, inherited.current), lowest(hard, inherited.maximum));
+        let current = lowest(soft, inherited.current);
+        let maximum = lowest(hard, inherited.maximum);
         setrlimit(resource, Rlimit { current, maximum })
     };
     let Limits { memory_mib, cpu_s, .. } = request.limits;

@@ -30,7 +30,8 @@ pub(super) fn read(bytes: &[u8], bytes_max: u64, unpacked_bytes_max: u64, choice
     }
     let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
     let mut parts = Parts::new(bytes).map_err(unreadable)?;
-    let (all, wanted) = (workbook.sheets_metadata().to_vec(), choice.name.as_deref());
+    let all = workbook.sheets_metadata().to_vec();
+    let wanted = choice.name.as_deref();
     let is_wanted = |name: &str| wanted.is_some_and(|wanted| wanted.to_lowercase() == name.to_lowercase());
     let (tables, charts): (Vec<_>, Vec<_>) = all.iter().zip(0..).partition(|(one, _)| one.typ == SheetType::WorkSheet);
     let (sheets, hidden): (Vec<_>, Vec<_>) =
@@ -96,7 +97,8 @@ fn grid<'a>(
     layout: &Layout,
     mut grid: Grid<'a>,
 ) -> Result<Grid<'a>, String> {
-    let (is_1904, plain) = (workbook.has_1904_epoch(), Style::default());
+    let is_1904 = workbook.has_1904_epoch();
+    let plain = Style::default();
     let mut values = workbook.worksheet_cells_reader(grid.name).map_err(unreadable)?;
     let mut cells = layout.cells.iter();
     loop {
@@ -258,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_limit_of_the_text_counts_empty_cells_and_rows() {
-        let (near, far) = (r#"<c r="A1"><v>7</v></c>"#, r#"<c r="IV900"><v>7</v></c>"#);
+        let near = r#"<c r="A1"><v>7</v></c>"#;
+        let far = r#"<c r="IV900"><v>7</v></c>"#;
         let bytes = workbook(&[("Plan", &format!(r#"<row r="1">{near}</row><row r="900">{far}</row>"#))]);
         let text_bytes = 2 * ("\"7\"".len() + 255) + 900;
         let read = |bytes_max: usize| {

@@ -29,7 +29,8 @@ pub fn blank_title(text: &mut String, known: impl Fn(&[String]) -> usize) -> Opt
     let counts: Vec<_> = (0..lines.len()).filter(|at| is_filled(&lines[*at])).filter_map(count).collect();
     let &(_, most, width) = counts.iter().rev().max_by_key(|(_, count, _)| *count)?;
     let &(header, ..) = counts.iter().find(|(_, count, named)| *named == width && 2 * count > most)?;
-    let (has_title, title_bytes) = (lines[..header].iter().any(is_filled), start(header));
+    let has_title = lines[..header].iter().any(is_filled);
+    let title_bytes = start(header);
     if has_title {
         text.replace_range(..title_bytes, &"\n".repeat(header));
     }

@@ -23,7 +23,8 @@ pub(super) fn duration_exponent(encoded: &str, path: &[String]) -> Option<i32> {
     let bytes = STANDARD.decode(encoded).ok()?;
     // The message follows its length.
     let buffer = Buffer(bytes.strip_prefix(&CONTINUATION).unwrap_or(&bytes).get(4..)?);
-    let (mut table, mut list) = (buffer.pointee(buffer.follow(0)?, MESSAGE_HEADER)?, SCHEMA_FIELDS);
+    let mut table = buffer.pointee(buffer.follow(0)?, MESSAGE_HEADER)?;
+    let mut list = SCHEMA_FIELDS;
     for name in path {
         let fields = buffer.pointee(table, list)?;
         let mut fields = (1..=buffer.number(fields)?).map_while(|place| buffer.follow(fields + 4 * place));

@@ -37,7 +37,8 @@ impl<'a> Layout<'a> {
         mapping: &'a Mapping,
         sink: Option<&mut dyn Sink>,
     ) -> Result<Self, Unfinished> {
-        let (mut search, mut held) = (HeaderSearch::default(), Vec::new());
+        let mut search = HeaderSearch::default();
+        let mut held = Vec::new();
         // A log that was rotated may have no header of its own.
         let earlier = || Self::of_header(start.header?, mapping);
         let mut layout = loop {

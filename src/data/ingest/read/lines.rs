@@ -122,8 +122,10 @@ impl<'a> Lines<'a> {
     }
 
     fn take(&mut self, bytes: usize, end: End) -> Next<'_> {
-        let (line, begins_line) = (self.position.lines + 1, self.position == self.line_start);
-        let (start, used) = (self.start, bytes + usize::from(end == End::Line));
+        let line = self.position.lines + 1;
+        let begins_line = self.position == self.line_start;
+        let start = self.start;
+        let used = bytes + usize::from(end == End::Line);
         self.start += used;
         self.position.offset += used as u64;
         if bytes > 0 {

@@ -27,7 +27,9 @@ pub(super) fn entry(mapping: &Mapping, text: &str) -> serde_json::Result<Entry> 
 
 /// Replaces [`NO_NUMBERS`] outside of strings.
 fn with_nulls(mut text: &str) -> String {
-    let (mut json, mut in_string, mut is_escaped) = (String::new(), false, false);
+    let mut json = String::new();
+    let mut in_string = false;
+    let mut is_escaped = false;
     while let Some(c) = text.chars().next() {
         let after_word = NO_NUMBERS.iter().find_map(|word| text.strip_prefix(word)).filter(|_| !in_string);
         json += if after_word.is_some() { "null" } else { &text[..c.len_utf8()] };

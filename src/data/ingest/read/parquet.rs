@@ -207,7 +207,8 @@ fn values<T: DataType>(
     present: i16,
     convert: impl Fn(T::T) -> Stored,
 ) -> Result<Vec<Stored>> {
-    let (mut levels, mut values) = (Vec::new(), Vec::new());
+    let mut levels = Vec::new();
+    let mut values = Vec::new();
     if reader.read_records(count, Some(&mut levels), None, &mut values)?.0 != count {
         return Err(ParquetError::EOF("a column has fewer rows than its group".to_owned()));
     }

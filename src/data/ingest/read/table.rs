@@ -40,7 +40,8 @@ pub(super) struct Header<'a> {
 impl<'a> Header<'a> {
     pub(super) fn new(text: &str, mapping: &'a Mapping) -> Option<Self> {
         let table = Table::with_any_names(Box::new(Cursor::new(text.to_owned()))).ok()?;
-        let (names, found) = (table.header().to_vec(), mapping.columns(table.header()));
+        let names = table.header().to_vec();
+        let found = mapping.columns(table.header());
         let has_token = found.as_ref().err().is_none_or(|missing| missing.part != Part::Token);
         let columns = found.map_err(|field| no_column(field, &names)).and_then(|columns| {
             match columns.iter().find(|column| table.check_unique(column.index).is_err()) {
@@ -105,7 +106,9 @@ impl<'a> Rows<'a> {
     }
 
     fn line(&mut self, piece: &Piece<'_>, sink: &mut dyn Sink) {
-        let (text, separator, width) = (piece.text(), self.header.separator, self.header.names.len());
+        let text = piece.text();
+        let separator = self.header.separator;
+        let width = self.header.names.len();
         if self.open.is_empty() {
             if memchr::memchr(b'"', &piece.bytes).is_none() {
                 let mut fields = Vec::with_capacity(width);
@@ -129,7 +132,8 @@ impl<'a> Rows<'a> {
 
     /// Ends a row whose quotes are all closed.
     fn close(&mut self, end: End, sink: &mut dyn Sink) {
-        let (separator, width) = (self.header.separator, self.header.names.len());
+        let separator = self.header.separator;
+        let width = self.header.names.len();
         let fields = std::mem::replace(&mut self.cells, table::Cells::new(separator, Quoting::Standard)).fields();
         if !self.fits(&fields) && !fields.iter().all(String::is_empty) {
             let why = table::wrong_width(separator, width, fields.len());
@@ -166,8 +170,10 @@ impl<'a> Rows<'a> {
     /// Reads the first line of the open row with backslashes or without quoting, and gives the other lines back.
     fn give_up(&mut self, why: &str, sink: &mut dyn Sink) {
         self.open.drain(1..).rev().for_each(|piece| self.unread.push_front(piece));
-        let (piece, separator) = (self.open.remove(0), self.header.separator);
-        let (text, mut cells) = (piece.text(), table::Cells::new(separator, Quoting::Backslash));
+        let piece = self.open.remove(0);
+        let separator = self.header.separator;
+        let text = piece.text();
+        let mut cells = table::Cells::new(separator, Quoting::Backslash);
         let escaped = (cells.add(&text) == Ok(true)).then(|| cells.fields());
         // In a row that was cut off within quotes, separators of that text could pass for those of the row.
         let is_cut = separator != '\t' && text.matches('"').count() % 2 == 1;

@@ -40,7 +40,8 @@ impl Sink for Seen {
             Entry::Outcome(event) => {
                 assert_eq!(event.token, TOKEN);
                 let kind = event.kind().as_str_name().trim_start_matches("OUTCOME_KIND_");
-                let (last, new) = (if event.last { " last" } else { "" }, if event.new_listener { " new" } else { "" });
+                let last = if event.last { " last" } else { "" };
+                let new = if event.new_listener { " new" } else { "" };
                 format!("{kind} {}{last}{new}", event.stream_ms)
             }
             Entry::Reversal(Play::Token(token)) => (if token == TOKEN { "reversal" } else { "another" }).to_owned(),
@@ -74,8 +75,10 @@ fn filled(text: &str) -> String {
 
 /// The blocks are small, so that the reader pauses often.
 fn read_from(bytes: &[u8], from: Position, is_complete: bool, options: Value) -> (Seen, Result<(), Unfinished>) {
-    let (bytes, mut seen) = (Bytes::copy_from_slice(bytes), Seen::default());
-    let (size, block_bytes) = (bytes.len() as u64, 50 + bytes.len() as u64 / 50);
+    let bytes = Bytes::copy_from_slice(bytes);
+    let mut seen = Seen::default();
+    let size = bytes.len() as u64;
+    let block_bytes = 50 + bytes.len() as u64 / 50;
     let content = Content::new(
         size,
         block_bytes,
@@ -128,7 +131,8 @@ fn rows_mean_what_their_mapping_says() {
 
 #[test]
 fn a_broken_row_takes_no_other_row_with_it() {
-    let (save, long) = ("{\"token\": \"<T>\", \"kind\": \"save\"}", "x".repeat(2 * LINE_BYTES_MAX));
+    let save = "{\"token\": \"<T>\", \"kind\": \"save\"}";
+    let long = "x".repeat(2 * LINE_BYTES_MAX);
     let json =
         format!("en\": \"<T>\"}}\n{save}\n{{\"a\": [1,\nrubbish\n\u{feff}{save}\n{{\"a\": \"{long}\"}}\n\0\0{save}");
     let expected =
@@ -149,7 +153,8 @@ fn a_broken_row_takes_no_other_row_with_it() {
 
 #[test]
 fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
-    let (head, long) = ("token,kind,stream_ms,title", "context_traits_subscription_plan_renewal_day");
+    let head = "token,kind,stream_ms,title";
+    let long = "context_traits_subscription_plan_renewal_day";
     for (text, rows) in [
         (format!("{head}\n<T>,stream,7,\"x\n<T>,stream,8,y\nz\"\n<T>,stream,7,\"a\nsun, sea, sand, salt\"\n"), [2, 5]),
         (format!("{head}\n<T>,stream,7,\"12\\\" Mix, live\"\n<T>,stream,7,\"Tides\" (Live)\n"), [2, 3]),
@@ -221,7 +226,8 @@ fn a_length_has_the_unit_that_its_parquet_file_gives_it() {
 
 #[test]
 fn a_parquet_page_with_a_wrong_count_or_checksum_is_refused() {
-    let (sample, options) = (include_bytes!("samples/durations.parquet"), json!({"as": "save"}));
+    let sample = include_bytes!("samples/durations.parquet");
+    let options = json!({"as": "save"});
     // The first page is the dictionary of the tokens, and these bytes precede its count of 1.
     let count_at = 2 + memchr::memmem::find(sample, b"\x3c\x15\x02").expect("has a dictionary");
     let counted = [&sample[..count_at], b"\x7e", &sample[count_at + 1..]].concat();
@@ -274,7 +280,8 @@ fn parquet(compression: Compression, version: WriterVersion) -> Vec<u8> {
     let mut writer =
         SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(schema).unwrap()), properties).unwrap();
     for rows in [1..2_201, 2_201..2_501] {
-        let (rows, mut group): (Vec<i64>, _) = (rows.collect(), writer.next_row_group().unwrap());
+        let rows: Vec<i64> = rows.collect();
+        let mut group = writer.next_row_group().unwrap();
         let mut column = group.next_column().unwrap().unwrap();
         column.typed::<Int64Type>().write_batch(&rows, None, None).unwrap();
         column.close().unwrap();

@@ -53,8 +53,10 @@ struct Likeness {
 impl Scanner {
     pub(super) fn read(&mut self, Due { name, version, earlier, has_other_name }: Due) -> Result<Fate, StoreError> {
         let Some((content, version)) = self.shelf.open(&name, version)? else { return Ok(Fate::Known) };
-        let (shown, began) = (self.shelf.shown(&name), Instant::now());
-        let (mapping, ending) = (self.batcher.mapping.for_path(&shown), self.ending(&version));
+        let shown = self.shelf.shown(&name);
+        let began = Instant::now();
+        let mapping = self.batcher.mapping.for_path(&shown);
+        let ending = self.ending(&version);
         let fingerprint = self.fingerprint(&content, version.size);
         let resumed = self.resume(&content, &version, earlier, &mapping);
         let is_new = resumed.is_none();
@@ -88,11 +90,13 @@ impl Scanner {
         let is_rotated = progress.position.offset == 0 && self.shelf.has_growing_files();
         let own_header = progress.headers.as_ref().map(|headers| headers.latest.clone());
         let header = own_header.or_else(|| of_stem().filter(|_| is_rotated));
-        let (start, mut first_row) = (Start { position: progress.position, header: header.as_deref(), ending }, None);
+        let start = Start { position: progress.position, header: header.as_deref(), ending };
+        let mut first_row = None;
         let ended = if progress.is_done {
             Ok(())
         } else {
-            let (progress, first_row) = (&mut progress, &mut first_row);
+            let progress = &mut progress;
+            let first_row = &mut first_row;
             read::file(
                 &content,
                 start,
@@ -175,7 +179,9 @@ impl Scanner {
 
     /// It reads beyond the file's opening only if another file has had the same one.
     fn likeness(&self, content: &Content, mapping: &Mapping) -> Likeness {
-        let (index, mut known, mut is_alike) = (&self.state.index, None, false);
+        let index = &self.state.index;
+        let mut known = None;
+        let mut is_alike = false;
         let has_stopped = index.ends.is_empty()
             || read::positions(content, mapping, |position| {
                 if let Some(header) = index.ends.get(&position.hash) {
@@ -191,7 +197,8 @@ impl Scanner {
 
     /// The content keeps the error of a disk.
     fn fingerprint(&self, content: &Content, size: u64) -> u64 {
-        let (mut ends, bytes) = (Vec::new(), size.min(FINGERPRINT_BYTES));
+        let mut ends = Vec::new();
+        let bytes = size.min(FINGERPRINT_BYTES);
         if !matches!(self.shelf.target, Target::Directory(_)) {
             return 0;
         }

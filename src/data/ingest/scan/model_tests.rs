@@ -133,7 +133,8 @@ impl World {
     }
 
     fn write(&mut self, count: usize) {
-        let (bytes, path): (Vec<u8>, _) = (self.unwritten.drain(..count).collect(), self.path(""));
+        let bytes: Vec<u8> = self.unwritten.drain(..count).collect();
+        let path = self.path("");
         let file = File::options().create(true).write(true).truncate(false).open(&path).expect("opens");
         file.write_all_at(&bytes, self.offset).expect("writes");
         self.offset += count as u64;
@@ -143,7 +144,8 @@ impl World {
     fn rotate(&mut self, rotation: Rotation) {
         self.write(self.unwritten.len());
         self.rotations += 1;
-        let (live, rotated) = (self.path(""), self.path(&format!(".{}", self.rotations)));
+        let live = self.path("");
+        let rotated = self.path(&format!(".{}", self.rotations));
         if rotation == Rotation::Rename {
             fs::rename(live, rotated).expect("renames");
             self.offset = 0;
@@ -173,8 +175,8 @@ impl World {
     }
 
     fn ingest(&mut self, is_idle: bool, kill: Option<Index>) {
-        let (state, complete_after) =
-            (self.folder.path().join("state"), if is_idle { Duration::ZERO } else { Duration::MAX });
+        let state = self.folder.path().join("state");
+        let complete_after = if is_idle { Duration::ZERO } else { Duration::MAX };
         let mapping = MappingOptions { every_row: Some("last-stream".into()), ..MappingOptions::default() };
         let options = ScanOptions { complete_after, ..ScanOptions::default() };
         let ran = run(Target::Directory(self.folder.path().join("log")), &state, options, &mapping);
@@ -202,7 +204,8 @@ fn check(format: Format, steps: Vec<Step>) -> Result<(), TestCaseError> {
     let folder = tempfile::tempdir().expect("a folder");
     fs::create_dir(folder.path().join("log")).expect("creates");
     let (plays, unwritten, ledger) = Default::default();
-    let (may_repeat, may_reject) = (false, false);
+    let may_repeat = false;
+    let may_reject = false;
     let mut world = World {
         folder,
         format,
@@ -251,7 +254,8 @@ fn check(format: Format, steps: Vec<Step>) -> Result<(), TestCaseError> {
 
 #[test]
 fn copies_of_a_short_log_repeat_no_play() -> Result<(), TestCaseError> {
-    let (look, copy) = (|| Step::Ingest(false, None), || Step::Rotate(Rotation::Copy));
+    let look = || Step::Ingest(false, None);
+    let copy = || Step::Rotate(Rotation::Copy);
     let play = |count| Step::Play(vec![(true, "Tides"); count]);
     // The copy is longer than an opening, and is read before the file that it continues.
     check(Format::Json, vec![play(1), copy(), look(), play(40), copy(), play(1)])?;

@@ -72,14 +72,12 @@ pub(super) struct Run {
 }
 
 pub(super) fn run(target: Target, state: &Path, options: ScanOptions, mapping: &MappingOptions) -> Run {
-    let (runtime, events, (queue, mut batches)) = (
-        Builder::new_current_thread().enable_time().build().expect("starts"),
-        Arc::new(Mutex::new(Vec::new())),
-        mpsc::channel(1_000),
-    );
+    let runtime = Builder::new_current_thread().enable_time().build().expect("starts");
+    let events = Arc::new(Mutex::new(Vec::new()));
+    let (queue, mut batches) = mpsc::channel(1_000);
     let heard = Arc::clone(&events);
-    let (monitor, mapping) =
-        (Monitor::new(move |notice| heard.lock().push(notice.event)), Mapping::new(mapping).expect("is valid"));
+    let monitor = Monitor::new(move |notice| heard.lock().push(notice.event));
+    let mapping = Mapping::new(mapping).expect("is valid");
     fs::create_dir_all(state).expect("creates");
     let scanner = Scanner {
         state: State::load(state, target.to_string(), mapping.digest).expect("loads"),
@@ -107,9 +105,11 @@ pub(super) fn run(target: Target, state: &Path, options: ScanOptions, mapping: &
 #[test]
 fn a_directory_is_followed_through_appends_rotations_replacements_and_late_files() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (path, default) = (|name: &str| folder.path().join(name), MappingOptions::default());
+    let path = |name: &str| folder.path().join(name);
+    let default = MappingOptions::default();
     let run = |complete_after| scan(Target::Directory(folder.path().into()), &path("state"), complete_after, &default);
-    let (young, old) = (|| run(Duration::MAX), || run(Duration::ZERO));
+    let young = || run(Duration::MAX);
+    let old = || run(Duration::ZERO);
     assert_eq!(young(), read(&[], &["no_files"]));
 
     for hidden in ["_SUCCESS", ".a.csv.x8Zq", "a.csv.tmp", "_temporary/0/a.csv", "a.csv._COPYING_", "state/a.csv"] {
@@ -180,7 +180,8 @@ fn links_and_partitions_are_read_and_every_other_file_is_counted() {
 #[test]
 fn the_progress_of_version_0_5_carries_over_into_a_rotation() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (path, default) = (|name: &str| folder.path().join(name), MappingOptions::default());
+    let path = |name: &str| folder.path().join(name);
+    let default = MappingOptions::default();
     let run = || scan(Target::Directory(path("log")), &path("state"), Duration::ZERO, &default).lengths;
     append(&path("log/plays.csv"), &format!("{HEADER}{}", rows(&[1, 2])));
     assert_eq!(run(), [1, 2]);
@@ -198,7 +199,8 @@ fn the_progress_of_version_0_5_carries_over_into_a_rotation() {
 
 #[test]
 fn a_bucket_is_read_again_after_a_wrong_mapping_and_where_an_object_was_replaced() {
-    let (folder, runtime) = (tempfile::tempdir().expect("a folder"), Runtime::new().expect("starts"));
+    let folder = tempfile::tempdir().expect("a folder");
+    let runtime = Runtime::new().expect("starts");
     let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let put = |key: &str, length: u64| {
         let row = format!("{{\"promo\": \"AQID\", \"kind\": \"stream\", \"stream_ms\": {length}}}");

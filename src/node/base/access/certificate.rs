@@ -95,7 +95,8 @@ impl ServerTls {
     /// # Errors
     /// A file can't be read, certificate and key do not match, or the cluster has no certificate authority.
     pub async fn start(source: CertificateSource, access: &Access, env: &Env) -> anyhow::Result<Self> {
-        let (host, shown) = (&access.host, Arc::clone(&access.shown));
+        let host = &access.host;
+        let shown = Arc::clone(&access.shown);
         let provider = Arc::new(ring::default_provider());
         let mut renewal = match source {
             CertificateSource::Files { certificate, key } => Renewal::Files(Files {
@@ -229,7 +230,8 @@ struct Files {
 
 impl Files {
     async fn check(&mut self) -> anyhow::Result<Option<CertifiedKey>> {
-        let (certificate, key) = (self.certificate.clone(), self.key.clone());
+        let certificate = self.certificate.clone();
+        let key = self.key.clone();
         let read = move || anyhow::Ok((read_file(&certificate)?, read_file(&key)?));
         let (chain, secret) = self.blocking.call(read).await.context("reading the files was aborted")??;
         let hashes = [Sha256::digest(&chain).into(), Sha256::digest(&secret).into()];
@@ -369,7 +371,8 @@ mod tests {
         assert!(error.contains("cert.pem can't be read"), "{error}");
 
         let make = || rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (first, second) = (make(), make());
+        let first = make();
+        let second = make();
         write(dir.path(), &first, &first);
         let found = files.check().await.unwrap().expect("is new");
         assert_eq!(found.cert, [first.cert.der().clone()]);
@@ -386,7 +389,8 @@ mod tests {
     fn files_without_what_they_should_hold_are_told() {
         let provider = ring::default_provider();
         let certified_key = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (chain, key) = (certified_key.cert.pem(), certified_key.signing_key.serialize_pem());
+        let chain = certified_key.cert.pem();
+        let key = certified_key.signing_key.serialize_pem();
         let error = |chain: &str, key: &str| {
             certified(chain.as_bytes(), key.as_bytes(), &provider).expect_err("is refused").to_string()
         };

@@ -36,7 +36,8 @@ impl Access {
         }
         let token = AccessToken::generate(rng);
         let path = data_dir.join(OPERATOR_TOKEN_FILE);
-        let (file, text) = (path.clone(), token.reveal());
+        let file = path.clone();
+        let text = token.reveal();
         let written = blocking.call(move || write_secret(&file, &text)).await;
         written
             .unwrap_or_else(|| Err(io::Error::other("the task was aborted")))

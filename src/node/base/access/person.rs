@@ -152,7 +152,8 @@ impl Person {
     }
 
     fn token(&self, roles: Roles, owners_of: Option<Role>) -> Grant {
-        let (name, owners) = (self.name.clone(), self.owners(owners_of));
+        let name = self.name.clone();
+        let owners = self.owners(owners_of);
         Grant(Arc::new(TokenInfo { id: 0, name, roles, owners, created_ms: 0, expires_ms: 0 }))
     }
 }

@@ -191,10 +191,12 @@ mod tests {
     const GROUPS: &str = "[a]\nroles = ['reader']\nowners = ['x']\n[b]\nroles = ['reader']\nowners = ['y']";
 
     fn config(folder: &tempfile::TempDir, secrets: &str) -> SignOnConfig {
-        let (secret_file, groups_file) = (folder.path().join("secret"), folder.path().join("groups"));
+        let secret_file = folder.path().join("secret");
+        let groups_file = folder.path().join("groups");
         fs::write(&secret_file, secrets).unwrap();
         fs::write(&groups_file, GROUPS).unwrap();
-        let (user_header, groups_header) = (HeaderName::from_static("user"), HeaderName::from_static("groups"));
+        let user_header = HeaderName::from_static("user");
+        let groups_header = HeaderName::from_static("groups");
         SignOnConfig { secret_file, groups_file, user_header, groups_header, groups_separator: b',' }
     }
 

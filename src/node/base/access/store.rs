@@ -264,7 +264,8 @@ impl Access {
         let info = check(new, token.id(), now_ms)?;
         let mut tokens = proto::AccessTokens::default();
         add(&mut tokens, token, &info, now_ms)?;
-        let (setting, value) = (parts::setting(FIRST), tokens.encode_to_vec().into());
+        let setting = parts::setting(FIRST);
+        let value = tokens.encode_to_vec().into();
         match self.host.put_setting(&setting, Some(value), Some(0), deadline).await {
             Ok(revision) => {
                 directory_setting::catch_up(&self.host, &setting, revision, deadline).await;

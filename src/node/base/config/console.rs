@@ -86,7 +86,8 @@ mod tests {
     #[test]
     fn sign_on_is_off_by_default_and_needs_both_files_and_authentication() {
         assert!(Config::default().sign_on().is_none());
-        let (sign_on_secret_file, sign_on_groups_file) = (Some("s".into()), Some("g".into()));
+        let sign_on_secret_file = Some("s".into());
+        let sign_on_groups_file = Some("g".into());
         let on = Config { auth: Switch::On, sign_on_secret_file, sign_on_groups_file, ..Config::default() };
         assert!(on.validate().is_ok() && on.sign_on().is_some());
         for (config, expected) in [

@@ -101,7 +101,8 @@ pub fn load(file: Option<&Path>, environment: HashMap<String, String>, flags: &[
     for (variable, text) in environment.iter().collect::<BTreeMap<_, _>>() {
         let name = variable.to_lowercase();
         let Some(name) = name.strip_prefix(PREFIX) else { continue };
-        let (key, value) = (name.replace("__", "."), Given::new(text, format!("environment {variable}")));
+        let key = name.replace("__", ".");
+        let value = Given::new(text, format!("environment {variable}"));
         if value.text.is_empty() || OF_THE_COMMAND_LINE.contains(&name) {
             continue;
         }
@@ -151,7 +152,8 @@ fn of_file(path: &Path, known: &Known) -> Result<BTreeMap<String, Given>, Config
         format!("configuration file {}, line {line}", path.display())
     };
     let document = DeTable::parse(&text).map_err(|error| {
-        let (place, why) = (place(error.span().map_or(0, |span| span.start)), error.message());
+        let place = place(error.span().map_or(0, |span| span.start));
+        let why = error.message();
         ConfigError::Unreadable(format!("{place}: {why}. A valid line looks like grpc = \"127.0.0.1:7400\""))
     })?;
     let mut entries = Vec::new();

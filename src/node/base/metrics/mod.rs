@@ -530,7 +530,8 @@ mod tests {
     #[test]
     fn outcomes_are_counted_by_status() {
         let metrics = Metrics::new();
-        let (billed, refused) = (v1::OutcomeStatus::Billed, v1::OutcomeStatus::RefusedClosed);
+        let billed = v1::OutcomeStatus::Billed;
+        let refused = v1::OutcomeStatus::RefusedClosed;
         for (status, late) in [(billed, false), (billed, true), (billed, true), (refused, false), (refused, true)] {
             metrics.outcome(&v1::OutcomeResult { status: status.into(), late, ..Default::default() });
         }

@@ -74,7 +74,8 @@ impl CallWindow {
 
     /// The calls since the earliest reading of the last minute, or else since the latest reading before it.
     pub fn read(&mut self, metrics: &RpcMetrics, now: Instant) -> Vec<RecentCalls> {
-        let (copies, totals) = (&mut self.0, CallCounts::read(metrics));
+        let copies = &mut self.0;
+        let totals = CallCounts::read(metrics);
         let age = |(at, _): &(Instant, CallCounts)| now.saturating_duration_since(*at);
         while age(&copies[0]) > WINDOW && copies.get(1).is_some_and(|next| age(next) >= COPY_EVERY) {
             copies.pop_front();
@@ -95,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_reading_covers_the_calls_since_an_earlier_one_and_says_how_long_ago_that_was() {
-        let (metrics, start) = (Metrics::new(), Instant::now());
+        let metrics = Metrics::new();
+        let start = Instant::now();
         let mut window = CallWindow::new(start);
         let answer =
             |calls, code, micros| (0..calls).for_each(|_| metrics.rpc.begin(Method::Score).finish(code, micros));
@@ -115,7 +117,8 @@ mod tests {
 
     #[test]
     fn frequent_readings_keep_a_bounded_number_of_copies() {
-        let (metrics, start) = (Metrics::new(), Instant::now());
+        let metrics = Metrics::new();
+        let start = Instant::now();
         let mut window = CallWindow::new(start);
         for tenth in 0..2_000 {
             window.read(&metrics.rpc, start + Duration::from_millis(100 * tenth));

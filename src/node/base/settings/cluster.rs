@@ -388,7 +388,8 @@ mod tests {
             retry_window_ms: 1_000,
             ..ClusterSettings::default()
         };
-        let (largest, smallest) = (with(60_000, 600_000), with(100, 0));
+        let largest = with(60_000, 600_000);
+        let smallest = with(100, 0);
         // It was dropped by the smallest settings; then they became the largest.
         assert!(smallest.token_key_overlap_ms() >= settles_ms(largest) + KEY_LEAD_MS);
     }

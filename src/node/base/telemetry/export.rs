@@ -172,7 +172,8 @@ struct Watched<E> {
 impl<E: SpanExporter> SpanExporter for Watched<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.exporter.export(batch).await;
-        let (endpoint, failed) = (without_secrets(&self.url), self.fails.swap(result.is_err(), Ordering::Relaxed));
+        let endpoint = without_secrets(&self.url);
+        let failed = self.fails.swap(result.is_err(), Ordering::Relaxed);
         match &result {
             Err(error) if !failed => {
                 tracing::warn!(
@@ -228,7 +229,8 @@ mod tests {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
             let answers = vec![true, false, false, false, true, true, false];
             let batches = answers.len();
-            let (exporter, endpoint) = (Told(Mutex::new(answers)), "http://collector:4317".to_owned());
+            let exporter = Told(Mutex::new(answers));
+            let endpoint = "http://collector:4317".to_owned();
             let watched = Watched { exporter, url: endpoint, fails: AtomicBool::new(false) };
             for _ in 0..batches {
                 let _ = watched.export(Vec::new()).now_or_never().expect("is ready");

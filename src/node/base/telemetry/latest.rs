@@ -41,7 +41,8 @@ pub fn latest_lines() -> Vec<String> {
 
 impl<S: Subscriber> Layer<S> for &'static Latest {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (level, target) = (*event.metadata().level(), event.metadata().target());
+        let level = *event.metadata().level();
+        let target = event.metadata().target();
         if level > Level::INFO {
             return;
         }

@@ -35,7 +35,8 @@ pub(super) struct LineQueue {
 impl LineQueue {
     /// Starts the thread that writes to `sink`.
     pub(super) fn start(sink: impl Write + Send + 'static) -> io::Result<Self> {
-        let ((queue, messages), dropped) = (sync_channel(QUEUED_LINES), Arc::<AtomicU64>::default());
+        let (queue, messages) = sync_channel(QUEUED_LINES);
+        let dropped = Arc::<AtomicU64>::default();
         let counted = dropped.clone();
         thread::Builder::new().name("log".into()).spawn(move || write_all(&messages, sink, &counted))?;
         Ok(Self { queue, dropped })
@@ -104,7 +105,8 @@ mod tests {
     #[test]
     fn a_stalled_reader_blocks_nobody_and_each_line_is_written_in_order_or_counted() {
         let (reader, writer) = io::pipe().unwrap();
-        let (queue, count) = (LineQueue::start(writer).unwrap(), 4 * QUEUED_LINES);
+        let queue = LineQueue::start(writer).unwrap();
+        let count = 4 * QUEUED_LINES;
         for number in 0..count {
             queue.make_writer().write_all(format!("{number:0100}\n").as_bytes()).unwrap();
         }

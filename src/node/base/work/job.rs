@@ -76,7 +76,9 @@ impl Piece {
 impl Job {
     /// A job without a place yet. `is_bulk` makes it bulk work whatever its pool is.
     pub fn new(workload: Arc<Workload>, tenant: Tenant, is_bulk: bool) -> Arc<Self> {
-        let (tenant, is_bulk, piece) = (Mutex::new(tenant), AtomicBool::new(is_bulk), Mutex::new(Piece::new(false)));
+        let tenant = Mutex::new(tenant);
+        let is_bulk = AtomicBool::new(is_bulk);
+        let piece = Mutex::new(Piece::new(false));
         Arc::new(Self { workload, tenant, is_bulk, place: OnceLock::new(), lane: OnceLock::new(), piece })
     }
 
@@ -94,7 +96,8 @@ impl Job {
     /// Names this job in a call to another node. [`Job::of_peer`] reads it there.
     pub fn name_in(&self, metadata: &mut MetadataMap) {
         let Tenant { key, is_operator } = *self.tenant.lock();
-        let (operator, bulk) = (if is_operator { "o" } else { "" }, if self.is_bulk() { "b" } else { "" });
+        let operator = if is_operator { "o" } else { "" };
+        let bulk = if self.is_bulk() { "b" } else { "" };
         metadata.insert(ON_BEHALF, format!("{key}:{operator}{bulk}").parse().expect("it is ASCII"));
     }
 

@@ -127,7 +127,8 @@ impl Load {
         let exceeds = |part: u32, counter: &AtomicU64| {
             SCORES_PART * counter.swap(0, Relaxed) > scores || probe_delay > self.deadline / part
         };
-        let (is_slow, is_late) = (exceeds(SLOW_PART, &self.slow), exceeds(LATE_PART, &self.late));
+        let is_slow = exceeds(SLOW_PART, &self.slow);
+        let is_late = exceeds(LATE_PART, &self.late);
         let scores_arrive = self.scores_arrive();
         if scores_arrive {
             self.quiet_probes.fetch_add(1, Relaxed);
@@ -145,7 +146,8 @@ impl Workload {
             let scores = [Pool::Scores, Pool::Claims].map(|pool| self.metrics.work.of(pool).wait.count());
             (Instant::now(), scores[0] + scores[1], clock.cpu_micros())
         };
-        let (mut judge, mut used) = (Judge::default(), 0.0);
+        let mut judge = Judge::default();
+        let mut used = 0.0;
         let (mut before, mut scores_before, mut cpu_before_micros) = totals();
         loop {
             sleep_until(before + PROBE_EVERY).await;
@@ -210,7 +212,8 @@ mod tests {
 
     #[test]
     fn only_lasting_delays_count_and_bulk_work_is_refused_first_and_longest() {
-        let (start, mut judge) = (Instant::now(), Judge::default());
+        let start = Instant::now();
+        let mut judge = Judge::default();
         for (at_ms, wait, refused, expected) in [
             (0, "late", 0, (false, false)),
             (200, "late", 0, (false, false)),
@@ -234,7 +237,8 @@ mod tests {
 
     #[test]
     fn an_overloaded_node_refuses_the_scores_that_have_used_too_much_of_their_time() {
-        let (load, ms) = (Load::new(&Settings::default()), Duration::from_millis);
+        let load = Load::new(&Settings::default());
+        let ms = Duration::from_millis;
         assert!(!load.sheds_after(ms(500), || None));
         load.set(true, true);
         for (waited_ms, timeout_ms, sheds) in [
@@ -250,7 +254,8 @@ mod tests {
 
     #[test]
     fn without_scores_a_busy_node_neither_slows_nor_refuses_bulk_work() {
-        let (load, delay) = (Load::new(&Settings::default()), Duration::from_secs(1));
+        let load = Load::new(&Settings::default());
+        let delay = Duration::from_secs(1);
         assert!(!load.scores_arrive());
         load.note_score();
         assert!((0..QUIET_PROBES).all(|_| load.sample(delay, 0).is_late));

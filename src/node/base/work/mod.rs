@@ -134,7 +134,8 @@ impl Workload {
 
     /// Takes places without a lock, or refuses at once. The pools of scores, claims and outcomes use only this.
     pub fn admit_counted(&self, pool: Pool, count: usize) -> Result<Counted<'_>, Refused> {
-        let (size, count) = (i64::from(self.pools[pool as usize].size()), i64::try_from(count).unwrap_or(i64::MAX));
+        let size = i64::from(self.pools[pool as usize].size());
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
         let taken = &self.metrics.work.of(pool).taken;
         let add = |before: i64| (count <= size - before).then(|| before + count);
         if taken.inner().fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
@@ -236,9 +237,11 @@ mod tests {
         for pool in
             [Pool::Calls, Pool::Reports, Pool::Queries, Pool::Imports, Pool::Watches, Pool::Pages, Pool::Uploads]
         {
-            let (mut places, mut shares) = (Vec::new(), Vec::new());
+            let mut places = Vec::new();
+            let mut shares = Vec::new();
             while shares.last() != Some(&0) {
-                let (tenant, before) = (owner(&format!("label-{}", shares.len())), places.len());
+                let tenant = owner(&format!("label-{}", shares.len()));
+                let before = places.len();
                 while let Ok(place) = workload.admit(pool, tenant, Duration::ZERO).await {
                     places.push(place);
                 }

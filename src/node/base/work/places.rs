@@ -187,7 +187,8 @@ impl Places {
         is_strained: bool,
         can_wait: bool,
     ) -> Result<(u64, Option<oneshot::Receiver<()>>), Refused> {
-        let (mut state, limits) = (self.state.lock(), &self.limits);
+        let mut state = self.state.lock();
+        let limits = &self.limits;
         if is_strained && limits.is_shed && !state.fits_reserve(tenant, limits) {
             return Err(Refused::Overload(self.pool));
         }
@@ -237,7 +238,8 @@ impl Place {
     /// The stream has stalled while its caller could not get another place, or it has stalled for longer than its pool
     /// allows. A slow caller is thus left alone as long as there is room.
     pub async fn unless_stalled<T>(&self, progress: impl Future<Output = T>) -> Result<T, Stalled> {
-        let (Places { limits, metrics, state, .. }, begun) = (&*self.places, Instant::now());
+        let Places { limits, metrics, state, .. } = &*self.places;
+        let begun = Instant::now();
         let mut progress = pin!(progress);
         loop {
             if let Ok(done) = timeout(STALL, &mut progress).await {
@@ -332,7 +334,8 @@ mod tests {
         let places = places(Limits::shared(8).stalling_at_most(LONG));
         let mut north = take_all(&places, owner("north")).await;
         for limit in [STALL, LONG] {
-            let (place, begun) = (north.pop().expect("a place"), Instant::now());
+            let place = north.pop().expect("a place");
+            let begun = Instant::now();
             assert_eq!(place.unless_stalled(tokio::time::sleep(STALL / 2)).await, Ok(()));
             assert_eq!(place.unless_stalled(pending::<()>()).await, Err(Stalled));
             assert_eq!(begun.elapsed(), STALL / 2 + limit);

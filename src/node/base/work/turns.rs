@@ -74,7 +74,8 @@ pub(super) struct Turn<'a> {
 
 impl Turns {
     pub(super) fn new() -> Self {
-        let (free_at, share) = (Mutex::new(Instant::now()), AtomicU64::new(SHARE_MIN.to_bits()));
+        let free_at = Mutex::new(Instant::now());
+        let share = AtomicU64::new(SHARE_MIN.to_bits());
         Self { lanes: parking_lot::Mutex::default(), free_at, share }
     }
 

@@ -65,7 +65,8 @@ impl Management {
     ) -> Result<(), BlockError> {
         let Suspension { is_suspended, reason, author, at_ms } = suspension;
         if is_suspended {
-            let (track_id, owner) = (SUSPENSION.to_owned(), owner.to_owned());
+            let track_id = SUSPENSION.to_owned();
+            let owner = owner.to_owned();
             let block = BlockedTrack { track_id, reason, author, blocked_ms: at_ms, owner, locked: false };
             return self.blocked.block(&[block], deadline).await;
         }

@@ -60,7 +60,8 @@ pub(super) fn encode(
 /// Sets the fields that every kind of row can have.
 fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
     let money = |amount: u64| if stored.counts_plays { 0 } else { amount };
-    let (event, amount_micros) = (stored.event(), if stored.counts_plays { 0 } else { stored.due_micros() });
+    let event = stored.event();
+    let amount_micros = if stored.counts_plays { 0 } else { stored.due_micros() };
     let (kind, plays) = match event {
         FeedEvent::Adjusted => (FeedRowKind::Adjustment, 0),
         FeedEvent::Opening | FeedEvent::Restored if stored.campaign.is_empty() => (FeedRowKind::Adjustment, 0),

@@ -88,7 +88,8 @@ fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advic
 }
 
 fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
-    let (CampaignState { spec, ledger, state, .. }, now_ms) = (facts.campaign, facts.pacing.now_ms);
+    let CampaignState { spec, ledger, state, .. } = facts.campaign;
+    let now_ms = facts.pacing.now_ms;
     let (state_name, remedy) = match state {
         State::Active | State::Unspecified => ("active", ""),
         State::Paused if facts.campaign.pause_locked => ("paused", advice::LOCKED),
@@ -188,7 +189,8 @@ pub fn of_blocked_tracks(
         let named: Vec<String> =
             bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
         let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
-        let (count, named) = (bars.len(), named.join(", "));
+        let count = bars.len();
+        let named = named.join(", ");
         let of_bars = format!("The track register bars {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
         let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
         let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
@@ -210,7 +212,8 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
         1..=5 => format!("It targets {}.", list.join(", ")),
         count => format!("It targets {count} {noun}s."),
     };
-    let (mut markets, mut surfaces) = (targets(&spec.markets, "market"), targets(&spec.surfaces, "surface"));
+    let mut markets = targets(&spec.markets, "market");
+    let mut surfaces = targets(&spec.surfaces, "surface");
     let also = if is_on_target { "also " } else { "" };
     match facts.off_target {
         Some(OffTarget::Market(market)) => {
@@ -242,7 +245,8 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
 
 fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     use LostReason::*;
-    let (spec, held) = (&facts.campaign.spec, facts.tracks_held_back);
+    let spec = &facts.campaign.spec;
+    let held = facts.tracks_held_back;
     let lost = |reason| percent::<0>(diagnosis.funnel.lost_share(reason));
     let stage = |condition, reason, finding: String| check(condition, diagnosis.blocks(reason), finding);
     let floors = match (spec.relevance_floor > 0.0, spec.relative_floor > 0.0) {

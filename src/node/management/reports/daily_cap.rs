@@ -21,8 +21,8 @@ impl LowCap {
             return None;
         }
         let last_day = calendar::day_at(&calendar::stored_zone(&spec.time_zone), spec.end_ms - 1);
-        let (later_days, price_micros) =
-            (u64::from(last_day.saturating_sub(today.day.number)), spec.price_micros.max(1));
+        let later_days = u64::from(last_day.saturating_sub(today.day.number));
+        let price_micros = spec.price_micros.max(1);
         let left = spec.budget_micros.saturating_sub(settled_micros) / price_micros;
         let allowed = (spec.daily_cap_micros / price_micros)
             .saturating_mul(later_days)
@@ -44,7 +44,8 @@ mod tests {
     fn low_cap(cap: u64, end_ms: u64, settled: u64, settled_today: u64) -> Option<LowCap> {
         let spec =
             Spec { budget_micros: 10_000, price_micros: 10, daily_cap_micros: cap * 10, end_ms, ..Spec::default() };
-        let (day, starts_ms) = (Day { number: 100, ends_ms: 101 * DAY_MS }, 100 * DAY_MS);
+        let day = Day { number: 100, ends_ms: 101 * DAY_MS };
+        let starts_ms = 100 * DAY_MS;
         LowCap::of(&spec, settled * 10, Today { day, starts_ms, settled_micros: settled_today * 10 }, starts_ms + 5)
     }
 

@@ -113,7 +113,8 @@ pub fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -
         return Some("its owner is suspended");
     }
     let is_barred = |track: &&String| bars.binary_search_by(|bar| bar.track.cmp(track)).is_ok();
-    let (for_all, mut tracks) = (blocked.hashes(), spec.tracks.iter().filter(|track| !is_barred(track)).map(track_key));
+    let for_all = blocked.hashes();
+    let mut tracks = spec.tracks.iter().filter(|track| !is_barred(track)).map(track_key);
     tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(match bars.len() {
         0 => "all its tracks are blocked",
         barred if barred == spec.tracks.len() => "all its tracks are barred",
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn the_explanation_fits_the_phase_if_the_flight_has_begun_or_ended_since_the_read() {
-        let (not_started, ended) = (LostReason::NotStarted.text(), LostReason::Ended.text());
+        let not_started = LostReason::NotStarted.text();
+        let ended = LostReason::Ended.text();
         for (state, read, now_ms, expected) in [
             (State::Active, "", END_MS, ended),
             (State::Active, FAILED, END_MS, ended),
@@ -265,7 +267,8 @@ mod tests {
             (State::Active, FAILED, START_MS, FAILED),
             (State::Deleting, "deleted", END_MS, "deleted"),
         ] {
-            let (campaign, explanation) = (campaign(state, 0, 0).into(), read.into());
+            let campaign = campaign(state, 0, 0).into();
+            let explanation = read.into();
             let view =
                 CampaignView { campaign, explanation, open_allowances: 0, planned_micros: None, attention: None };
             assert_eq!(view.explanation_at(now_ms), expected, "{state:?} at {now_ms}, read as {read:?}");
@@ -290,7 +293,8 @@ mod tests {
     #[test]
     fn a_daily_cap_that_is_too_low_replaces_only_reasons_that_reassure() {
         let today = Today { day: proto::Day { number: 0, ends_ms: 86_400_000 }, starts_ms: 0, settled_micros: 0 };
-        let (catching_up, no_slot) = (LostReason::CatchingUp.text(), LostReason::NoSlot.text());
+        let catching_up = LostReason::CatchingUp.text();
+        let no_slot = LostReason::NoSlot.text();
         for (cap_micros, reason, expected) in
             [(90, "", LOW_CAP), (90, catching_up, LOW_CAP), (90, no_slot, no_slot), (100, catching_up, catching_up)]
         {

@@ -160,7 +160,8 @@ impl Report {
             };
             let owner = if query.by_owner { adjustment.owner } else { String::new() };
             let kind = if query.by_campaign || has_tracks { ReportRowKind::Adjustment } else { ReportRowKind::Named };
-            let (spent_micros, credited_micros) = (count(adjustment.amount_micros), count(-adjustment.amount_micros));
+            let spent_micros = count(adjustment.amount_micros);
+            let credited_micros = count(-adjustment.amount_micros);
             let figures = ReportFigures { spent_micros, credited_micros, ..ReportFigures::default() };
             self.add_row((owner, String::new(), kind, key), Sum { display_name, figures, ..Sum::default() });
         }
@@ -287,7 +288,8 @@ impl Report {
             !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour);
         let mut audiences = std::mem::take(&mut self.audiences);
         let (summary, unranked) = self.into_rows().await;
-        let (mut rows, mut total) = (Vec::with_capacity(unranked.len()), ReportFigures::default());
+        let mut rows = Vec::with_capacity(unranked.len());
+        let mut total = ReportFigures::default();
         // The rows of one owner and campaign. Unlike a sort, filling a map can be interrupted.
         let mut ranked = BTreeMap::new();
         let mut unranked = unranked.peekable();
@@ -314,7 +316,8 @@ impl Report {
 
 impl Heading {
     fn row(&self, (kind, key): (ReportRowKind, String), tally: Tally, planned: u64) -> (Group, Sum) {
-        let (display_name, figures) = (self.display_name.clone(), figures(tally, planned, self.counts_plays));
+        let display_name = self.display_name.clone();
+        let figures = figures(tally, planned, self.counts_plays);
         let sum = Sum { display_name, deleted: self.deleted, figures, ..Sum::default() };
         ((self.owner.clone(), self.campaign.clone(), kind, key), sum)
     }
@@ -335,7 +338,8 @@ impl<'a> Rows<'a> {
     }
 
     fn heading(&self, owner: &str) -> Heading {
-        let (ReadReport { by_owner, by_campaign, campaign, .. }, spec) = (self.query, self.spec);
+        let ReadReport { by_owner, by_campaign, campaign, .. } = self.query;
+        let spec = self.spec;
         let text = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { String::new() };
         let is_opt_in = *by_campaign && spec.goal() == Goal::OptIn && campaign.is_empty();
         // A former owner keeps its own rows, but does not see what has become of the campaign.
@@ -353,7 +357,8 @@ impl<'a> Rows<'a> {
     fn add_listeners(&mut self, spans: &Spans, parts: &[OwnerPart<'_>]) {
         let undated = self.undated().filter(|opening| has_listeners(&opening.tally));
         // A carrier drops its old days together with their months, so no tally shows what is missing.
-        let (history, utc_day) = (self.history, |at_ms| Day::in_utc(at_ms).number);
+        let history = self.history;
+        let utc_day = |at_ms| Day::in_utc(at_ms).number;
         let is_forgotten = self.spec.goal() == Goal::OptIn
             && !spans.is_kept_on(utc_day(self.query.now_ms))
             && utc_day(history.campaign.created_ms) <= *days(self.query).end();
@@ -381,7 +386,8 @@ impl<'a> Rows<'a> {
             let key = if is_by_day { calendar::date(day).to_string() } else { String::new() };
             self.add(owner, (ReportRowKind::Named, key), tally, planned);
         } else if self.covers(owner) && (!tally.is_empty() || planned > 0) {
-            let (owner, days) = (if self.query.by_owner { owner } else { "" }, &mut self.report.days);
+            let owner = if self.query.by_owner { owner } else { "" };
+            let days = &mut self.report.days;
             let days = match days.get_mut(owner) {
                 Some(days) => days,
                 None => days.entry(owner.to_owned()).or_default(),
@@ -429,8 +435,8 @@ impl<'a> Rows<'a> {
     /// Adds the days of the period, each in its own row or all in one.
     fn add_days(&mut self) {
         let days = days(self.query);
-        let (zone, is_by_day) =
-            (calendar::stored_zone(&self.spec.time_zone), detail(self.query) == ReportDimension::Day);
+        let zone = calendar::stored_zone(&self.spec.time_zone);
+        let is_by_day = detail(self.query) == ReportDimension::Day;
         let rows: Vec<_> = self.history.periods(Dimension::Day).filter(|row| days.contains(&row.number)).collect();
         for rows in rows.chunk_by(|one, other| !is_by_day && one.owner == other.owner) {
             let mut tally = Tally::default();

@@ -26,7 +26,8 @@ pub async fn adjust(
     deadline: Instant,
 ) -> Result<v1::BookAdjustmentResponse, ApiError> {
     let v1::BookAdjustmentRequest { id, owner, amount_micros, reason } = request.clone();
-    let (mut bad, owner) = (Violations::default(), owners::normal(&owner).into_owned());
+    let mut bad = Violations::default();
+    let owner = owners::normal(&owner).into_owned();
     let texts = [
         ("id", &id, REQUEST_ID_BYTES_MAX),
         ("owner", &owner, OWNER_BYTES_MAX),
@@ -43,7 +44,8 @@ pub async fn adjust(
     bad.check((1..=MICROS_MAX).contains(&amount_micros.unsigned_abs()), || "amount_micros".into(), why);
     bad.finish().map_err(ApiError::Invalid)?;
     management.require_level(feature::JOURNAL, "adjustments")?;
-    let (author, at_ms) = (caller.author.unwrap_or_default().name, management.agreed_ms());
+    let author = caller.author.unwrap_or_default().name;
+    let at_ms = management.agreed_ms();
     match management
         .campaigns
         .adjust(
@@ -93,7 +95,8 @@ pub async fn check_currency(
         return Ok(());
     }
     let final_days = Days { first: 0, last: statement::last_day_over(management.agreed_ms()) };
-    let (old, may_be_final) = (String::from(old), has_amounts(management, Some(final_days), deadline).await?);
+    let old = String::from(old);
+    let may_be_final = has_amounts(management, Some(final_days), deadline).await?;
     Err(ApiError::Impossible(match (may_be_final, is_correction) {
         (false, true) => return Ok(()),
         (false, false) => format!(

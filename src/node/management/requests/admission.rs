@@ -190,7 +190,8 @@ impl<'a> Admission<'a> {
         write: impl Fn(Option<u64>) -> F,
     ) -> Result<T, WriteError> {
         let Some(booking) = booking else { return write(None).await };
-        let (management, owner) = (self.management, &*owners::normal(&booking.new.owner));
+        let management = self.management;
+        let owner = &*owners::normal(&booking.new.owner);
         let turn = timeout_at(deadline, self.management.bookings[owners::part_of(owner)].lock()).await;
         let _turn = turn.map_err(|_| unchecked("too many other writes are waiting"))?;
         let mut was_fenced = false;
@@ -221,8 +222,8 @@ impl<'a> Admission<'a> {
     /// Tells whether a booking would fit after those that this call has foreseen before. It changes nothing.
     pub(super) async fn foresee(&self, booking: Option<Booking<'_>>, deadline: Instant) -> Result<(), ApiError> {
         let Some(booking) = booking else { return Ok(()) };
-        let (record, now_ms) =
-            (record(self.management, &booking.new.owner), verified_ms(self.management, deadline).await?);
+        let record = record(self.management, &booking.new.owner);
+        let now_ms = verified_ms(self.management, deadline).await?;
         let mut foreseen = self.foreseen.lock().await;
         let booked = match foreseen.get(&record.name) {
             Some(booked) => *booked,

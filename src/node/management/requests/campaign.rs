@@ -40,7 +40,8 @@ pub async fn create(
     let admission = Admission::new(management, caller);
     let Verdict { spec, admitted, warnings, track_warnings } =
         Box::pin(admission.prepare(Draft::new(wire), deadline)).await?.verdict?;
-    let (spec, warnings) = (&spec, [warnings, track_warnings].concat());
+    let spec = &spec;
+    let warnings = [warnings, track_warnings].concat();
     let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
     let create = |stamp| async move {
         let caller = Caller { stamp, ..caller.clone() };
@@ -107,19 +108,22 @@ pub async fn list(
     if request.needs_attention {
         management.require_level(feature::ATTENTION, "lists of campaigns that need attention")?;
     }
-    let (level, now_ms) = (management.shards.feature_level(), management.agreed_ms());
+    let level = management.shards.feature_level();
+    let now_ms = management.agreed_ms();
     let can_sort = level >= feature::ATTENTION;
     let order = match request.order() {
         v1::CampaignOrder::Behind if level >= feature::HISTORY => v1::CampaignOrder::Behind,
         order if can_sort && order != v1::CampaignOrder::Unspecified => order,
         _ => v1::CampaignOrder::Name,
     };
-    let (descending, with_totals) = (can_sort && request.descending, can_sort && request.with_totals);
+    let descending = can_sort && request.descending;
+    let with_totals = can_sort && request.with_totals;
     let is_ranked = order != v1::CampaignOrder::Name || descending;
     let (after, ranked_ms) = page::start(request, is_ranked.then_some(now_ms))?;
     // A list that began by name stays by name.
     let (order, descending) = ranked_ms.map_or((v1::CampaignOrder::Name, false), |_| (order, descending));
-    let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
+    let filter = filter(request, caller);
+    let may_miss_shards = request.allow_missing_shards;
     let ranked_at_ms = ranked_ms.or(with_totals.then_some(now_ms));
     let query = ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, may_miss_shards };
     let listed = management.campaigns.list(&query, deadline).await?;
@@ -293,7 +297,8 @@ pub async fn update(
     let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
     let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
     let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
-    let (admission, mut tries) = (Admission::new(management, &caller), 0);
+    let admission = Admission::new(management, &caller);
+    let mut tries = 0;
     loop {
         tries += 1;
         let found = management.campaigns.find(&new.name, deadline).await?.seen_by(&caller);
@@ -337,7 +342,8 @@ pub async fn update(
             // Nothing was admitted, so the book may only answer that the request is repeated or stale.
             (Version { revision: u64::MAX, ..read }, None)
         };
-        let (caller, spec) = (&caller, &spec);
+        let caller = &caller;
+        let spec = &spec;
         let update = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
             management.campaigns.update(Asked { caller: Some(&caller), ..asked }, spec.clone(), from, deadline).await

@@ -103,7 +103,8 @@ fn merge(
     since: Option<&[&Change]>,
     overrides: &[String],
 ) -> Result<CampaignSpec, String> {
-    let (mut stale, mut conflicts) = (Vec::new(), Vec::new());
+    let mut stale = Vec::new();
+    let mut conflicts = Vec::new();
     for difference in mask::changes(old, new).into_iter().filter(|difference| !overrides.contains(&difference.field)) {
         let first =
             since.map(|since| since.iter().flat_map(|change| &change.fields).find(|f| f.field == difference.field));
@@ -134,9 +135,11 @@ mod tests {
 
     #[test]
     fn only_the_edits_of_a_file_are_applied() {
-        let (exported, cut) = (campaign(900, 2), campaign(100, 2));
+        let exported = campaign(900, 2);
+        let cut = campaign(100, 2);
         let change = |before, after| Change { fields: mask::logged(before, after), ..Change::default() };
-        let (down, up) = (change(&exported, &cut), change(&cut, &exported));
+        let down = change(&exported, &cut);
+        let up = change(&cut, &exported);
         for (current, since, file, result) in [
             (&cut, Some(vec![&down]), campaign(900, 2), Some(campaign(100, 2))),
             (&cut, Some(vec![&down]), campaign(900, 3), Some(campaign(100, 3))),

@@ -87,7 +87,8 @@ impl Rights<'_> {
         booked: Option<&proto::Campaign>,
         (field, like): (&str, &str),
     ) -> Result<Campaign, ApiError> {
-        let (mut excluded, mut hidden) = (BTreeSet::new(), BTreeSet::new());
+        let mut excluded = BTreeSet::new();
+        let mut hidden = BTreeSet::new();
         for id in &spec.tracks {
             checkpoint().await;
             let is_hidden = !self.may_see(id);

@@ -229,7 +229,9 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
     let given: Vec<&v1::CampaignSpec> = new.iter().map(|(_, given)| *given).collect();
     let until = deadline.min(Instant::now() + try_for(management));
     let Ok(lookup) = Box::pin(admission.look_up_many(&given, until)).await else { return HashMap::new() };
-    let (mut positions, mut campaigns, mut warnings) = (Vec::new(), Vec::new(), HashMap::new());
+    let mut positions = Vec::new();
+    let mut campaigns = Vec::new();
+    let mut warnings = HashMap::new();
     for (position, given) in new {
         checkpoint().await;
         let edit = Box::pin(admission.prepare(Draft { lookup: Some(&lookup), ..Draft::new(given) }, deadline)).await;
@@ -282,7 +284,8 @@ fn remember(records: &mut HashMap<u64, u64>, request: &v1::ImportCampaignsReques
     let Some(name) = request.spec.as_ref().map(|spec| &spec.name).filter(|name| is_name(name)) else {
         return Earlier::Nothing;
     };
-    let (key, record) = (xxh3_64(name.as_bytes()), xxh3_64(&request.encode_to_vec()));
+    let key = xxh3_64(name.as_bytes());
+    let record = xxh3_64(&request.encode_to_vec());
     match records.get(&key) {
         Some(earlier) if *earlier == record => Earlier::Same,
         Some(_) => Earlier::Other,
@@ -375,7 +378,8 @@ async fn try_import(
         let edit = Box::pin(admission.prepare(Draft::new(wire), deadline.min(Instant::now() + try_for))).await?;
         let Verdict { spec, admitted, track_warnings, .. } = edit.verdict?;
         admitted?;
-        let (spec, created) = (&spec, Imported::Created.with_warnings(&track_warnings));
+        let spec = &spec;
+        let created = Imported::Created.with_warnings(&track_warnings);
         let booking = admission.booking(None, spec);
         if !writes {
             return admission.foresee(booking, deadline).await.map(|()| Some(created));
@@ -393,7 +397,8 @@ async fn try_import(
         };
     };
     if !there.is_visible_to(caller) {
-        let (code, why) = (reason::ALREADY_EXISTS.into(), "this name is taken. Choose another one");
+        let code = reason::ALREADY_EXISTS.into();
+        let why = "this name is taken. Choose another one";
         let violations = vec![v1::InvalidField { field: "spec.name".into(), description: why.into() }];
         return Ok(Some(Imported::Failed(v1::ImportFailure {
             code,
@@ -426,7 +431,8 @@ async fn try_import(
     admitted?;
     let booking = admission.booking(Some(&there.campaign), &new);
     if writes {
-        let (from, new) = (Version::of(&there.campaign), &new);
+        let from = Version::of(&there.campaign);
+        let new = &new;
         let caller = &Caller { changes: mask::logged(&spec::to_wire(old), &merged), ..caller.clone() };
         let update = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
@@ -461,7 +467,8 @@ async fn foresee_cut(job: &Job<'_>, there: &proto::Campaign, new: &proto::Spec) 
     if new.budget_micros >= lowest_micros {
         return Ok(());
     }
-    let (refusal, campaign) = (proto::Refusal::BudgetTooLow, Some(Box::new(there.clone())));
+    let refusal = proto::Refusal::BudgetTooLow;
+    let campaign = Some(Box::new(there.clone()));
     Err(WriteError::Refused { refusal, detail: String::new(), lowest_budget_micros: lowest_micros, campaign }.into())
 }
 
@@ -671,7 +678,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_is_repeated_until_it_succeeds_or_can_not() {
         let busy = || ReadError::Unavailable { reason: "busy".into(), retry_after_ms: 20 };
-        let (second, day) = (Duration::from_secs(1), Duration::from_secs(86_400));
+        let second = Duration::from_secs(1);
+        let day = Duration::from_secs(86_400);
         for (busy_for, is_read, calls) in [(0, true, 1), (3, true, 4), (100, false, TRIES)] {
             let called = AtomicU32::new(0);
             let read = |_| async { if called.fetch_add(1, Relaxed) < busy_for { Err(busy()) } else { Ok(()) } };

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn free_streams_do_not_lower_the_price_and_no_more_are_added_than_were_played() {
-        let (mut all, paid) = (campaign(20e6), campaign(20e6));
+        let mut all = campaign(20e6);
+        let paid = campaign(20e6);
         let alone = shown(&Lifts { all, paid }).estimate.unwrap();
         assert_eq!((alone.price_micros, alone.paid_streams, alone.additional_streams_high), (Some(20e3), None, 1e3));
         all += campaign(0.0);

@@ -86,7 +86,8 @@ pub async fn set_credit_limit(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::SetCreditLimitResponse, ApiError> {
-    let (name, limit_micros) = (name(&request.owner)?, request.credit_limit_micros);
+    let name = name(&request.owner)?;
+    let limit_micros = request.credit_limit_micros;
     if limit_micros > Some(MICROS_MAX) {
         let rule = format!("must be at most {}", words::amount(MICROS_MAX));
         return Err(ApiError::invalid("credit_limit_micros", rule));
@@ -149,7 +150,8 @@ pub async fn set_suspension(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::SetSuspensionResponse, ApiError> {
-    let (name, v1::SetSuspensionRequest { suspended, reason, .. }) = (name(&request.owner)?, request);
+    let name = name(&request.owner)?;
+    let v1::SetSuspensionRequest { suspended, reason, .. } = request;
     let by = &caller.author.unwrap_or_default().name;
     begin(management, deadline).await?;
     if suspended {

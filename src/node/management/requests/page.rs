@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_ranked_list_keeps_its_time_and_a_list_by_name_keeps_its_order() {
-        let (first, last) = (request("a", String::new()), Position { rank: 7, name: "c".into() });
+        let first = request("a", String::new());
+        let last = Position { rank: 7, name: "c".into() };
         let ranked = request("a", super::next(&first, &last, Some(1_000)));
         assert_eq!(start(&ranked, Some(2_000)).unwrap(), (last, Some(1_000)));
         assert!(matches!(start(&ranked, None), Err(ApiError::Invalid(_))));

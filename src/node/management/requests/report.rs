@@ -67,7 +67,8 @@ pub async fn run(
             if request.label.is_empty() { (finality.is_final, finality.from_ms) } else { (false, 0) };
     }
     summary.label.clone_from(&request.label);
-    let (mut summary, mut rows) = (Some(summary), report.rows.into_iter());
+    let mut summary = Some(summary);
+    let mut rows = report.rows.into_iter();
     let messages = stream::iter(std::iter::from_fn(move || {
         let message =
             v1::GetReportResponse { summary: summary.take(), rows: rows.by_ref().take(MESSAGE_ROWS).collect() };

@@ -50,7 +50,8 @@ pub async fn get(
     check_count("names", names.len(), READ_MAX)?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let lookup = management.register.look_up_tracks(&names, deadline).await?;
-    let (mut tracks, mut unknown) = (BTreeMap::new(), Vec::new());
+    let mut tracks = BTreeMap::new();
+    let mut unknown = Vec::new();
     for name in names {
         let mut found = lookup.named(name);
         found.retain(|track| register::is_visible(&caller.owners, track.borrowed()));
@@ -78,7 +79,8 @@ pub async fn check(
     let track_ids = tracks.resolve(&track_ids);
     let violations = tracks.violations(&track_ids).into_iter();
     let violations = violations.map(|one| v1::InvalidField { field: one.field, description: one.description });
-    let (violations, warnings) = (violations.collect(), Vec::from_iter(tracks.warning(&track_ids)));
+    let violations = violations.collect();
+    let warnings = Vec::from_iter(tracks.warning(&track_ids));
     Ok(v1::CheckTracksResponse { track_ids, warnings, violations })
 }
 
@@ -99,7 +101,9 @@ pub async fn put(
 ) -> Result<v1::PutTracksResponse, ApiError> {
     management.require_level(feature::REGISTER, "the tracks of a register")?;
     check_count("tracks", request.tracks.len(), CHANGES_MAX)?;
-    let (mut response, mut indexes, mut changes) = (v1::PutTracksResponse::default(), Vec::new(), Vec::new());
+    let mut response = v1::PutTracksResponse::default();
+    let mut indexes = Vec::new();
+    let mut changes = Vec::new();
     for (index, update) in (0..).zip(request.tracks) {
         checkpoint().await;
         match register::change(update) {
@@ -139,7 +143,8 @@ async fn foresee(
 ) -> Result<Vec<TrackResult>, ApiError> {
     let ids: Vec<&str> = changes.iter().map(|change| change.id.as_str()).collect();
     let lookup = management.register.look_up_ids(&ids, deadline).await?;
-    let (mut changed, mut results) = (BTreeMap::new(), Vec::new());
+    let mut changed = BTreeMap::new();
+    let mut results = Vec::new();
     for change in changes {
         checkpoint().await;
         let track = changed.entry(&change.id).or_insert_with(|| lookup.track(&change.id).map(Track::borrowed));

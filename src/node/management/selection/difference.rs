@@ -10,9 +10,12 @@ const LISTED_MAX: usize = 5_000;
 
 /// What changes between two selections. The result has no summaries yet.
 pub async fn difference(before: &Selection, after: &Selection) -> SelectionDifference {
-    let (old, new) = (before.homes().await, after.homes().await);
-    let (mut months, mut changed_count) = ([MonthDifference::default(); 2], 0);
-    let (mut removed, mut others) = (Vec::new(), Vec::new());
+    let old = before.homes().await;
+    let new = after.homes().await;
+    let mut months = [MonthDifference::default(); 2];
+    let mut changed_count = 0;
+    let mut removed = Vec::new();
+    let mut others = Vec::new();
     for track in old.keys().chain(new.keys().filter(|track| !old.contains_key(*track))) {
         checkpoint().await;
         let [old, new] = [&old, &new].map(|homes| homes.get(track).copied().unwrap_or_default());

@@ -87,7 +87,8 @@ pub struct Plan {
 pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     let mut after =
         Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
-    let (mut by_artist, mut paused) = (BTreeMap::<String, Vec<usize>>::new(), BTreeMap::new());
+    let mut by_artist = BTreeMap::<String, Vec<usize>>::new();
+    let mut paused = BTreeMap::new();
     for (at, carrier) in before.carriers.iter().enumerate() {
         checkpoint().await;
         by_artist.entry(carrier.artist.clone()).or_default().push(at);
@@ -119,7 +120,8 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
         checkpoint().await;
         released.entry(*at).or_insert_with(|| before.carriers[*at].clone()).months[*month].tracks.remove(*track);
     }
-    let (mut writes, is_first_half) = (Vec::new(), !released.is_empty());
+    let mut writes = Vec::new();
+    let is_first_half = !released.is_empty();
     for (at, carrier) in after.carriers.iter().enumerate() {
         checkpoint().await;
         let new = if is_first_half { released.get(&at) } else { Some(carrier) };
@@ -170,7 +172,8 @@ struct Draft<'a> {
 impl<'a> Draft<'a> {
     /// Removes the tracks that a month loses, and returns where the others are.
     async fn remove(&mut self, month: usize) -> Homes {
-        let (change, mut homes) = (self.change, Homes::new());
+        let change = self.change;
+        let mut homes = Homes::new();
         for (at, carrier) in self.after.carriers.iter_mut().enumerate() {
             checkpoint().await;
             let is_named = change.removes_all || change.artists.contains(&carrier.artist);
@@ -199,7 +202,8 @@ impl<'a> Draft<'a> {
         for (track, artist) in &self.change.tracks {
             checkpoint().await;
             if let Some(&to) = self.paused.get(track.as_str()) {
-                let (home, months) = (homes.get(track).copied(), &self.after.carriers[to].months);
+                let home = homes.get(track).copied();
+                let months = &self.after.carriers[to].months;
                 // The list of withdrawn tracks can be from an earlier pause, so it takes no track from another carrier.
                 let belongs = home.is_none() || months[THIS_MONTH].tracks.contains(track);
                 if belongs && months[month].tracks.len() < CARRIER_TRACKS_MAX {
@@ -253,7 +257,8 @@ impl<'a> Draft<'a> {
 
     /// Finds or adds a carrier for a track. `preferred` has the track in the other month, and `home` in this one.
     fn carrier_for(&mut self, artist: &str, month: usize, preferred: Option<usize>, home: Option<usize>) -> usize {
-        let (carriers, is_crowded) = (&self.after.carriers, self.is_crowded());
+        let carriers = &self.after.carriers;
+        let is_crowded = self.is_crowded();
         let has_room = |at: &usize| {
             let Carrier { months, paused_tracks, .. } = &carriers[*at];
             months[month].tracks.len().max(paused_tracks.len()) < CARRIER_TRACKS_MAX
@@ -301,7 +306,8 @@ impl Plan {
     pub fn widened_months(&self, before: &Selection) -> Vec<usize> {
         let widens = |month: &usize| {
             self.after.carriers.iter().enumerate().any(|(at, new)| {
-                let (new, old) = (&new.months[*month], before.carriers.get(at).map(|old| &old.months[*month]));
+                let new = &new.months[*month];
+                let old = before.carriers.get(at).map(|old| &old.months[*month]);
                 !new.tracks.is_empty()
                     && old.is_none_or(|old| old.targets != new.targets || !new.tracks.is_subset(&old.tracks))
             })

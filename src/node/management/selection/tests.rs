@@ -88,7 +88,8 @@ proptest! {
             1..10,
         ),
     ) {
-        let (mut desk, mut model) = (Desk::new(100), [BTreeMap::new(), BTreeMap::new()]);
+        let mut desk = Desk::new(100);
+        let mut model = [BTreeMap::new(), BTreeMap::new()];
         for ((action, from_next_month, tracks, writes, twist), request_hash) in steps.into_iter().zip(1..) {
             let action = [Replace, Add, Remove][action];
             let markets = (twist == 0 && action != Remove).then(|| vec![["DE", "SE"][request_hash as usize % 2].to_owned()]);
@@ -193,7 +194,8 @@ fn a_change_that_was_scheduled_before_a_pause_does_not_end_it() {
 fn carriers_get_a_new_billable_outcome_once_the_upgrade_is_finished() {
     let mut desk = Desk::new(3);
     desk.make(&change(Add, [(1, 1)]), usize::MAX);
-    let (old, new) = (desk.room.terms.billable, andante_campaign::proto::Kind::Impression.into());
+    let old = desk.room.terms.billable;
+    let new = andante_campaign::proto::Kind::Impression.into();
     desk.room.terms.billable = new;
     for (level, billable) in [(feature::RIGHTS - 1, old), (feature::RIGHTS, new)] {
         desk.room.level = level;

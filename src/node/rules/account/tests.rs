@@ -91,7 +91,8 @@ fn a_payment_counts_once_and_can_be_corrected() {
 
 #[test]
 fn a_month_closes_once_and_reopening_takes_back_only_the_later_months() {
-    let (mut account, [march, april]) = (Kept::default(), [20_878, 20_909]);
+    let mut account = Kept::default();
+    let [march, april] = [20_878, 20_909];
     let note = Adjustment { amount_micros: -5, ..Adjustment::default() };
     for _ in 0..2 {
         account.change(0, |edit| edit.close_month(march, 35, std::slice::from_ref(&note)));

@@ -30,7 +30,8 @@ impl v1::access_service_server::AccessService for AccessHandler {
         api.answer(Method::CreateToken, &metadata, "", |deadline| async move {
             let (new, warnings) = tokens::prepare(api.management(), request, deadline).await?;
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
-            let (id, name) = (id(info.id), &info.name);
+            let id = id(info.id);
+            let name = &info.name;
             tracing::info!(%id, %name, roles = ?info.roles, owners = ?info.owners, by = caller(&extensions), "access token created");
             Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some((&info).into()), warnings })
         })

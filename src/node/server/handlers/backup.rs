@@ -81,7 +81,8 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         let (metadata, extensions, request) = request.into_parts();
         let program_level = released_level(&metadata);
         api.answer(Method::BeginRestore, &metadata, "", |deadline| async move {
-            let (dry_run, level) = (request.dry_run, request.feature_level);
+            let dry_run = request.dry_run;
+            let level = request.feature_level;
             // With `--paused` or `--hold-back`, such a program drops the fields that it does not know.
             if program_level.is_some_and(|program_level| level > program_level.max(MANIFEST_LEVEL)) {
                 return Err(ApiError::NotRestorable(format!(
@@ -92,7 +93,8 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             let backup = backed_up(request)?;
             let finished = api.node.begin_restore(&backup, dry_run, deadline).await?;
             tracing::info!(dry_run, finished, by = caller(&extensions), "restore of a backup requested");
-            let (incarnation, shards) = (api.node.incarnation().into(), api.node.info().shards);
+            let incarnation = api.node.incarnation().into();
+            let shards = api.node.info().shards;
             Ok(v1::BeginRestoreResponse { incarnation, shards, finished })
         })
         .await
@@ -168,7 +170,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The directory, as current as possible. Without a leader it does not change, so this node's copy will do. A backup is
 /// most wanted at such a time.
 async fn directory(api: &Api, deadline: Instant) -> Arc<Directory> {
-    let (host, now) = (api.node.host(), Instant::now());
+    let host = api.node.host();
+    let now = Instant::now();
     let _stale = host.read_directory(now + DIRECTORY_TIMEOUT.min(deadline.duration_since(now) / 2)).await.is_err();
     host.directory().borrow().clone()
 }
@@ -201,7 +204,9 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
     check_id(&request.backup_id)?;
     let settings = request.settings.ok_or_else(|| ApiError::invalid("settings", "is missing"))?;
     let v1::BeginRestoreRequest { backup_id, incarnation, feature_level, next_incarnation, campaigns, .. } = request;
-    let (settings, blocked_tracks, backup_ms) = (settings.into(), request.blocked_tracks, request.backup_ms);
+    let settings = settings.into();
+    let blocked_tracks = request.blocked_tracks;
+    let backup_ms = request.backup_ms;
     Ok(BackedUp {
         backup_id,
         incarnation,

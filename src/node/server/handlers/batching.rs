@@ -109,7 +109,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bytes_are_held_back_only_under_overload_and_keep_their_order() {
-        let ((here, mut client), is_overloaded) = (tokio::io::duplex(64), Arc::new(AtomicBool::new(true)));
+        let (here, mut client) = tokio::io::duplex(64);
+        let is_overloaded = Arc::new(AtomicBool::new(true));
         let mut batching = Batching::new(Box::new(here), Arc::clone(&is_overloaded));
         batching.write_all(b"a").await.unwrap();
         batching.flush().await.unwrap();

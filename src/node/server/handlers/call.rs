@@ -93,7 +93,8 @@ impl Api {
     /// Admits `count` outcome events or refuses them at once.
     pub(crate) fn admit_events(&self, count: usize) -> Result<Events<'_>, ApiError> {
         let places = self.node.workload().admit_counted(Pool::Outcomes, count)?;
-        let (shown, count) = (&self.node.metrics().outcomes_in_flight, i64::try_from(count).unwrap_or(i64::MAX));
+        let shown = &self.node.metrics().outcomes_in_flight;
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
         shown.inc_by(count);
         Ok(Events { shown, count, _places: places })
     }

@@ -46,7 +46,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::CreateCampaignResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, caller) = (&request, &book_caller(&extensions));
+        let request = &request;
+        let caller = &book_caller(&extensions);
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| {
             campaign::create(api.management(), request, caller, deadline)
         })
@@ -72,7 +73,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::ListCampaignsResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, caller) = (&request, book_caller(&extensions));
+        let request = &request;
+        let caller = book_caller(&extensions);
         work_for(&request.owner, &caller);
         api.answer(Method::ListCampaigns, &metadata, "", |deadline| {
             campaign::list(api.management(), request, caller, deadline)
@@ -86,7 +88,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::UpdateCampaignResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, extensions) = (&request, &extensions);
+        let request = &request;
+        let extensions = &extensions;
         api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| async move {
             campaign::update(
                 api.management(),
@@ -169,7 +172,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::ExplainCampaignRequest>,
     ) -> Result<Response<v1::ExplainCampaignResponse>, Status> {
-        let (api, name, caller) = (&*self.0, &request.get_ref().name, book_caller(request.extensions()));
+        let api = &*self.0;
+        let name = &request.get_ref().name;
+        let caller = book_caller(request.extensions());
         api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| {
             campaign::explain(api.management(), name, caller, deadline)
         })
@@ -182,7 +187,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<Self::WatchPacingStream>, Status> {
         let api = &self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (ends, credential) = (&metadata, Credential::of(&api.node, &metadata, &extensions));
+        let ends = &metadata;
+        let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::WatchPacing, &metadata, "", |deadline| async move {
             let stream = watch::start(Arc::clone(api), request, ends, book_caller(&extensions), deadline).await?;
             Ok(credential.guard(stream))
@@ -194,7 +200,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::ListCampaignChangesRequest>,
     ) -> Result<Response<v1::ListCampaignChangesResponse>, Status> {
-        let (api, name, caller) = (&*self.0, &request.get_ref().name, &book_caller(request.extensions()));
+        let api = &*self.0;
+        let name = &request.get_ref().name;
+        let caller = &book_caller(request.extensions());
         api.answer(Method::ListCampaignChanges, request.metadata(), "", |deadline| {
             changes::list(api.management(), name, caller, deadline)
         })
@@ -220,7 +228,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::BookAdjustmentRequest>,
     ) -> Result<Response<v1::BookAdjustmentResponse>, Status> {
-        let (api, asked, caller) = (&*self.0, request.get_ref(), book_caller(request.extensions()));
+        let api = &*self.0;
+        let asked = request.get_ref();
+        let caller = book_caller(request.extensions());
         api.answer(Method::BookAdjustment, request.metadata(), &asked.id, |deadline| {
             accounts::adjust(api.management(), asked, caller, deadline)
         })
@@ -242,7 +252,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::BlockTrackRequest>,
     ) -> Result<Response<v1::BlockTrackResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let caller = book_caller(&extensions);
         api.answer(Method::BlockTrack, &metadata, "", |deadline| {
             blocked::block(api.management(), request, caller, deadline)
@@ -254,7 +265,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::UnblockTrackRequest>,
     ) -> Result<Response<v1::UnblockTrackResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let caller = book_caller(&extensions);
         api.answer(Method::UnblockTrack, &metadata, "", |deadline| {
             blocked::unblock(api.management(), request, caller, deadline)
@@ -266,7 +278,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::ListBlockedTracksRequest>,
     ) -> Result<Response<v1::ListBlockedTracksResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let caller = book_caller(&extensions);
         api.answer(Method::ListBlockedTracks, &metadata, "", |deadline| {
             blocked::list(api.management(), request, caller, deadline)
@@ -326,7 +339,8 @@ async fn run_import(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
-    let (call, has_stalled) = (work::Job::current().ok_or(ApiError::Internal)?, AtomicBool::new(false));
+    let call = work::Job::current().ok_or(ApiError::Internal)?;
+    let has_stalled = AtomicBool::new(false);
     let requests = until_stalled(&call, credential.clone().guard(requests), &has_stalled);
     let answer = import::run(api.management(), requests, caller, deadline).await;
     if has_stalled.into_inner() {

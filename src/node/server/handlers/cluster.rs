@@ -61,7 +61,8 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         &self,
         request: Request<v1::GetDiagnosticsRequest>,
     ) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
-        let (api, node) = (&*self.0, request.get_ref().node_id);
+        let api = &*self.0;
+        let node = request.get_ref().node_id;
         api.answer(Method::GetDiagnostics, request.metadata(), "", |deadline| async move {
             let diagnostics = api.node.diagnostics(node, deadline).await;
             diagnostics.ok_or_else(|| ApiError::NoSuchSubject(format!("node {node}")))
@@ -87,7 +88,8 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
     ) -> Result<Response<v1::UpdateClusterSettingsResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, extensions) = (&request, &extensions);
+        let request = &request;
+        let extensions = &extensions;
         api.answer(Method::UpdateClusterSettings, &metadata, "", |deadline| async move {
             let (changes, revision) = changes(request).map_err(ApiError::Invalid)?;
             let change = |settings: &mut ClusterSettings| {
@@ -191,7 +193,8 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
     ) -> Result<Response<v1::UpdateOperationResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, extensions) = (&request, &extensions);
+        let request = &request;
+        let extensions = &extensions;
         api.answer(Method::UpdateOperation, &metadata, "", |deadline| async move {
             let revision = operation::update(request).map_err(ApiError::Invalid)?;
             let operation = api.node.change_operation(request, caller(extensions), revision, deadline).await?;

@@ -62,7 +62,9 @@ pub(super) async fn serve_each(
                     None => break,
                 },
             };
-            let (closed, aged, stopped) = (connection.closed(), ages.reached(), until_draining(draining.clone()));
+            let closed = connection.closed();
+            let aged = ages.reached();
+            let stopped = until_draining(draining.clone());
             let farewell = connection.farewell();
             let leave = async move {
                 tokio::select! {

@@ -34,7 +34,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::CreateFeedReaderRequest>,
     ) -> Result<Response<v1::CreateFeedReaderResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::CreateFeedReader, &metadata, "", |deadline| async move {
             let response = feed::create(api.management(), &request, deadline).await?;
             if response.created {
@@ -49,7 +50,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::DeleteFeedReaderRequest>,
     ) -> Result<Response<v1::DeleteFeedReaderResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::DeleteFeedReader, &metadata, "", |deadline| async move {
             let name = &request.name;
             feed::delete_reader(api.management(), name, deadline).await?;
@@ -74,7 +76,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::SetFeedLimitRequest>,
     ) -> Result<Response<v1::SetFeedLimitResponse>, Status> {
-        let (api, (metadata, extensions, v1::SetFeedLimitRequest { limit_bytes })) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, v1::SetFeedLimitRequest { limit_bytes }) = request.into_parts();
         api.answer(Method::SetFeedLimit, &metadata, "", |deadline| async move {
             feed::set_limit(api.management(), limit_bytes, deadline).await?;
             tracing::info!(limit_bytes, by = caller(&extensions), "the feed's limit was set");
@@ -84,7 +87,8 @@ impl FeedHandler {
     }
 
     async fn read_feed(&self, request: Request<v1::ReadFeedRequest>) -> Result<Response<Messages<Encoded>>, Status> {
-        let (api, (metadata, extensions, request)) = (&self.0, request.into_parts());
+        let api = &self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::ReadFeed, &metadata, "", |deadline| async move {
             Ok(credential.guard(rows::start(api, request, deadline).await?))
@@ -96,7 +100,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::AcknowledgeFeedRequest>,
     ) -> Result<Response<v1::AcknowledgeFeedResponse>, Status> {
-        let (api, (metadata, _, v1::AcknowledgeFeedRequest { reader, cursors })) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, _, v1::AcknowledgeFeedRequest { reader, cursors }) = request.into_parts();
         api.answer(Method::AcknowledgeFeed, &metadata, "", |deadline| {
             feed::acknowledge(api.management(), reader, cursors, deadline)
         })
@@ -107,7 +112,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::ReserveFeedBatchRequest>,
     ) -> Result<Response<v1::ReserveFeedBatchResponse>, Status> {
-        let (api, (metadata, _, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, _, request) = request.into_parts();
         api.answer(Method::ReserveFeedBatch, &metadata, "", |deadline| {
             feed::reserve(api.management(), request, deadline)
         })
@@ -118,7 +124,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::LookUpListenersRequest>,
     ) -> Result<Response<v1::LookUpListenersResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::LookUpListeners, &metadata, "", |deadline| async move {
             let response = listeners::look_up(api, request.listener_ids, deadline).await?;
             // The log must not say who was looked up.
@@ -132,7 +139,8 @@ impl FeedHandler {
         &self,
         request: Request<v1::WatchDecisionsRequest>,
     ) -> Result<Response<Messages<v1::WatchDecisionsResponse>>, Status> {
-        let (api, (metadata, extensions, request)) = (&self.0, request.into_parts());
+        let api = &self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::WatchDecisions, &metadata, "", |deadline| async move {
             Ok(credential.guard(decisions::start(api, request, deadline).await?))
@@ -147,7 +155,8 @@ fn spawn_stream<T: Send + 'static, W: Future<Output = Result<(), ApiError>> + Se
     api: &Api,
     work: impl FnOnce(Sender<T>) -> W,
 ) -> ReceiverStream<Result<T, Status>> {
-    let ((sender, receiver), mut draining) = (mpsc::channel(MESSAGES_AHEAD), api.draining.clone());
+    let (sender, receiver) = mpsc::channel(MESSAGES_AHEAD);
+    let mut draining = api.draining.clone();
     let work = Box::pin(work(sender.clone()));
     tokio::spawn(async move {
         let result = tokio::select! {

@@ -32,8 +32,10 @@ impl v1::forecast_service_server::ForecastService for ForecastHandler {
         &self,
         request: Request<Streaming<v1::ForecastCampaignsRequest>>,
     ) -> Result<Response<v1::ForecastCampaignsResponse>, Status> {
-        let (api, (metadata, extensions, requests)) = (&*self.0, request.into_parts());
-        let (credential, caller) = (Credential::of(&api.node, &metadata, &extensions), book_caller(&extensions));
+        let api = &*self.0;
+        let (metadata, extensions, requests) = request.into_parts();
+        let credential = Credential::of(&api.node, &metadata, &extensions);
+        let caller = book_caller(&extensions);
         api.answer(Method::ForecastCampaigns, &metadata, "", |deadline| async move {
             let tracks =
                 |request: &v1::ForecastCampaignsRequest| request.spec.as_ref().map_or(0, |it| it.track_ids.len());
@@ -49,8 +51,10 @@ impl v1::forecast_service_server::ForecastService for ForecastHandler {
         &self,
         request: Request<Streaming<v1::ForecastOptInRequest>>,
     ) -> Result<Response<v1::ForecastOptInResponse>, Status> {
-        let (api, (metadata, extensions, requests)) = (&*self.0, request.into_parts());
-        let (credential, caller) = (Credential::of(&api.node, &metadata, &extensions), book_caller(&extensions));
+        let api = &*self.0;
+        let (metadata, extensions, requests) = request.into_parts();
+        let credential = Credential::of(&api.node, &metadata, &extensions);
+        let caller = book_caller(&extensions);
         api.answer(Method::ForecastOptIn, &metadata, "", |deadline| async move {
             let tracks = |request: &v1::ForecastOptInRequest| request.track_ids.len();
             let requests = Box::pin(receive(requests, "opt_in", tracks)).await?;
@@ -64,7 +68,9 @@ impl v1::forecast_service_server::ForecastService for ForecastHandler {
         &self,
         request: Request<v1::SuggestTracksRequest>,
     ) -> Result<Response<v1::SuggestTracksResponse>, Status> {
-        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        let api = &*self.0;
+        let asked = request.get_ref();
+        let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::SuggestTracks, request.metadata(), "", |deadline| {
             catalogue::suggest(api.management(), asked, caller, deadline)
@@ -79,7 +85,10 @@ async fn receive<M: Message + 'static>(
     field: &str,
     tracks_of: impl Fn(&M) -> usize,
 ) -> Result<Vec<M>, ApiError> {
-    let (job, mut all, mut tracks, mut bytes) = (Job::current().ok_or(ApiError::Internal)?, Vec::new(), 0, 0);
+    let job = Job::current().ok_or(ApiError::Internal)?;
+    let mut all = Vec::new();
+    let mut tracks = 0;
+    let mut bytes = 0;
     while let Some(request) =
         job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })?
     {

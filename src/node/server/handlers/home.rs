@@ -87,7 +87,8 @@ mod tests {
     async fn only_calls_that_are_meant_for_this_cluster_are_carried_out_and_all_learn_its_name() {
         let done = |_: Request<()>| async { Ok::<_, Infallible>(Response::new("done".to_owned())) };
         let service = HomeLayer::new(&[0xab; 16]).layer(service_fn(done));
-        let (ours, other) = ("ab".repeat(16), "ac".repeat(16));
+        let ours = "ab".repeat(16);
+        let other = "ac".repeat(16);
         for (meant, is_done) in
             [(None, true), (Some(&ours[..]), true), (Some(&ours[..16]), true), (Some(&other[..]), false)]
         {

@@ -90,7 +90,8 @@ impl axum::serve::Listener for Listener {
         let Some(connection) = self.places.accept(&mut *self.incoming).await else {
             return std::future::pending().await;
         };
-        let (limit, drains) = (connection.patience(CONNECTION_TIMEOUT), until_draining(self.draining.clone()));
+        let limit = connection.patience(CONNECTION_TIMEOUT);
+        let drains = until_draining(self.draining.clone());
         let time_over = async move {
             if timeout(limit, drains).await.is_ok() {
                 sleep(LAST_TIMEOUT).await;

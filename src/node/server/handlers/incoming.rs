@@ -184,14 +184,16 @@ pub(crate) fn connections(
     let connections = match tls {
         None => plain.left_stream(),
         Some(tls) => {
-            let (acceptor, failed) = (tls.acceptor(), metrics.failed_handshakes.clone());
+            let acceptor = tls.acceptor();
+            let failed = metrics.failed_handshakes.clone();
             let handshakes = plain.map(move |connection| handshake(connection, acceptor.clone(), failed.clone()));
             // Slow or hostile clients do not delay others: handshakes run concurrently, each with a timeout.
             handshakes.buffer_unordered(max).filter_map(ready).right_stream()
         }
     };
     connections.map(move |connection| {
-        let (limit, drains) = (connection.patience(PREFACE_TIMEOUT), until_draining(draining.clone()));
+        let limit = connection.patience(PREFACE_TIMEOUT);
+        let drains = until_draining(draining.clone());
         connection.awaiting(PREFACE_BYTES, async move {
             tokio::select! {
                 () = sleep(limit) => {}
@@ -210,7 +212,8 @@ pub(crate) async fn until_draining(mut draining: watch::Receiver<bool>) {
 /// The same connection with TLS; `None`: the handshake failed. A client that speaks HTTP without TLS keeps its
 /// connection, so that its calls can be told what they lack.
 async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter) -> Option<Connection> {
-    let (limit, crowded) = (plain.patience(HANDSHAKE_TIMEOUT), plain.crowded);
+    let limit = plain.patience(HANDSHAKE_TIMEOUT);
+    let crowded = plain.crowded;
     let shaken = async move {
         let first = plain.read_u8().await?;
         plain.first = Some(first);
@@ -366,7 +369,8 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_have_less_time_when_few_places_are_left() {
-        let (places, mut clients) = (Places::new(4, Gauge::default()), Silent(Vec::new()));
+        let places = Places::new(4, Gauge::default());
+        let mut clients = Silent(Vec::new());
         let mut taken = Vec::new();
         for crowded in [false, false, true, true] {
             let connection = places.accept(&mut clients).await.unwrap();

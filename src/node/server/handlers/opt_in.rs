@@ -33,8 +33,10 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<Streaming<v1::ChangeSelectionRequest>>,
     ) -> Result<Response<v1::ChangeSelectionResponse>, Status> {
-        let (api, (metadata, extensions, requests)) = (&*self.0, request.into_parts());
-        let (credential, caller) = (Credential::of(&api.node, &metadata, &extensions), book_caller(&extensions));
+        let api = &*self.0;
+        let (metadata, extensions, requests) = request.into_parts();
+        let credential = Credential::of(&api.node, &metadata, &extensions);
+        let caller = book_caller(&extensions);
         api.answer(Method::ChangeSelection, &metadata, "", |deadline| async move {
             let (asked, tracks) = receive(requests).await?;
             // The token may have been revoked while the tracks arrived.
@@ -49,7 +51,8 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<v1::WithdrawTracksRequest>,
     ) -> Result<Response<v1::WithdrawTracksResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::WithdrawTracks, &metadata, "", |deadline| async move {
             let v1::WithdrawTracksRequest { owner, tracks } = request;
             if !(1..=WITHDRAWN_MAX).contains(&tracks.len()) {
@@ -68,7 +71,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<v1::GetSelectionRequest>,
     ) -> Result<Response<v1::GetSelectionResponse>, Status> {
-        let (api, owner, caller) = (&*self.0, &request.get_ref().owner, &book_caller(request.extensions()));
+        let api = &*self.0;
+        let owner = &request.get_ref().owner;
+        let caller = &book_caller(request.extensions());
         work_for(owner, caller);
         api.answer(Method::GetSelection, request.metadata(), "", |deadline| async move {
             let selection = opt_in::read(api.management(), owner, caller, deadline).await?;
@@ -81,7 +86,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<v1::ListSelectedArtistsRequest>,
     ) -> Result<Response<v1::ListSelectedArtistsResponse>, Status> {
-        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        let api = &*self.0;
+        let asked = request.get_ref();
+        let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedArtists, request.metadata(), "", |deadline| async move {
             lists::artists(&opt_in::read(api.management(), &asked.owner, caller, deadline).await?, asked).await
@@ -93,7 +100,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<v1::ListSelectedTracksRequest>,
     ) -> Result<Response<v1::ListSelectedTracksResponse>, Status> {
-        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        let api = &*self.0;
+        let asked = request.get_ref();
+        let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedTracks, request.metadata(), "", |deadline| async move {
             let selection = opt_in::read(api.management(), &asked.owner, caller, deadline).await?;
@@ -106,7 +115,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         &self,
         request: Request<v1::ExportOptInsRequest>,
     ) -> Result<Response<v1::ExportOptInsResponse>, Status> {
-        let (api, asked, caller) = (&*self.0, request.get_ref(), &book_caller(request.extensions()));
+        let api = &*self.0;
+        let asked = request.get_ref();
+        let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::ExportOptIns, request.metadata(), "", |deadline| {
             export::page(api.management(), asked, caller, deadline)
@@ -119,7 +130,10 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
 async fn receive(
     mut requests: Streaming<v1::ChangeSelectionRequest>,
 ) -> Result<(v1::SelectionChange, Vec<v1::OptInTrack>), ApiError> {
-    let (job, mut asked, mut tracks, mut bytes) = (Job::current().ok_or(ApiError::Internal)?, None, Vec::new(), 0);
+    let job = Job::current().ok_or(ApiError::Internal)?;
+    let mut asked = None;
+    let mut tracks = Vec::new();
+    let mut bytes = 0;
     while let Some(request) =
         job.unless_stalled(requests.next()).await.map_err(|_| ApiError::Stalled { writes: false })?
     {

@@ -15,7 +15,8 @@ pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
 #[grpc_service]
 impl v1::owner_service_server::OwnerService for OwnerHandler {
     async fn get_owner(&self, request: Request<v1::GetOwnerRequest>) -> Result<Response<v1::GetOwnerResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let pool = if request.with_usage { Pool::Queries } else { Method::GetOwner.pool() };
         api.answer_in(pool, Method::GetOwner, &metadata, "", |deadline| {
             owner::get(api.management(), request, book_caller(&extensions), deadline)
@@ -24,7 +25,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     }
 
     async fn add_owner(&self, request: Request<v1::AddOwnerRequest>) -> Result<Response<v1::AddOwnerResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::AddOwner, &metadata, "", |deadline| {
             owner::add(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -35,7 +37,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::ListOwnersRequest>,
     ) -> Result<Response<v1::ListOwnersResponse>, Status> {
-        let (api, (metadata, _, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, _, request) = request.into_parts();
         api.answer(Method::ListOwners, &metadata, "", |deadline| owner::list(api.management(), request, deadline)).await
     }
 
@@ -43,7 +46,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::ListJournalRequest>,
     ) -> Result<Response<v1::ListJournalResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::ListJournal, &metadata, "", |deadline| {
             owner::list_journal(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -51,7 +55,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
     }
 
     async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::SetTermsResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::SetTerms, &metadata, "", |deadline| {
             owner::set_terms(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -62,7 +67,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::SetCreditLimitRequest>,
     ) -> Result<Response<v1::SetCreditLimitResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::SetCreditLimit, &metadata, "", |deadline| {
             owner::set_credit_limit(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -73,7 +79,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::RecordPaymentRequest>,
     ) -> Result<Response<v1::RecordPaymentResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RecordPayment, &metadata, "", |deadline| {
             owner::record_payment(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -84,7 +91,8 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         &self,
         request: Request<v1::SetSuspensionRequest>,
     ) -> Result<Response<v1::SetSuspensionResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::SetSuspension, &metadata, "", |deadline| {
             owner::set_suspension(api.management(), request, book_caller(&extensions), deadline)
         })

@@ -21,7 +21,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::PutTracksRequest>,
     ) -> Result<Response<v1::PutTracksResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::PutTracks, &metadata, "", |deadline| {
             track::put(api.management(), request, book_caller(&extensions), deadline)
         })
@@ -32,7 +33,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::RemoveTracksRequest>,
     ) -> Result<Response<v1::RemoveTracksResponse>, Status> {
-        let (api, ids) = (&*self.0, &request.get_ref().track_ids);
+        let api = &*self.0;
+        let ids = &request.get_ref().track_ids;
         api.answer(Method::RemoveTracks, request.metadata(), "", |deadline| {
             track::remove(api.management(), ids, book_caller(request.extensions()), deadline)
         })
@@ -43,7 +45,9 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::GetTracksRequest>,
     ) -> Result<Response<v1::GetTracksResponse>, Status> {
-        let (api, names, caller) = (&*self.0, &request.get_ref().names, book_caller(request.extensions()));
+        let api = &*self.0;
+        let names = &request.get_ref().names;
+        let caller = book_caller(request.extensions());
         api.answer(Method::GetTracks, request.metadata(), "", |deadline| {
             track::get(api.management(), names, caller, deadline)
         })
@@ -54,7 +58,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::ListTracksRequest>,
     ) -> Result<Response<v1::ListTracksResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let caller = book_caller(&extensions);
         work_for(&request.owner, &caller);
         api.answer(Method::ListTracks, &metadata, "", |deadline| {
@@ -67,7 +72,8 @@ impl v1::track_service_server::TrackService for TrackHandler {
         &self,
         request: Request<v1::CheckTracksRequest>,
     ) -> Result<Response<v1::CheckTracksResponse>, Status> {
-        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
         let caller = book_caller(&extensions);
         api.answer(Method::CheckTracks, &metadata, "", |deadline| {
             track::check(api.management(), request, caller, deadline)

@@ -57,7 +57,8 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
 }
 
 fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
-    let (length, skipped) = (request.slate_length as usize, request.skipped_track_ids.len());
+    let length = request.slate_length as usize;
+    let skipped = request.skipped_track_ids.len();
     for (field, count, unit) in [("slate_length", length, "be"), ("skipped_track_ids", skipped, "have")] {
         let why = || format!("must {unit} at most {CANDIDATES_MAX} tracks, and not {count}");
         bad.check(count <= CANDIDATES_MAX, || field.into(), why);
@@ -75,8 +76,10 @@ fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
 /// Checks the candidates in either form, and returns their number. Any relevance is valid here, because the router
 /// gives no lift to a candidate whose relevance is out of range.
 fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
-    let (is_packed, messages) = (call.is_packed(), call.messages);
-    let (track_ids, relevances) = (call.ids.len() - messages, call.relevances.len() - messages);
+    let is_packed = call.is_packed();
+    let messages = call.messages;
+    let track_ids = call.ids.len() - messages;
+    let relevances = call.relevances.len() - messages;
     let (field, count) = if is_packed { ("track_ids", track_ids) } else { ("candidates", messages) };
     bad.check(
         (1..=CANDIDATES_MAX).contains(&count),

@@ -114,7 +114,8 @@ impl Recorder {
             directory,
             settings,
         };
-        let (calls, cpu_micros) = (CallCounts::read(&self.metrics.rpc), self.clock.cpu_micros());
+        let calls = CallCounts::read(&self.metrics.rpc);
+        let cpu_micros = self.clock.cpu_micros();
         if let Some(recording) = self.recording.lock().as_mut() {
             recording.add(Sample { now_ms: self.now_ms(), calls, cpu_micros, space, view });
         }
@@ -140,7 +141,8 @@ impl Recorder {
         let recorder = self.clone();
         let write = move || {
             let file = recorder.file.lock();
-            let (new, bytes) = (file.with_extension("new"), recorder.read().unwrap_or_default().encode_to_vec());
+            let new = file.with_extension("new");
+            let bytes = recorder.read().unwrap_or_default().encode_to_vec();
             fs::write(&new, bytes).and_then(|()| fs::rename(&new, &*file))
         };
         if let Some(Err(error)) = self.blocking.call(write).await {

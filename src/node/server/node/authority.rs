@@ -45,7 +45,8 @@ impl Node {
         }
         let value = Some(authorities.encode().into());
         self.host.put_setting(Authority::SETTING, value, Some(setting.revision), deadline).await?;
-        let (stage, signer) = (authorities.stage(), fingerprint(authorities.signer()));
+        let stage = authorities.stage();
+        let signer = fingerprint(authorities.signer());
         tracing::info!(?step, ?stage, signer, by, "the replacement of the certificate authority has taken a step");
         progress(&authorities, false, directory.members().map(|(node, _)| *node).collect())
     }

@@ -160,7 +160,8 @@ impl Node {
 
     /// The latest backup of each schedule.
     pub(super) fn backups(&self) -> Vec<BackupStatus> {
-        let (directory, now_ms) = (self.host.directory().borrow().clone(), self.agreed_ms());
+        let directory = self.host.directory().borrow().clone();
+        let now_ms = self.agreed_ms();
         let status = |schedule: BackupSchedule| {
             let overdue = is_overdue(&schedule, now_ms);
             let BackupSchedule { target, keeper, every_ms, latest_ms, .. } = schedule;
@@ -241,7 +242,9 @@ mod tests {
             ("s3://music", "unknown", 60, "s3://music --staging DIR --once --every 1h"),
         ];
         for (target, keeper, every_min, expected) in table {
-            let (target, keeper, every_ms) = (target.into(), keeper.into(), every_min * MINUTE_MS);
+            let target = target.into();
+            let keeper = keeper.into();
+            let every_ms = every_min * MINUTE_MS;
             let schedule = BackupSchedule { target, keeper, every_ms, ..Default::default() };
             assert_eq!(command(&schedule), format!("andante backup run {expected} --keep {KEEP_ALL}"));
         }

@@ -35,7 +35,8 @@ impl CertificateWatch {
         metrics: &Metrics,
         now_ms: u64,
     ) -> (u64, Vec<CertificateLife>) {
-        let (directory, mutual) = (host.directory().borrow().clone(), host.mutual_tls());
+        let directory = host.directory().borrow().clone();
+        let mutual = host.mutual_tls();
         let own = mutual.as_ref().and_then(|mutual| mutual.certificate());
         if let Some(setting) = Authorities::newest(&directory, own.as_deref())
             && setting.revision != self.authority.0

@@ -123,7 +123,9 @@ pub(super) struct Configured {
 fn overruled(configured: &Configured, in_force: ClusterSettings) -> Option<String> {
     let Configured { settings, set_keys } = configured;
     let overruled = ClusterSettings::TABLE.iter().filter_map(|setting| {
-        let (field, own, actual) = (setting.name, setting.get(settings), setting.get(&in_force));
+        let field = setting.name;
+        let own = setting.get(settings);
+        let actual = setting.get(&in_force);
         let is_set = own != setting.get(&ClusterSettings::default()) || set_keys.contains(&format!("settings.{field}"));
         (is_set && own != actual).then_some((field, own, actual))
     });

@@ -85,7 +85,8 @@ impl OwnCondition {
 ///
 /// A replica stays damaged until it is removed, or until all replicas of its shard have answered without a difference.
 pub(super) fn note_differences(host: &Host, conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> {
-    let (found, directory) = (differences(conditions), host.directory().borrow().clone());
+    let found = differences(conditions);
+    let directory = host.directory().borrow().clone();
     let mut damaged = host.differing();
     damaged.retain(|(node, shard)| {
         let holders = directory.replicas.get(shard).map_or(&[][..], |here| &here.nodes);

@@ -384,7 +384,8 @@ mod tests {
         const HOUR_MS: u64 = 3_600_000;
         let late_window_ms = andante_campaign::limits::LATE_WINDOW_MAX_MS;
         for rotation_ms in [5 * HOUR_MS, lives().rotation_ms] {
-            let (mut set, lives) = (TokenKeySet { late_window_ms, ..first() }, KeyLives { rotation_ms, ..lives() });
+            let mut set = TokenKeySet { late_window_ms, ..first() };
+            let lives = KeyLives { rotation_ms, ..lives() };
             let mut last_signed = std::collections::BTreeMap::new();
             for now_ms in (0..24 * 200).map(|hour| NOW + hour * HOUR_MS) {
                 last_signed.insert(set.current, now_ms);
@@ -432,7 +433,8 @@ mod tests {
         let settings = Settings { token_key_rotation_ms: 5 * 3_600_000, ..Settings::default() };
         assert_eq!(settings.validate(), Ok(()));
         let lives = KeyLives::new(&settings, settings.cluster());
-        let (mut set, mut minted) = (first(), Vec::new());
+        let mut set = first();
+        let mut minted = Vec::new();
         let minute = 60_000;
         for now_ms in (NOW..NOW + 48 * 3_600_000).step_by(minute) {
             while let Some(next) = due(&set, now_ms, lives, || vec![3; 32]) {
@@ -500,7 +502,8 @@ mod tests {
         let settings = Settings { token_key_rotation_ms: 5 * 3_600_000, ..Settings::default() };
         let day_ms = 24 * 3_600_000;
         let longer = ClusterSettings { retry_window_ms: day_ms, ..ClusterSettings::default() };
-        let (before, after) = (KeyLives::new(&settings, settings.cluster()), KeyLives::new(&settings, longer));
+        let before = KeyLives::new(&settings, settings.cluster());
+        let after = KeyLives::new(&settings, longer);
         assert_eq!(before.rotation_ms, settings.token_key_rotation_ms);
         assert_eq!(after.overlap_ms - before.overlap_ms, day_ms - settings.retry_window_ms);
         assert_eq!(after.rotation_ms, 2 * after.overlap_ms);

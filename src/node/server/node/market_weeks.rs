@@ -133,7 +133,8 @@ impl Counts {
     /// Ends the hour that is being counted, with its requests by market, and begins the next one. A few minutes of an
     /// hour say nothing.
     fn end_hour(&mut self, now_ms: u64, requests: Vec<(String, u32)>) {
-        let (hour, from_ms) = (self.since_ms / HOUR_MS, self.since_ms % HOUR_MS);
+        let hour = self.since_ms / HOUR_MS;
+        let from_ms = self.since_ms % HOUR_MS;
         let observed = eighths(from_ms, now_ms.saturating_sub(hour * HOUR_MS).min(HOUR_MS));
         self.since_ms = now_ms;
         if observed == 0 {

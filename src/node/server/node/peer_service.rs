@@ -96,8 +96,8 @@ impl RouterService for Handler {
         let answer = async {
             let timeout = grpc_timeout(&metadata).ok().flatten().unwrap_or(READ_TIMEOUT);
             let read = Read::from_wire(request).ok_or_else(|| Status::invalid_argument("read: missing"))?;
-            let (management, job) =
-                (self.part(|parts| &parts.management)?, Job::of_peer(self.workload.clone(), &metadata));
+            let management = self.part(|parts| &parts.management)?;
+            let job = Job::of_peer(self.workload.clone(), &metadata);
             let admitted = job.admit(read.pool(), Duration::ZERO).await;
             admitted.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
             Ok::<_, Status>(job.run(pin!(management.read_for_peer(&read, Instant::now() + timeout))).await)

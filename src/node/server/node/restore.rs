@@ -371,7 +371,9 @@ mod tests {
     #[test]
     fn a_restore_begins_without_campaigns_and_goes_on_with_its_own() {
         let id = [1; 16];
-        let (fresh, begun, finished) = (shard(0, None), shard(3, Some((1, false))), shard(9, Some((1, true))));
+        let fresh = shard(0, None);
+        let begun = shard(3, Some((1, false)));
+        let finished = shard(9, Some((1, true)));
         for (shards, expected) in [
             (vec![fresh.clone(), fresh.clone()], Ok(Progress::Open)),
             (vec![fresh.clone(), begun.clone()], Ok(Progress::Open)),

@@ -201,7 +201,8 @@ async fn count_under_replicated(host: &Host, metrics: &Metrics) {
     let mut before = Reports::new();
     loop {
         sleep(REPLICAS_EVERY).await;
-        let (mut shards, mut zones) = (0, 0);
+        let mut shards = 0;
+        let mut zones = 0;
         if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
             let reports = host.reports_without_probes(Instant::now() + REPORT_TIMEOUT).await;
             let directory = host.directory().borrow().clone();
@@ -263,7 +264,8 @@ fn lag(topology: &Topology, metrics: &Metrics) {
 }
 
 fn feed(topology: &Topology, now_ms: u64, metrics: &Metrics) {
-    let (mut readers, mut largest) = (BTreeMap::new(), (0, 0));
+    let mut readers = BTreeMap::new();
+    let mut largest = (0, 0);
     for shard in topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
         let backlog = shard.book().backlog();
         largest = largest.max((backlog.bytes, backlog.limit_bytes));
@@ -311,7 +313,8 @@ mod tests {
 
     #[test]
     fn the_rate_of_scores_covers_the_last_ten_seconds() {
-        let (mut rate, start) = (Rate::default(), Instant::now());
+        let mut rate = Rate::default();
+        let start = Instant::now();
         // There are 200 calls a second for 20 seconds, and then none.
         let mut at = |second: u64| rate.per_second(start + Duration::from_secs(second), 200 * second.min(20));
         let rates: Vec<u64> = (0..=30).map(&mut at).collect();

@@ -80,7 +80,9 @@ impl Node {
         // The actors read the markets' weeks when they start.
         let week_follower = market_weeks::follow(&host, weeks);
         let identity = host.identity();
-        let (cluster_id, node_id, boot_id) = (identity.cluster_id, identity.node_id, identity.boot_id);
+        let cluster_id = identity.cluster_id;
+        let node_id = identity.node_id;
+        let boot_id = identity.boot_id;
         let info = NodeInfo { cluster_id, node_id, boot_id, shards: identity.shards, commit: config.commit };
         let shards = (0..info.shards).map(|id| table.get(ShardId(id))).collect();
 
@@ -162,7 +164,8 @@ impl Node {
 
     /// Starts the tasks that record requests by market, follow the directory and sample metrics.
     fn start_tasks(&mut self, config: NodeConfig, blocking: Arc<dyn Blocking>) {
-        let (settings, in_force) = (self.settings.clone(), self.cluster_settings.clone());
+        let settings = self.settings.clone();
+        let in_force = self.cluster_settings.clone();
         let clock = self.clock.clone();
         let lives = move || KeyLives::of(&settings, &in_force, &clock);
         let tasks = self.host.tasks();
@@ -187,7 +190,9 @@ impl Node {
             client_port: config.client_port.into(),
         }));
         if config.feature_level >= CLUSTER_SETTINGS {
-            let (host, topology, metrics) = (self.host.clone(), self.topology.clone(), self.metrics.clone());
+            let host = self.host.clone();
+            let topology = self.topology.clone();
+            let metrics = self.metrics.clone();
             let configured = Configured { settings: self.settings.cluster(), set_keys: config.set_keys };
             self.tasks.push(cluster_settings::start(
                 host,

@@ -51,7 +51,8 @@ pub async fn stored_digests(env: Env, data_dir: &Path) -> anyhow::Result<Vec<Sto
     let factory: MachineFactory = Arc::new(move |id: ShardId| {
         Box::new(BookMachine::new(Shard::new(id, tick_ms, Arc::new(Catalog::default())), None)) as Box<dyn Machine>
     });
-    let (on_thread, dir) = (env.clone(), data_dir.to_owned());
+    let on_thread = env.clone();
+    let dir = data_dir.to_owned();
     let read = env.blocking.call(move || {
         let recovered = recover_stopped(&on_thread, &dir, &factory)?;
         Ok::<_, StartError>((replay_logs(&on_thread, &dir, &factory, &recovered)?, recovered))

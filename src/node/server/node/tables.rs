@@ -19,7 +19,8 @@ pub(super) fn fills(
     access: &Access,
     max_campaigns: u64,
 ) -> [(&'static str, f64); 14] {
-    let (directory, now_ms) = (topology.host.directory().borrow().clone(), topology.clock.agreed_ms());
+    let directory = topology.host.directory().borrow().clone();
+    let now_ms = topology.clock.agreed_ms();
     let share = |count: usize, max: usize| count as f64 / max as f64;
     let fullest = |count: fn(&Book) -> usize, max| {
         share(topology.shards.iter().map(|shard| count(&shard.book())).max().unwrap_or(0), max)

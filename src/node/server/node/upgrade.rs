@@ -27,7 +27,8 @@ impl Node {
         self.host.read_directory(deadline).await?;
         let mut directory = self.host.directory();
         let now = directory.borrow().clone();
-        let (former_feature_level, feature_level) = (feature::level(&now), self.host.supported_level());
+        let former_feature_level = feature::level(&now);
+        let feature_level = self.host.supported_level();
         let levels = v1::FinalizeUpgradeResponse { former_feature_level, feature_level };
         let conditions = self.condition.and_others(&self.host, deadline.min(Instant::now() + NODE_TIMEOUT)).await;
         for (node, _) in now.members() {

@@ -58,7 +58,8 @@ impl Watcher {
     }
 
     fn contacts(&mut self, now_ms: u64, now: &View) -> Vec<Event> {
-        let (members, mut events) = (&now.directory.nodes, Vec::new());
+        let members = &now.directory.nodes;
+        let mut events = Vec::new();
         self.reached.retain(|node| members.contains_key(node));
         self.lost.retain(|node| members.contains_key(node));
         for &node in members.keys() {
@@ -80,7 +81,8 @@ impl Watcher {
 fn directory_changes(now_ms: u64, before: &View, now: &View) -> Vec<Event> {
     let mut events = Vec::new();
     let mut add = |kind, node, change, text| events.push(Event { change, ..event(now_ms, kind, node, text) });
-    let (former, members) = (&before.directory.nodes, &now.directory.nodes);
+    let former = &before.directory.nodes;
+    let members = &now.directory.nodes;
     for (&node, info) in members.iter().filter(|(node, _)| !former.contains_key(node)) {
         add(Kind::Joined, node, node, format!("node {node} joined the cluster at {}", info.address));
     }
@@ -88,7 +90,8 @@ fn directory_changes(now_ms: u64, before: &View, now: &View) -> Vec<Event> {
         add(Kind::Removed, node, node, format!("node {node} was removed from the cluster"));
     }
     if let (Some(former), Some(cluster)) = (&before.directory.cluster, &now.directory.cluster) {
-        let (from, to) = (former.feature_level, cluster.feature_level);
+        let from = former.feature_level;
+        let to = cluster.feature_level;
         if to > from {
             add(Kind::Upgraded, 0, to.into(), format!("the cluster's feature level rose from {from} to {to}"));
         }

@@ -56,7 +56,8 @@ impl Recording {
             activity.events = events.into_iter().filter(|event| event.at_ms <= now_ms).collect();
         }
         activity.events.push(started);
-        let (calls, watcher) = (CallCounts::default(), Watcher::default());
+        let calls = CallCounts::default();
+        let watcher = Watcher::default();
         let mut recording = Self { activity, sampled_ms: now_ms, calls, cpu_micros, watcher };
         recording.trim(now_ms);
         recording
@@ -64,7 +65,8 @@ impl Recording {
 
     /// Adds what has happened since the previous sample to the current period.
     pub fn add(&mut self, Sample { now_ms, calls, cpu_micros, space, view }: Sample) {
-        let (start_ms, members) = (period_start_ms(now_ms), view.directory.members().count() as u32);
+        let start_ms = period_start_ms(now_ms);
+        let members = view.directory.members().count() as u32;
         let activity = &mut self.activity;
         let current = activity.periods.pop_if(|latest| latest.start_ms == start_ms);
         let newest_node_id = view.directory.members().map(|(node, _)| *node).max().unwrap_or(0);
@@ -123,7 +125,8 @@ fn note(events: &mut Vec<Event>, new: Event) {
 }
 
 fn started(own: &Activity, stored: Option<&Activity>) -> Event {
-    let (node, version) = (own.node_id, program(own));
+    let node = own.node_id;
+    let version = program(own);
     // The record says nothing about a later start that left none, such as that of an older program.
     let Some(previous) = stored.filter(|stored| stored.boot_id.checked_add(1) == Some(own.boot_id)) else {
         return event(own.started_ms, Kind::Started, node, format!("node {node} started with version {version}"));

@@ -72,7 +72,8 @@ impl Member {
 
 /// The activity as the first of these nodes merges it. The other members of its cluster do not answer.
 fn merged(answering: &[&Member]) -> v1::GetActivityResponse {
-    let (directory, now_ms) = (&answering[0].view.directory, answering[0].now_ms);
+    let directory = &answering[0].view.directory;
+    let now_ms = answering[0].now_ms;
     let mut nodes: BTreeMap<_, _> = directory.nodes.keys().map(|node| (*node, Err("silent".to_owned()))).collect();
     nodes.extend(answering.iter().map(|node| on_clock(node.read(), now_ms)).map(|read| (read.node_id, Ok(read))));
     merge(directory, &nodes, now_ms)
@@ -176,7 +177,8 @@ fn a_start_says_how_the_previous_one_ended_and_whether_the_program_has_changed()
 
 #[test]
 fn what_several_nodes_see_is_one_event_and_what_happens_twice_is_two() {
-    let (mut one, mut two) = (Member::new(1, 3), Member::new(2, 3));
+    let mut one = Member::new(1, 3);
+    let mut two = Member::new(2, 3);
     for (node, late_s) in [(&mut one, 0), (&mut two, 1)] {
         node.run(1 + late_s);
         for away_s in [3, 1, 3] {
@@ -192,9 +194,10 @@ fn what_several_nodes_see_is_one_event_and_what_happens_twice_is_two() {
         node.view.settings.revision = 9;
         node.run(201 - 101 * late_s);
     }
-    let (lost, back) = ("nodes 1 and 2 lost contact with node 3", "nodes 1 and 2 reached node 3 again");
-    let (joined, changed) =
-        ("node 4 joined the cluster at n4:7402", "the setting skew_margin_ms changed from 5000 to 700");
+    let lost = "nodes 1 and 2 lost contact with node 3";
+    let back = "nodes 1 and 2 reached node 3 again";
+    let joined = "node 4 joined the cluster at n4:7402";
+    let changed = "the setting skew_margin_ms changed from 5000 to 700";
     assert_eq!(texts(&merged(&[&one, &two])), [lost, back, lost, back, joined, changed]);
 }
 

@@ -143,7 +143,8 @@ fn an_operation_says_which_shard_and_nodes_it_was_asked_for() {
 #[test]
 fn an_operation_says_how_much_it_has_copied_and_how_much_is_left() {
     let step = |state: StepState, copy_bytes| {
-        let (from_ids, to_ids) = (vec![1, 2, 3], vec![1, 4, 5]);
+        let from_ids = vec![1, 2, 3];
+        let to_ids = vec![1, 4, 5];
         let mut step = OperationStep { shard: SHARD.0, from_ids, to_ids, copy_bytes, ..Default::default() };
         step.set_state(state);
         step
@@ -195,7 +196,8 @@ fn shards_and_nodes_are_explained_in_sentences() {
 #[test]
 fn of_a_node_that_is_away_is_said_what_becomes_of_its_replicas() {
     let said = |heal_after: Option<u64>, obstacle: Option<&str>| {
-        let (lasts, heal_after) = (Duration::from_millis(40_900), heal_after.map(Duration::from_secs));
+        let lasts = Duration::from_millis(40_900);
+        let heal_after = heal_after.map(Duration::from_secs);
         Absence { lasts, heal_after, obstacle: obstacle.map(str::to_owned) }.to_string()
     };
     let table = [
@@ -212,7 +214,8 @@ fn of_a_node_that_is_away_is_said_what_becomes_of_its_replicas() {
     for (said, expected) in table {
         assert_eq!(said, expected);
     }
-    let (directory, absence) = (directory(on_its_way()), Absence::default());
+    let directory = directory(on_its_way());
+    let absence = Absence::default();
     let explained = |node| explain_node(node, &directory, &Reports::new(), Some(&absence), 0).expect("there is one");
     assert!(explained(3).contains(&absence.to_string()));
     assert!(!explained(4).contains(&absence.to_string()), "nothing of it is missing");
@@ -283,7 +286,8 @@ fn the_directory_is_explained_like_a_shard() {
         ..Default::default()
     };
     assert_eq!(title(&spec), "move the directory from node 2 to node 4");
-    let (from_ids, to_ids) = (vec![1, 2, 3], vec![1, 4, 3]);
+    let from_ids = vec![1, 2, 3];
+    let to_ids = vec![1, 4, 3];
     let mut step = OperationStep { shard: spec.shard, from_ids, to_ids, ..Default::default() };
     step.set_state(StepState::Moving);
     let mut operation = record(&spec, "anna".into(), String::new());

@@ -149,7 +149,8 @@ proptest! {
                 Step::Take if now_ms >= END_MS => {}
                 Step::Take => {
                     let target = Target { pace_share_micros: pace * PRICE, life_ms: LIFE_MS };
-                    let (ours, theirs) = (model.take(now_ms, PRICE, target), twin.take(now_ms, pace));
+                    let ours = model.take(now_ms, PRICE, target);
+                    let theirs = twin.take(now_ms, pace);
                     prop_assert_eq!(ours.map(drop), theirs.map(drop));
                     if let (Ok(model), Ok((number, sequence))) = (ours, theirs) {
                         out.push(Token { model, number, sequence });

@@ -75,7 +75,8 @@ impl Audience {
         tracks.extend(opted_in.sample(rng, OTHER_CANDIDATES.0));
         tracks.extend((0..OTHER_CANDIDATES.1).map(|i| format!("catalogue-{i}")));
         let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
-        let (surface, market) = (traffic::surface(rng), profile::market(rng));
+        let surface = traffic::surface(rng);
+        let market = profile::market(rng);
         let candidates = tracks.into_iter().map(|track| (track, rng.random_range(RELEVANCES)));
         RankRequest::new(listener, surface, market, candidates)
     }

@@ -111,7 +111,8 @@ impl Showcase {
         self.client.update_cluster_settings(update).await?;
         roster::set_terms(&self.client).await?;
         catalogue::set_up(&self.client).await?;
-        let (first_ms, lag_ms) = (self.clock.now_ms(), self.clock.lag_ms());
+        let first_ms = self.clock.now_ms();
+        let lag_ms = self.clock.lag_ms();
         let specs = RELEASES.iter().map(|release| release.spec(first_ms, first_ms + lag_ms)).collect();
         let import = self.client.import_campaigns(specs, |_| ()).await?;
         ensure!(import.failed == 0, "the cluster refused campaigns of the demo: {:?}", import.failures.first());

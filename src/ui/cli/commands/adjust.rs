@@ -43,7 +43,8 @@ struct Booked {
 }
 
 pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args) -> anyhow::Result<ExitCode> {
-    let (output, client) = (Output::new(common.json), common.client()?);
+    let output = Output::new(common.json);
+    let client = common.client()?;
     let micros = charge.or(credit).unwrap_or(0);
     let (sign, kind) = if credit.is_some() { (-1, "credit") } else { (1, "charge") };
     let amount_micros = sign * i64::try_from(micros).unwrap_or(i64::MAX);

@@ -146,7 +146,8 @@ fn as_typed(error: BacktestError, args: &Args) -> anyhow::Error {
 fn print(report: &Report) -> std::io::Result<()> {
     let Report { policy, rows, value_ratio, utilisation, spent_micros, budget_micros, overspend_micros, .. } = report;
     let Report { placements, billed, clicks, max_slice, refused, .. } = report;
-    let (slices, deviation) = (backtest::SLICES, 100.0 * report.avg_err_96);
+    let slices = backtest::SLICES;
+    let deviation = 100.0 * report.avg_err_96;
     let mut out = stdout().lock();
     writeln!(out, "policy        {policy} over {rows} rows")?;
     writeln!(out, "value ratio   {value_ratio:.4} of the most value that the budget could have bought")?;

@@ -198,7 +198,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.command {
         Command::Create(Create { dir, from_directory: Some(data_dir), common }) => {
             let bar = bar(common.json, None, COUNTED);
-            let (to, shown) = (dir.clone(), bar.clone());
+            let to = dir.clone();
+            let shown = bar.clone();
             let create =
                 move || backup::create_offline(&Env::production(), &data_dir, &to, |campaigns| shown.inc(campaigns));
             let created = tokio::task::spawn_blocking(create).await?;
@@ -225,7 +226,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Verify(Verify { dir, json }) => {
             let bar = bar(json, None, COUNTED);
-            let (read, shown) = (dir.clone(), bar.clone());
+            let read = dir.clone();
+            let shown = bar.clone();
             let verified = tokio::task::spawn_blocking(move || backup::verify(&read, |seen| shown.inc(seen))).await?;
             bar.finish_and_clear();
             let manifest = verified.map_err(Failure::from)?;
@@ -247,7 +249,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             bar.finish_and_clear();
             let Restored { manifest, incarnation, shards, repeated, held_back_micros, paused } =
                 restored.map_err(Failure::from)?;
-            let (backup, age_ms) = (Summary::from(&manifest), time::now_ms().saturating_sub(manifest.begun_ms));
+            let backup = Summary::from(&manifest);
+            let age_ms = time::now_ms().saturating_sub(manifest.begun_ms);
             let summary = RestoreSummary {
                 backup,
                 incarnation,
@@ -268,8 +271,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn describe(dir: &Path, shown: &Summary) -> String {
     let Summary { cluster_id, incarnation, begun_ms, campaigns, final_ledgers, shards, bytes, digest } = shown;
-    let (dir, started) = (dir.display(), time::show(*begun_ms));
-    let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(*shards as u64, "shard"));
+    let dir = dir.display();
+    let started = time::show(*begun_ms);
+    let campaigns = counted(*campaigns, "campaign");
+    let shards = counted(*shards as u64, "shard");
     let ledgers =
         if *final_ledgers == 0 { String::new() } else { format!(" and {}", counted(*final_ledgers, "final ledger")) };
     format!(
@@ -308,7 +313,8 @@ fn remarks(read: &[ReadShard]) -> Vec<String> {
 fn describe_restore(shown: &RestoreSummary) -> String {
     let RestoreSummary { backup: Summary { campaigns, digest, .. }, incarnation, shards, dry_run, repeated, .. } =
         shown;
-    let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(u64::from(*shards), "shard"));
+    let campaigns = counted(*campaigns, "campaign");
+    let shards = counted(u64::from(*shards), "shard");
     let later = describe_later_spend(shown);
     match (dry_run, repeated) {
         (_, true) => format!("This backup of {campaigns} has already been restored. Nothing was changed."),
@@ -323,7 +329,8 @@ fn describe_restore(shown: &RestoreSummary) -> String {
 }
 
 fn describe_later_spend(shown: &RestoreSummary) -> String {
-    let (made, age) = (time::show(shown.backup.begun_ms), time::length(shown.age_ms / 1_000 * 1_000));
+    let made = time::show(shown.backup.begun_ms);
+    let age = time::length(shown.age_ms / 1_000 * 1_000);
     let is = if shown.dry_run { "would be" } else { "is" };
     let effect = match shown.later_spend {
         LaterSpend::Ignored if shown.dry_run => {

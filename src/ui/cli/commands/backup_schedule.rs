@@ -207,7 +207,8 @@ struct Made<'a> {
 
 impl<'a> Made<'a> {
     fn new(stored: &'a StoredBackup, manifest: &'a Manifest) -> Self {
-        let (campaigns, bytes) = (manifest.campaigns, manifest.bytes());
+        let campaigns = manifest.campaigns;
+        let bytes = manifest.bytes();
         Self { name: &stored.name, begun_ms: stored.begun_ms, campaigns, bytes, digest: &manifest.digest }
     }
 }
@@ -223,7 +224,8 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Fetch(Fetch { target_args, dir, name, .. }) => {
             let manifest = backup::fetch(&target_args.target()?, name.as_deref(), &dir).await.map_err(Failure::from)?;
             output.result(&manifest, |manifest| {
-                let (dir, begun) = (dir.display(), time::show(manifest.begun_ms));
+                let dir = dir.display();
+                let begun = time::show(manifest.begun_ms);
                 let campaigns = counted(manifest.campaigns, "campaign");
                 format!("fetched   {campaigns}, backed up at {begun}\nverified  {dir}")
             })?;
@@ -325,7 +327,8 @@ mod tests {
 
     #[test]
     fn the_exit_code_says_whose_fault_it_is() {
-        let (what, why) = ("listing s3://music".to_owned(), "no".to_owned());
+        let what = "listing s3://music".to_owned();
+        let why = "no".to_owned();
         let table = [
             (StoreError::Invalid("x".into()).into(), USAGE),
             (StoreError::Refused { what: what.clone(), why: why.clone() }.into(), REFUSED),

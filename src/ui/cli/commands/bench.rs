@@ -157,7 +157,8 @@ impl Args {
 
 /// Runs the benchmark. Fails with exit code 1 if requests failed.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (chosen, output) = (args.chosen_flow()?, Output::new(args.json));
+    let chosen = args.chosen_flow()?;
+    let output = Output::new(args.json);
     let mut options = args.options(chosen.unwrap_or(Flow::Offers))?;
     if options.mix.flow == Flow::Offers
         && let Some(level) = bench::level_without_offers(&options.client).await

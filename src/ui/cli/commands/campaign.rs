@@ -236,7 +236,8 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
         (Some(name), _) => spec.name = name,
         // Nobody who copies files means to start what was stopped.
         (None, Some(state)) if state != CampaignState::Active => {
-            let (name, state) = (&spec.name, json::name(state));
+            let name = &spec.name;
+            let state = json::name(state);
             return Err(Failure::usage(format!(
                 "campaign {name:?} is {state} in the file, but a new campaign would start running. To create it \
                  anyway, give its name on the command line"
@@ -334,7 +335,8 @@ fn setting_row(setting: &Setting, spec: &v1::CampaignSpec) -> Option<(String, St
 }
 
 fn describe(campaign: &Campaign) -> String {
-    let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
+    let spec = campaign.spec.clone().unwrap_or_default();
+    let ledger = campaign.ledger.unwrap_or_default();
     let billed = if spec.billable() == BillableKind::Impression { "impression" } else { "stream" };
     let mut reserved = money(ledger.open_micros);
     if ledger.open_allowances > 0 {
@@ -350,8 +352,8 @@ fn describe(campaign: &Campaign) -> String {
     ];
     let v1::Ledger { released, expired, refused_closed, late_reserve_micros, billed_late, unfunded, held_out, .. } =
         ledger;
-    let (has_money, mut reversed) =
-        (!andante_ui_shared::campaign::list::counts_plays(campaign), counted(ledger.reversed, "play"));
+    let has_money = !andante_ui_shared::campaign::list::counts_plays(campaign);
+    let mut reversed = counted(ledger.reversed, "play");
     if has_money {
         let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
         reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));
@@ -361,7 +363,8 @@ fn describe(campaign: &Campaign) -> String {
         format!("{}, {} streamed without the promotion", counted(held_out, "placement"), ledger.held_out_streams);
     let explanation = explanation(&campaign.explanation, pace(campaign));
     let barred = campaign.barred_tracks.iter().map(|track| format!("{}: {}", track.track_id, track.reason));
-    let (barred, others) = (barred.take(BARRED_SHOWN), campaign.barred_tracks.len().saturating_sub(BARRED_SHOWN));
+    let barred = barred.take(BARRED_SHOWN);
+    let others = campaign.barred_tracks.len().saturating_sub(BARRED_SHOWN);
     let barred = barred.chain((others > 0).then(|| format!("and {others} more, which --json lists")));
     // Each figure says whether it is shown.
     let figures = [

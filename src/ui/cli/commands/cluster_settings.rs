@@ -162,7 +162,8 @@ fn describe(shown: &Shown) -> String {
     let mut table = look::table(["setting", "value", "meaning"]);
     let after = shown.would_be.as_ref().unwrap_or(&shown.settings);
     for setting in ClusterSettings::TABLE {
-        let (value, then) = (setting.get(&shown.settings), setting.get(after));
+        let value = setting.get(&shown.settings);
+        let then = setting.get(after);
         let value = if value == then { value.to_string() } else { format!("{value}, would be {then}") };
         table.add_row([setting.name, &value, setting.meaning]);
     }

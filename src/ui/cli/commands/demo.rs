@@ -113,7 +113,8 @@ async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
         () = write_lines(&progress).then(|()| pending()), if !json => {}
     }
     let addresses = showcase.addresses();
-    let (console, server) = (format!("http://{}/", addresses[0]), addresses.join(","));
+    let console = format!("http://{}/", addresses[0]);
+    let server = addresses.join(",");
     if json {
         Output::line(&serde_json::json!({"console": console, "addresses": addresses}).to_string())?;
     } else {

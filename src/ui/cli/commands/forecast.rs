@@ -190,7 +190,8 @@ pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
 }
 
 async fn new(spec: SpecArgs, like: Like, common: &Common, wording: Wording, output: Output) -> anyhow::Result<()> {
-    let (settings, client) = (spec.read()?, common.client()?);
+    let settings = spec.read()?;
+    let client = common.client()?;
     say_notes(&client, &settings.findings, output).await?;
     let request = ForecastCampaignsRequest { spec: Some(settings.spec), ..Default::default() };
     let forecast = of_campaigns(&client, vec![request], like, &wording.with_file(&settings.file_names), output).await?;
@@ -213,7 +214,8 @@ async fn edit(args: EditArgs, wording: Wording, output: Output) -> anyhow::Resul
 }
 
 async fn sheet(args: SheetArgs, wording: Wording, output: Output) -> anyhow::Result<()> {
-    let (path, options) = (args.file.clone(), Options { reading: args.reading, ..Options::default() });
+    let path = args.file.clone();
+    let options = Options { reading: args.reading, ..Options::default() };
     let read = bar(output.is_json(), None, "{spinner} {pos} campaigns read");
     let mut checked = tokio::task::spawn_blocking(move || Checked::read(&path, &options, &read)).await??;
     let refuse = |why: &str| Failure::usage(format!("{}: {why}", args.file.display()));
@@ -242,7 +244,8 @@ async fn of_campaigns(
     wording: &Wording,
     output: Output,
 ) -> anyhow::Result<ForecastCampaignsResponse> {
-    let (owner, like_track_id) = (only_owner(client).await?, like.like_track_id.unwrap_or_default());
+    let owner = only_owner(client).await?;
+    let like_track_id = like.like_track_id.unwrap_or_default();
     for campaign in &mut campaigns {
         campaign.like_track_id.clone_from(&like_track_id);
         if let Some(spec) = campaign.spec.as_mut().filter(|spec| spec.owner.is_empty()) {
@@ -275,7 +278,8 @@ async fn of_opt_in(args: OptInArgs, output: Output) -> anyhow::Result<()> {
         all_tracks,
         like_track_id: like.like_track_id.unwrap_or_default(),
     };
-    let (client, waiting) = (common.client()?, spinner(output));
+    let client = common.client()?;
+    let waiting = spinner(output);
     let answer = client.forecast_opt_in(planned, Arc::from(tracks)).await;
     waiting.finish_and_clear();
     output.result(&answer?, view::opt_in)
@@ -292,7 +296,8 @@ async fn suggest(args: SuggestArgs, output: Output) -> anyhow::Result<()> {
         max_tracks,
         skip_promoted,
     };
-    let (client, waiting) = (common.client()?, spinner(output));
+    let client = common.client()?;
+    let waiting = spinner(output);
     let answer = client.suggest_tracks(request).await;
     waiting.finish_and_clear();
     output.result(&answer?, view::suggestions)

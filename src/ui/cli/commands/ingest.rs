@@ -101,7 +101,9 @@ fn pattern(typed: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Args { source, state, rejects, once, name, every, complete_after, give_up_after, metrics, mapping, common } =
         args;
-    let (mapping, client, output) = (mapping.mapping()?, common.client()?, Output::new(common.json));
+    let mapping = mapping.mapping()?;
+    let client = common.client()?;
+    let output = Output::new(common.json);
     let is_bucket = source.target.contains("://");
     let every_ms = every.unwrap_or(if is_bucket { BUCKET_EVERY_MS } else { DIRECTORY_EVERY_MS });
     let scan = ScanOptions {
@@ -124,7 +126,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let rejects = rejects.unwrap_or_else(|| "andante-rejects.jsonl".into());
     let patience = give_up_after.or(has_end.then_some(PATIENCE_MS)).map(Duration::from_millis);
     let view = View::new(output, rejects.clone());
-    let (monitor, stop) = (view.monitor(), CancellationToken::new());
+    let monitor = view.monitor();
+    let stop = CancellationToken::new();
     let _metrics = match metrics {
         Some(address) => Some(metrics::serve(address, monitor.clone(), output).await?),
         None => None,
@@ -170,7 +173,8 @@ async fn open(source: TargetArgs, scan: ScanOptions, output: Output) -> anyhow::
         return Ok(Source::File(name.into()));
     }
     // Opening a named pipe waits for its writer.
-    let (path, unreadable) = (name.clone(), |error| Failure::other(format!("{name} can't be read: {error}")));
+    let path = name.clone();
+    let unreadable = |error| Failure::other(format!("{name} can't be read: {error}"));
     let pipe = tokio::task::spawn_blocking(move || File::open(path)).await?.map_err(unreadable)?;
     Ok(Source::Pipe(name, Box::new(pipe)))
 }

@@ -149,7 +149,8 @@ pub(crate) struct Args {
 fn plays(text: &str) -> Result<[u64; 2], String> {
     const PLAYS_MAX: u32 = 10_000_000;
     let (fewest, most) = text.split_once('-').unwrap_or((text, text));
-    let (fewest, most) = (typed::count(fewest.trim())?, typed::count(most.trim())?);
+    let fewest = typed::count(fewest.trim())?;
+    let most = typed::count(most.trim())?;
     if !(1..=most).contains(&fewest) || most > PLAYS_MAX {
         return Err(format!("must be two rising numbers from 1 to {PLAYS_MAX}, such as 10-100"));
     }
@@ -294,7 +295,8 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         )?;
     }
     if let Some(exchange) = report.exchange.filter(|_| args.nodes > 1) {
-        let (reports, calls) = (exchange.reports, exchange.calls_for_tokens);
+        let reports = exchange.reports;
+        let calls = exchange.calls_for_tokens;
         writeln!(
             out,
             "exchange      {reports} reports and {calls} calls for tokens, for {} opportunities",

@@ -140,7 +140,8 @@ impl Args {
                 Err("--last needs the play's total length. Add --length".to_owned())
             }
             (None, Some(kind)) => {
-                let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));
+                let kind = kind.into();
+                let stream_ms = self.stream_ms.unwrap_or(0);
                 let event =
                     |token| OutcomeEvent { token, kind, stream_ms, last: self.last, new_listener: self.new_listener };
                 let tokens = match &self.tokens[..] {

@@ -185,7 +185,8 @@ impl Args {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (client, output) = (args.common().client()?, Output::new(args.common().json));
+    let client = args.common().client()?;
+    let output = Output::new(args.common().json);
     match args.command {
         Command::Get(Named { owner, .. }) => {
             let got = client.get_owner(v1::GetOwnerRequest { owner, with_usage: true }).await?;
@@ -267,7 +268,8 @@ async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::R
     output.result(&set, |set| {
         let mut lines = vec![terms_table(&set.owner.clone().unwrap_or_default())];
         if set.misfit_count > 0 {
-            let (count, listed) = (counted(set.misfit_count, "campaign"), set.misfits.len());
+            let count = counted(set.misfit_count, "campaign");
+            let listed = set.misfits.len();
             let part = if listed as u64 == set.misfit_count {
                 String::new()
             } else {
@@ -297,7 +299,8 @@ fn terms_table(owner: &Owner) -> String {
     let Some(in_force) = owner.terms else {
         return "no terms are set, so tokens that are bound to owners choose all settings".to_owned();
     };
-    let (mut table, own) = (look::table(["term", "value", "source"]), owner.own_terms.unwrap_or_default());
+    let mut table = look::table(["term", "value", "source"]);
+    let own = owner.own_terms.unwrap_or_default();
     for term in TERMS {
         let inherited = match (&*owner.name, term.name) {
             ("", _) => "standard",

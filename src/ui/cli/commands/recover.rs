@@ -117,7 +117,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn inspect(mut options: Options, output: Output) -> anyhow::Result<Recovery> {
     loop {
         let shards = bar(output.is_json(), None, "{spinner} {pos} shards read {elapsed}");
-        let (read, seen) = (options.clone(), shards.clone());
+        let read = options.clone();
+        let seen = shards.clone();
         let inspected = spawn_blocking(move || Recovery::inspect(&Env::production(), read, || seen.inc(1))).await?;
         shards.finish_and_clear();
         if let Err(RecoverError::Forked(forks)) = &inspected {

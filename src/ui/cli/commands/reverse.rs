@@ -97,7 +97,8 @@ async fn send(client: &Client, tokens: &[Token], reason: &str, output: Output) -
     // A call has either tokens or placement ids.
     let runs = tokens.chunk_by(|a, b| discriminant(&a.play) == discriminant(&b.play));
     for batch in runs.flat_map(|run| run.chunks(EVENTS_MAX)) {
-        let (mut bytes, mut ids) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut ids = Vec::new();
         for token in batch {
             match &token.play {
                 Play::Token(token) => bytes.push(token.clone()),

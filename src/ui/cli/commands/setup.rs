@@ -38,7 +38,8 @@ struct Shown<'a> {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (client, output) = (args.common.client()?, Output::new(args.common.json));
+    let client = args.common.client()?;
+    let output = Output::new(args.common.json);
     if !args.decline.is_empty() {
         setup::set_declined(&client, &args.decline, true).await?;
     }

@@ -80,7 +80,8 @@ pub(super) async fn ask_all(clients: &[Client], addresses: &[String]) -> Result<
 /// others cannot tell that from their failure, so "unavailable" is returned only after all have answered.
 async fn ask_members(clients: Vec<&Client>) -> Result<GetClusterStatusResponse, CallError> {
     let mut answers: FuturesUnordered<_> = clients.into_iter().map(Client::cluster_status).collect();
-    let (mut unavailable, mut errors) = (Vec::new(), Vec::new());
+    let mut unavailable = Vec::new();
+    let mut errors = Vec::new();
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(status) if status.health() != ClusterHealth::Unavailable => return Ok(status),
@@ -141,7 +142,8 @@ pub(super) async fn shards(common: &Common) -> anyhow::Result<ExitCode> {
 }
 
 fn describe(status: &GetClusterStatusResponse) -> String {
-    let (nodes, shards) = (node_table(&status.nodes, false), shard_table(status, false));
+    let nodes = node_table(&status.nodes, false);
+    let shards = shard_table(status, false);
     let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
@@ -186,8 +188,8 @@ const SHARD_LOAD: [&str; 4] = ["candidates/s", "writes/s", "leader work/s", "MB"
 const UNKNOWN: &str = "-";
 
 fn node_load(node: &NodeStatus) -> [String; 3] {
-    let (work, size) =
-        (node.load.map(|load| load.leader_work_per_second.to_string()), node.load.map(|load| mb(load.bytes)));
+    let work = node.load.map(|load| load.leader_work_per_second.to_string());
+    let size = node.load.map(|load| mb(load.bytes));
     [node.scores_per_second.map(|scores| scores.to_string()), work, size]
         .map(|known| known.unwrap_or_else(|| UNKNOWN.into()))
 }

@@ -117,7 +117,8 @@ impl Args {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (client, output) = (args.common().client()?, Output::new(args.common().json));
+    let client = args.common().client()?;
+    let output = Output::new(args.common().json);
     match args.command {
         Command::Import(args) => return import::import(args, &client, output).await,
         Command::Get(args) => return list::get(args, &client, output).await,
@@ -125,7 +126,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Export(args) => return list::export(args, &client, output).await,
         Command::Remove(args) => return import::remove(args, &client, output).await,
         Command::Block { track, reason, owner, .. } => {
-            let (owner, mut ids) = (of_owner(&client, owner).await?, titles::ids_of_isrc(&client, &track).await);
+            let owner = of_owner(&client, owner).await?;
+            let mut ids = titles::ids_of_isrc(&client, &track).await;
             let is_promoted =
                 async || campaigns_with(&client, &track, &owner).await.map(|page| !page.campaigns.is_empty());
             if track.contains([',', ';']) && !is_promoted().await? {
@@ -142,8 +144,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
         }
         Command::Unblock { track, owner, .. } => {
-            let (owner, ids) = (of_owner(&client, owner).await?, titles::ids_of_isrc(&client, &track).await);
-            let (mut not_blocked, mut has_unblocked) = (None, false);
+            let owner = of_owner(&client, owner).await?;
+            let ids = titles::ids_of_isrc(&client, &track).await;
+            let mut not_blocked = None;
+            let mut has_unblocked = false;
             for id in ids.into_iter().chain([track]) {
                 let request = v1::UnblockTrackRequest { track_id: id.clone(), owner: owner.clone() };
                 match client.unblock_track(request).await.map_err(Failure::from) {
@@ -215,7 +219,8 @@ fn table(tracks: &[BlockedTrack], titles: &Titles) -> String {
     for BlockedTrack { track_id, reason, author, blocked_ms, owner, .. } in tracks {
         let titled = titles.show(track_id);
         let [track, owner] = [&titled, owner].map(|name| if name.is_empty() { "all".into() } else { in_line(name) });
-        let (at, reason) = (time::show(blocked_ms / 1_000 * 1_000), in_line(reason));
+        let at = time::show(blocked_ms / 1_000 * 1_000);
+        let reason = in_line(reason);
         table.add_row([&*track, &at, author, &reason, &owner].into_iter().take(columns));
     }
     table.to_string()

@@ -46,7 +46,8 @@ struct Verdict {
 }
 
 pub(super) async fn can_stop(args: CanStop) -> anyhow::Result<ExitCode> {
-    let (output, clients) = (Output::new(args.common.json), args.common.clients()?);
+    let output = Output::new(args.common.json);
+    let clients = args.common.clients()?;
     let until = Instant::now().checked_add(Duration::from_millis(args.wait.unwrap_or(0)));
     let mut reported = None;
     let why_not = loop {

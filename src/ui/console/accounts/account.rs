@@ -64,7 +64,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
 
 /// The inputs show what `typed` has for them.
 fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Response {
-    let (owner, is_seller) = (&state.owner, visit.may(Role::Seller));
+    let owner = &state.owner;
+    let is_seller = visit.may(Role::Seller);
     let amounts = state.amounts(&visit.info.currency, 0);
     let control = |(name, words): Field| Control::of(name, words, typed, &errors);
     let forms = is_seller.then(|| Forms {

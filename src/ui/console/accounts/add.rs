@@ -72,7 +72,9 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
 }
 
 async fn proceed(visit: &Visit, form: &Fields, edited: &Edited) -> Result<axum::response::Response, Failure> {
-    let (owner, terms, (ttl_ms, life)) = (form.get("name").to_owned(), Some(edited.terms), token::life(form));
+    let owner = form.get("name").to_owned();
+    let terms = Some(edited.terms);
+    let (ttl_ms, life) = token::life(form);
     let request = AddOwnerRequest { owner, terms, ttl_ms, request_id: String::new(), dry_run: true };
     let trial = visit.client.add_owner(request.clone()).await?;
     if trial.repeated {
@@ -83,7 +85,8 @@ async fn proceed(visit: &Visit, form: &Fields, edited: &Edited) -> Result<axum::
     if is_confirmed(form, &version) {
         return Ok(token::show(visit, &visit.client.add_owner(AddOwnerRequest { dry_run: false, ..request }).await?));
     }
-    let (owner, currency) = (owner.unwrap_or_default(), &visit.info.currency);
+    let owner = owner.unwrap_or_default();
+    let currency = &visit.info.currency;
     let credit =
         owner.credit_limit_micros.map(|micros| format!("It can book up to {}.", text::money(micros, currency)));
     let terms = edited.changed_in_words(currency);

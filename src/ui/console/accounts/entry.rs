@@ -132,8 +132,10 @@ fn unknown_owner(state: &State) -> Option<Message> {
 }
 
 fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Review)> {
-    let (amount_micros, reference) = (reader.money(AMOUNT), reader.text(REFERENCE));
-    let (owner, earlier_micros) = (state.owner.name.clone(), state.paid_micros(&reference));
+    let amount_micros = reader.money(AMOUNT);
+    let reference = reader.text(REFERENCE);
+    let owner = state.owner.name.clone();
+    let earlier_micros = state.paid_micros(&reference);
     if earlier_micros.is_none() && amount_micros == 0 {
         reader.refuse(AMOUNT, "must be above 0");
     }
@@ -173,8 +175,11 @@ fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, 
 }
 
 fn adjustment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Review)> {
-    let (micros, id, reason) = (reader.money(ADJUSTED), reader.text(ID), reader.text(WHY));
-    let (owner, is_charge) = (state.owner.name.clone(), reader.form.get(KIND.0) == "charge");
+    let micros = reader.money(ADJUSTED);
+    let id = reader.text(ID);
+    let reason = reader.text(WHY);
+    let owner = state.owner.name.clone();
+    let is_charge = reader.form.get(KIND.0) == "charge";
     let amount_micros = if is_charge { signed(micros) } else { -signed(micros) };
     if micros == 0 {
         reader.refuse(ADJUSTED, "must be above 0");
@@ -200,7 +205,8 @@ fn adjustment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Cal
 }
 
 fn suspension(state: &State, reader: &mut Reader) -> Option<(Call, Review)> {
-    let (owner, suspended) = (state.owner.name.clone(), reader.form.get("do") == "suspend");
+    let owner = state.owner.name.clone();
+    let suspended = reader.form.get("do") == "suspend";
     let reason = if suspended { reader.text(REASON) } else { String::new() };
     let campaigns =
         state.usage.map(|usage| format!("It has {}, including ended ones.", counted(usage.campaigns, "campaign")));
@@ -244,7 +250,8 @@ fn limit(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Re
 }
 
 fn new_token(state: &State, form: &Fields) -> (Call, Review) {
-    let (owner, (ttl_ms, life)) = (state.owner.name.clone(), token::life(form));
+    let owner = state.owner.name.clone();
+    let (ttl_ms, life) = token::life(form);
     let unlimited =
         state.owner.credit_limit_micros.is_none().then_some("it has no credit limit, so it can book any budget");
     let free =

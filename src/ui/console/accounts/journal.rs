@@ -82,7 +82,8 @@ fn title(JournalEntry { id, event, amount_micros, .. }: &JournalEntry) -> String
 
 /// A link to the statement of a month, or to a form that is filled in to correct the entry.
 fn action(state: &State, entry: &JournalEntry, may_change: bool) -> Option<(String, &'static str)> {
-    let (name, id) = (&*state.owner.name, &*entry.id);
+    let name = &*state.owner.name;
+    let id = &*entry.id;
     match &*entry.event {
         "month_closed" => Some((link("/owner/statements", &[("name", name), ("period", id)]), "Statement")),
         "payment" if may_change => {

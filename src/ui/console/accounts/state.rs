@@ -37,7 +37,8 @@ impl State {
             within(PART_MAX, unless_down(counted, shard_outage(visit))),
             within(PART_MAX, unless_down(terms::journal(client, name), shard_outage(visit))),
         );
-        let (mut missing, awaits_upgrade) = (Missing::of(visit), journal.as_ref().is_err_and(Problem::needs_upgrade));
+        let mut missing = Missing::of(visit);
+        let awaits_upgrade = journal.as_ref().is_err_and(Problem::needs_upgrade);
         let (owner, usage) = match missing.note("the booked amount", counted) {
             Some(counted) => (counted.owner.unwrap_or_default(), counted.usage),
             None => (Box::pin(terms::read(client, name)).await?, None),

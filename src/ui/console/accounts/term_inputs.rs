@@ -222,7 +222,8 @@ impl Edited {
 
 /// What a form has for a term. If it has both an amount and a tick for none, the one that is new counts.
 fn typed<'a>(form: &'a Fields, term: &Term, was: &str) -> Option<&'a str> {
-    let (text, is_ticked) = (form.get(term.name), !form.get(&format!("{}-none", term.name)).is_empty());
+    let text = form.get(term.name);
+    let is_ticked = !form.get(&format!("{}-none", term.name)).is_empty();
     if is_ticked && (text.is_empty() || was != "none") {
         return Some("none");
     }

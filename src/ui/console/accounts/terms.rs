@@ -84,7 +84,8 @@ pub(super) async fn inherited(visit: &Visit, is_default: bool) -> Result<OwnerTe
 }
 
 async fn page(visit: &Visit, owner: &Owner, edited: Edited) -> Answer {
-    let (name, is_default) = (&*owner.name, owner.name.is_empty());
+    let name = &*owner.name;
+    let is_default = owner.name.is_empty();
     let mut inherited = inherited(visit, is_default).await?;
     if let Some(terms) = owner.terms.filter(|_| owner.own_terms.is_none()) {
         // `owner set-credit` gives an owner a limit that is not among its own terms.
@@ -180,7 +181,8 @@ async fn free_credit(visit: &Visit, before: &Owner, after: Option<&Owner>) -> Op
 }
 
 fn review(before: &Owner, trial: v1::SetTermsResponse, removes: bool, currency: &str) -> Review {
-    let (after, is_default) = (trial.owner.unwrap_or_default(), before.name.is_empty());
+    let after = trial.owner.unwrap_or_default();
+    let is_default = before.name.is_empty();
     let changes = term_inputs::differences(before, &after, currency);
     let subject = if is_default { "the default terms".to_owned() } else { format!("the terms of {}", before.name) };
     let scope = match (is_default, after.terms.is_some()) {

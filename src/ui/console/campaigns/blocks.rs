@@ -72,7 +72,8 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
         ("", track) => {
             let ids = Box::pin(titles::ids_of_isrc(&visit.client, track)).await;
             for track_id in if ids.is_empty() { vec![track.to_owned()] } else { ids } {
-                let (reason, owner) = (form.get("reason").to_owned(), name.clone());
+                let reason = form.get("reason").to_owned();
+                let owner = name.clone();
                 visit.client.block_track(BlockTrackRequest { track_id, reason, owner }).await?;
             }
         }

@@ -44,7 +44,8 @@ impl Budget {
         explained: Option<&ExplainCampaignResponse>,
         unit: Unit,
     ) -> Self {
-        let ((delivered, planned), whole) = (progress(campaign), spec.budget_micros.max(spec.goal_plays));
+        let (delivered, planned) = progress(campaign);
+        let whole = spec.budget_micros.max(spec.goal_plays);
         let (title, limit) = if matches!(unit, Unit::Plays) { ("Goal", "goal") } else { ("Budget", "budget") };
         let projection =
             explained.filter(|_| looks_ahead(campaign)).and_then(|explained| explained.projection.as_ref());

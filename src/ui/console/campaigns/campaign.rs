@@ -136,8 +136,10 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let Data { campaign, explain, reports, .. } = &data;
     let is_locked = Box::pin(lock::is_locked_for_caller(&visit.client, campaign)).await?;
     let titles = Box::pin(Titles::of_campaign(&visit.client, campaign)).await;
-    let (spec, unit) = (campaign.spec.clone().unwrap_or_default(), unit(campaign, &visit.info.currency));
-    let (row, explain) = (Row::new(campaign, &visit.info.currency), explain.as_ref());
+    let spec = campaign.spec.clone().unwrap_or_default();
+    let unit = unit(campaign, &visit.info.currency);
+    let row = Row::new(campaign, &visit.info.currency);
+    let explain = explain.as_ref();
     let rows = |at: usize| reports[at].as_ref().map(|report| &report.rows[..]);
     let zone = calendar::zone(&spec.time_zone).unwrap_or(TimeZone::UTC);
     let flight = Flight { campaign, zone: &zone, unit, now_ms: visit.info.now_ms };
@@ -193,7 +195,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
 }
 
 async fn read(visit: &Visit) -> Result<Data, Problem> {
-    let (client, name) = (&visit.client, visit.query.get("name"));
+    let client = &visit.client;
+    let name = visit.query.get("name");
     // Reports and lift without a name would cover all campaigns, so the name is checked first.
     let campaign = visit.campaign(name).await?;
     let request = |audience| GetReportRequest { campaign: name.to_owned(), audience, ..Default::default() };
@@ -212,7 +215,8 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
     });
     let reports = parts.zip(reports).map(|(part, report)| missing.note(part, report)).collect();
     let audience = missing.note("the audience", audience).flatten();
-    let (lift, changes) = (missing.note("the lift", lift), missing.note("the change log", changes));
+    let lift = missing.note("the lift", lift);
+    let changes = missing.note("the change log", changes);
     Ok(Data { campaign, explain, reports, audience, lift, changes, missing: missing.into_messages() })
 }
 
@@ -270,7 +274,9 @@ impl Ranking {
             let unplayed = spec.track_ids.iter().filter(|id| played.iter().all(|row| row.key != **id));
             rows.extend(unplayed.map(|id| {
                 let (title, artist) = titles.names(id);
-                let (kind, title, artist) = (ReportRowKind::Named.into(), title.to_owned(), artist.to_owned());
+                let kind = ReportRowKind::Named.into();
+                let title = title.to_owned();
+                let artist = artist.to_owned();
                 ReportRow { kind, key: id.clone(), title, artist, ..Default::default() }
             }));
         }
@@ -300,7 +306,8 @@ impl Checklist {
                 _ if stops_tracks(check) => ("warn", "Partly"),
                 _ => ("ok", "OK"),
             };
-            let (finding, advice) = (unbroken(&check.finding), check.advice.clone());
+            let finding = unbroken(&check.finding);
+            let advice = check.advice.clone();
             Check { title: text::capitalised(&condition(check)), tone, result, finding, advice }
         };
         Self {

@@ -74,7 +74,8 @@ mod tests {
             ("", "31 Oct 2026, 23:00 UTC to 30 Nov 2026, 23:00 UTC"),
             ("Asia/Tokyo", "1 Nov 2026, 08:00 JST to 1 Dec 2026, 08:00 JST"),
         ] {
-            let (start_ms, end_ms) = (ms("2026-10-31T23:00:00Z"), ms("2026-11-30T23:00:00Z"));
+            let start_ms = ms("2026-10-31T23:00:00Z");
+            let end_ms = ms("2026-11-30T23:00:00Z");
             let spec = CampaignSpec { start_ms, end_ms, time_zone: time_zone.into(), ..Default::default() };
             assert_eq!(flight(&spec).replace('\u{a0}', " "), expected);
         }

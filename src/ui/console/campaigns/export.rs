@@ -13,7 +13,8 @@ use crate::{
 const FILE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) async fn download(visit: Visit) -> Answer {
-    let (mut whole, dialect) = (Whole::new(filters(&visit.query)?), dialect(&visit));
+    let mut whole = Whole::new(filters(&visit.query)?);
+    let dialect = dialect(&visit);
     let has_titles = Box::pin(titles::has_register(&visit.client)).await;
     let mut text = exported::header(dialect, has_titles);
     while let Some(page) = Box::pin(whole.next(&visit)).await? {

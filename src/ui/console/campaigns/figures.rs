@@ -53,14 +53,16 @@ pub(super) fn lift(title: &'static str, lift: Option<&GetLiftResponse>) -> Figur
     };
     let signed = |number: f64| format!("{}{}", if number < 0.0 { "−" } else { "+" }, count(number.abs() as u64));
     // The range is rounded outwards, so that it never excludes 0 by rounding alone.
-    let (low, high) = (estimate.additional_streams_low.floor(), estimate.additional_streams_high.ceil());
+    let low = estimate.additional_streams_low.floor();
+    let high = estimate.additional_streams_high.ceil();
     let remark = format!("estimated extra streams; likely {} to {}", signed(low), signed(high));
     (title, signed(estimate.additional_streams.round()), remark)
 }
 
 /// What a campaign has delivered, and any credit for it.
 pub(super) fn delivery(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> Vec<Figure> {
-    let (ledger, (delivered, _)) = (campaign.ledger.unwrap_or_default(), progress(campaign));
+    let ledger = campaign.ledger.unwrap_or_default();
+    let (delivered, _) = progress(campaign);
     let of_budget = match campaign.opt_in_artist {
         Some(_) => "as an opt-in".to_owned(),
         None => format!("of {}", unit.show(spec.budget_micros.max(spec.goal_plays))),

@@ -85,7 +85,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
     };
     let given = || FILTERS.into_iter().filter(|name| !query.get(name).is_empty());
     let filters = Fields(given().map(|name| (name.to_owned(), query.get(name).to_owned())).collect());
-    let (is_first, may_edit) = (query.get("page").is_empty(), visit.may(Role::Campaign));
+    let is_first = query.get("page").is_empty();
+    let may_edit = visit.may(Role::Campaign);
     let asked = order(query).ok();
     let orders = COLUMNS.iter().flat_map(|column| {
         [false, true].map(|falls| {
@@ -165,8 +166,10 @@ pub(super) fn filters(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
 }
 
 fn request(query: &Fields) -> Result<ListCampaignsRequest, Failure> {
-    let ((order, descending), page_token) = (order(query)?, query.get("page").to_owned());
-    let (page_size, order) = (PAGE_SIZE, order.into());
+    let (order, descending) = order(query)?;
+    let page_token = query.get("page").to_owned();
+    let page_size = PAGE_SIZE;
+    let order = order.into();
     Ok(ListCampaignsRequest { page_size, page_token, order, descending, with_totals: true, ..filters(query)? })
 }
 

@@ -82,7 +82,9 @@ impl Listed {
 
     /// Reads the campaigns that need attention, with those that are furthest behind first. `owner` may be empty.
     pub(super) async fn read_attention(visit: &Visit, owner: &str) -> Result<Self, Problem> {
-        let (owner, page_size, order) = (owner.to_owned(), ATTENTION_SHOWN, CampaignOrder::Behind.into());
+        let owner = owner.to_owned();
+        let page_size = ATTENTION_SHOWN;
+        let order = CampaignOrder::Behind.into();
         let request = ListCampaignsRequest { owner, page_size, order, needs_attention: true, ..Default::default() };
         Self::read(visit, request).await
     }

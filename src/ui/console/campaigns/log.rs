@@ -33,7 +33,8 @@ impl Log {
 /// The changes that the command writes as constants or as moments in UTC.
 fn plain(FieldChange { field, before, after }: &FieldChange, time_zone: &str) -> Option<String> {
     let moved = |title: &str, show: fn(u64, &str) -> String| {
-        let (before, after) = (show(before.parse().ok()?, time_zone), show(after.parse().ok()?, time_zone));
+        let before = show(before.parse().ok()?, time_zone);
+        let after = show(after.parse().ok()?, time_zone);
         Some(format!("{title} {before} → {after}"))
     };
     match (field.as_str(), after.as_str()) {

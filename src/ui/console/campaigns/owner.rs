@@ -105,7 +105,8 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
     let name = named_owner(&visit)?;
     let mut data = Box::pin(read(&visit, &name)).await?;
     aside(move || {
-        let (unit, period) = (Unit::Money(&visit.info.currency), period::chosen(&visit.query));
+        let unit = Unit::Money(&visit.info.currency);
+        let period = period::chosen(&visit.query);
         let by_campaign = data.statement.as_ref();
         let figures = by_campaign.map(|report| key_figures(report, &data)).unwrap_or_default();
         let sources = by_campaign.and_then(|it| Sources::new(&it.rows, statement::amounts(it), &visit.info.currency));
@@ -164,7 +165,8 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
     let period = period::chosen(&visit.query);
     let request =
         |audience| GetReportRequest { owner: name.to_owned(), period: period.clone(), audience, ..Default::default() };
-    let (page_size, order) = (CAMPAIGNS_SHOWN, CampaignOrder::Behind.into());
+    let page_size = CAMPAIGNS_SHOWN;
+    let order = CampaignOrder::Behind.into();
     let list = ListCampaignsRequest { owner: name.to_owned(), page_size, order, ..Default::default() };
     let earlier = period::before(&period, calendar::day_at(&TimeZone::UTC, visit.info.now_ms));
     let before = async {
@@ -191,11 +193,12 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
     };
     let is_not_kept = matches!(tracks, Ok(None));
     let audience = missing.note("the audience", audience).flatten();
-    let (tracks, artists) =
-        (missing.note("the tracks", tracks).flatten(), missing.note("the artists", artists).flatten());
+    let tracks = missing.note("the tracks", tracks).flatten();
+    let artists = missing.note("the artists", artists).flatten();
     let lift = missing.note("the lift", lift);
     let before = if refusal.is_some() { None } else { missing.note("the earlier period", before).flatten() };
-    let (attention, list) = (missing.note("the warnings", attention), missing.note("the campaigns", list));
+    let attention = missing.note("the warnings", attention);
+    let list = missing.note("the campaigns", list);
     let mut missing = missing.into_messages();
     missing.extend(list.iter().chain(&attention).find_map(|listed| listed.missing(visit)));
     Ok(Data {
@@ -221,7 +224,8 @@ async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Proble
 
 /// `report` is the one by campaign.
 fn key_figures(report: &Report, data: &Data) -> Vec<Figure> {
-    let (total, amounts) = (report.summary.total.unwrap_or_default(), statement::amounts(report));
+    let total = report.summary.total.unwrap_or_default();
+    let amounts = statement::amounts(report);
     let audience = data.audience.as_ref().and_then(|report| report.summary.audience);
     let mut all = figures::reach([total.streams, total.skips, total.saves], audience);
     all.push(("Amount due", amounts.show(due_micros(&total)), String::new()));

@@ -131,7 +131,8 @@ fn is_by_due(visit: &Visit) -> bool {
 
 /// The owners of such a page, and the value of `after` for the next one.
 fn debtors<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>, Option<String>) {
-    let (skipped, search) = (visit.query.get("after").parse().unwrap_or(0), fold(visit.query.get("search")));
+    let skipped = visit.query.get("after").parse().unwrap_or(0);
+    let search = fold(visit.query.get("search"));
     let mut all: Vec<_> = sums.iter().filter(|(name, sum)| sum.has_money && fold(name).contains(&search)).collect();
     all.shared_sort_by_key(|(_, sum)| Reverse(sum.due_micros));
     let names = all.iter().skip(skipped).take(PAGE_OWNERS).map(|(name, _)| name.as_str()).collect();
@@ -160,7 +161,8 @@ async fn read_debtors(visit: &Visit, report: &Report) -> Result<Option<ListOwner
 fn sums(report: Option<&Report>) -> BTreeMap<String, Sum> {
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     for row in report.iter().flat_map(|report| &report.rows) {
-        let (sum, figures) = (sums.entry(clean(&row.owner)).or_default(), row.figures.unwrap_or_default());
+        let sum = sums.entry(clean(&row.owner)).or_default();
+        let figures = row.figures.unwrap_or_default();
         sum.streams = sum.streams.saturating_add(figures.streams);
         sum.due_micros = sum.due_micros.saturating_add(due_micros(&figures));
         sum.has_money |= figures.spent_micros > 0 || figures.credited_micros > 0;
@@ -179,7 +181,8 @@ fn on_page<'a>(
         let account = |name: &str| data.accounts.as_ref()?.owners.iter().find(|owner| owner.name == name);
         return (names.into_iter().map(|name| (name, account(name))).collect(), next);
     }
-    let (after, search) = (visit.query.get("after"), fold(visit.query.get("search")));
+    let after = visit.query.get("after");
+    let search = fold(visit.query.get("search"));
     let until = data.accounts.as_ref().map_or("", |accounts| &accounts.next_page_token);
     let is_asked =
         |name: &&String| ***name > *after && (until.is_empty() || ***name <= *until) && fold(name).contains(&search);
@@ -193,8 +196,10 @@ fn on_page<'a>(
 }
 
 fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Problem>) -> Page {
-    let (period, is_seller) = (period::chosen(&visit.query), visit.may(Role::Seller));
-    let (summary, sums) = (data.report.as_ref().map(|report| &report.summary), sums(data.report.as_ref()));
+    let period = period::chosen(&visit.query);
+    let is_seller = visit.may(Role::Seller);
+    let summary = data.report.as_ref().map(|report| &report.summary);
+    let sums = sums(data.report.as_ref());
     let amounts = Amounts::new(&visit.info.currency, sums.values().map(|sum| sum.due_micros.unsigned_abs()));
     let (owners, next) = on_page(visit, data, &sums);
     let unknown = || "–".to_owned();

@@ -64,7 +64,8 @@ pub(super) struct PeriodForm {
 
 impl PeriodForm {
     pub(super) fn new(path: &'static str, visit: &Visit, refusal: Option<&Problem>) -> Self {
-        let (query, period) = (&visit.query, chosen(&visit.query));
+        let query = &visit.query;
+        let period = chosen(&visit.query);
         let kept = Fields(query.0.iter().filter(|(name, _)| KEPT.contains(&name.as_str())).cloned().collect());
         let presets = PRESETS
             .map(|(value, title)| (kept.with("period", value).link(path), title, period.eq_ignore_ascii_case(value)));

@@ -48,7 +48,8 @@ fn dimension(visit: &Visit) -> (ReportDimension, &'static str) {
 }
 
 async fn read(visit: &Visit, owner: &str) -> Result<Report, Problem> {
-    let (by, period) = (dimension(visit).0, period::chosen(&visit.query));
+    let by = dimension(visit).0;
+    let period = period::chosen(&visit.query);
     let audience = by == ReportDimension::Artist;
     let request = GetReportRequest { owner: owner.to_owned(), period, audience, ..Default::default() };
     let report = Box::pin(read_if_kept(visit, vec![by], request)).await?;
@@ -56,7 +57,8 @@ async fn read(visit: &Visit, owner: &str) -> Result<Report, Problem> {
 }
 
 pub(super) async fn show(visit: Visit) -> Answer {
-    let (name, (by, key)) = (named_owner(&visit)?, dimension(&visit));
+    let name = named_owner(&visit)?;
+    let (by, key) = dimension(&visit);
     let mut missing = Missing::of(&visit);
     let (report, refusal) = match read(&visit, &name).await {
         Err(problem) if visit.query.wants_json() => return Err(problem),
@@ -92,7 +94,8 @@ pub(super) async fn download(visit: Visit) -> Answer {
     let name = named_owner(&visit)?;
     let report = read(&visit, &name).await?;
     aside(move || {
-        let (subject, summary) = (format!("{}s", dimension(&visit).1), &report.summary);
+        let subject = format!("{}s", dimension(&visit).1);
+        let summary = &report.summary;
         let text = report::csv(&report, dialect(&visit), false);
         csv_file(&[&subject, &name, &summary.first_day, &summary.last_day], text)
     })

@@ -95,7 +95,8 @@ impl<'a> Results<'a> {
     }
 
     fn outcomes(&self, row: &ReportRow, most_streams: u64) -> Outcomes {
-        let (figures, key) = (row.figures.unwrap_or_default(), group(row, self.by));
+        let figures = row.figures.unwrap_or_default();
+        let key = group(row, self.by);
         let name = match row.kind() {
             _ if row.opt_in => "Opt-in",
             _ if !row.display_name.is_empty() && self.by == ReportDimension::Campaign => &row.display_name,

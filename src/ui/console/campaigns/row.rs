@@ -40,8 +40,10 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn new(campaign: &Campaign, currency: &str) -> Self {
-        let (spec, unit) = (campaign.spec.clone().unwrap_or_default(), unit(campaign, currency));
-        let ((delivered, planned), price) = (progress(campaign), spec.price_micros.max(1));
+        let spec = campaign.spec.clone().unwrap_or_default();
+        let unit = unit(campaign, currency);
+        let (delivered, planned) = progress(campaign);
+        let price = spec.price_micros.max(1);
         let pace = pace(campaign);
         let (state, tone) = match pace {
             // A warning always comes with its cause.

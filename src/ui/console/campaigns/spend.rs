@@ -90,9 +90,11 @@ impl Flight<'_> {
 
     /// The running totals since the start. It is `None` before the flight.
     pub(super) fn totals(&self, days: &[ReportRow], hours: &[ReportRow], projected: Option<u64>) -> Option<Panel> {
-        let (flight_ms, unit) = (self.times_ms(), self.unit);
+        let flight_ms = self.times_ms();
+        let unit = self.unit;
         let until_ms = Some(self.now_ms.min(flight_ms.end)).filter(|until_ms| *until_ms > flight_ms.start)?;
-        let (days, hours) = (self.own(days), self.own(hours));
+        let days = self.own(days);
+        let hours = self.own(hours);
         let has_all_hours = !hours.is_empty() && self.now_ms - flight_ms.start < (HISTORY_HOURS - 1) * HOUR_MS;
         let (actual, plan) = self.curves(if has_all_hours { &hours } else { &days }, until_ms);
         let (delivered, planned) = progress(self.campaign);
@@ -126,9 +128,12 @@ impl Flight<'_> {
     fn curves(&self, periods: &[Period], until_ms: u64) -> (Vec<Point>, Vec<Point>) {
         let (delivered, planned) = progress(self.campaign);
         let sum = |amount: fn(&Period) -> u64| periods.iter().map(amount).fold(0, u64::saturating_add);
-        let (mut delivered_later, mut planned_later) = (sum(|period| period.delivered), sum(|period| period.planned));
-        let (start, all_planned) = ((self.times_ms().start, 0), planned_later);
-        let (mut actual, mut plan) = (vec![start], vec![start]);
+        let mut delivered_later = sum(|period| period.delivered);
+        let mut planned_later = sum(|period| period.planned);
+        let start = (self.times_ms().start, 0);
+        let all_planned = planned_later;
+        let mut actual = vec![start];
+        let mut plan = vec![start];
         for period in periods {
             // The first point keeps the curves flat over the periods that have no row.
             for (at_ms, is_end) in [(period.times_ms.start, false), (period.times_ms.end, true)] {
@@ -151,7 +156,8 @@ impl Flight<'_> {
     /// The hours of the last two days. It is `None` if nothing was planned or delivered in them.
     pub(super) fn hours(&self, hours: &[ReportRow]) -> Option<Panel> {
         let hours = self.own(hours);
-        let (from_ms, until_ms) = (hours.first()?.times_ms.start, hours.last()?.times_ms.end);
+        let from_ms = hours.first()?.times_ms.start;
+        let until_ms = hours.last()?.times_ms.end;
         let times_ms = from_ms..until_ms.max(from_ms + HOURS_MIN_MS);
         let frame = Frame { times_ms, zone: self.zone, unit: self.unit, is_daily: false };
         Some(bars(&frame, "by hour in the last two days", "Hour", &hours))
@@ -218,8 +224,8 @@ fn bars(frame: &Frame, what: &str, period: &'static str, periods: &[Period]) -> 
         }
         plan.extend([(times_ms.start, *planned), (times_ms.end, *planned)]);
     }
-    let (unit, sum) =
-        (frame.unit, |amount: fn(&Period) -> u64| periods.iter().map(amount).fold(0, u64::saturating_add));
+    let unit = frame.unit;
+    let sum = |amount: fn(&Period) -> u64| periods.iter().map(amount).fold(0, u64::saturating_add);
     let series = vec![
         Series { title: unit.verb(), class: "actual", shape: Shape::Bars(bars) },
         Series { title: "Plan", class: "plan", shape: Shape::Line(plan) },
@@ -235,7 +241,8 @@ fn formatter(unit: Unit<'_>, exact: impl IntoIterator<Item = u64>) -> impl Fn(u6
 }
 
 fn summary(what: &str, unit: Unit, delivered: u64, planned: u64) -> String {
-    let (delivered, planned) = (formatter(unit, [delivered])(delivered), unit.show_about(planned));
+    let delivered = formatter(unit, [delivered])(delivered);
+    let planned = unit.show_about(planned);
     format!("{} {what}: {delivered} in total, against a plan of {planned}. A table follows.", unit.verb())
 }
 
@@ -278,8 +285,8 @@ mod tests {
     #[test]
     fn a_day_has_the_hours_of_its_time_zone_and_an_opening_has_none() {
         let row = |key: &str| ReportRow { key: key.into(), figures: Some(Default::default()), ..Default::default() };
-        let (rows, zone) =
-            (["", "2027-03-28", "2027-03-28T08:00:00Z"].map(row), calendar::zone("Europe/Oslo").unwrap());
+        let rows = ["", "2027-03-28", "2027-03-28T08:00:00Z"].map(row);
+        let zone = calendar::zone("Europe/Oslo").unwrap();
         let hours = |period: &Period| (period.times_ms.end - period.times_ms.start) / HOUR_MS;
         assert_eq!(periods(&rows, &zone, Unit::Plays).iter().map(hours).collect::<Vec<_>>(), [23, 1]);
     }

@@ -57,7 +57,8 @@ fn lines(statement: &Report) -> Vec<(&'static str, String)> {
             statement.rows.iter().filter(|row| is_adjustment == (row.kind() == ReportRowKind::Adjustment)),
         )
     };
-    let (plays, adjustments) = (of(false), of(true));
+    let plays = of(false);
+    let adjustments = of(true);
     let mut lines = vec![
         ("Billed plays", amounts.units(plays.spent_micros)),
         ("Credits for reversed plays", -amounts.units(plays.credited_micros)),
@@ -72,7 +73,8 @@ fn lines(statement: &Report) -> Vec<(&'static str, String)> {
 
 impl Summary {
     pub(super) fn new(statement: &Report, owner: &str) -> Self {
-        let (summary, period) = (&statement.summary, exact_period(statement));
+        let summary = &statement.summary;
+        let period = exact_period(statement);
         let total = summary.total.unwrap_or_default();
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
         let changes = format!(
@@ -153,8 +155,8 @@ impl Statement {
             let link = (!row.deleted && !row.opt_in).then(|| link("/campaign", &[("name", &row.campaign)]));
             (if row.deleted { format!("{title} (deleted)") } else { title.clone() }, link, cells(row.figures))
         };
-        let (paging, period) =
-            (Paging::new("/owner/statements", &visit.query, report.rows.len()), exact_period(report));
+        let paging = Paging::new("/owner/statements", &visit.query, report.rows.len());
+        let period = exact_period(report);
         Self {
             summary: Summary::new(report, owner),
             rows: report.rows[paging.rows.clone()].iter().map(row).collect(),

@@ -112,7 +112,8 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
     } else {
         Box::pin(of_filters(&visit, switch)).await?
     };
-    let (mut campaigns, mut left_out) = (Vec::new(), Vec::new());
+    let mut campaigns = Vec::new();
+    let mut left_out = Vec::new();
     for (name, result) in results {
         let link = link("/campaign", &[("name", &name)]);
         match result {
@@ -196,7 +197,8 @@ async fn of_filters(visit: &Visit, switch: Switch) -> Result<Results, Problem> {
     if request.state() == CampaignState::Unspecified && switch != Switch::Delete {
         request.set_state(if switch == Switch::Pause { CampaignState::Active } else { CampaignState::Paused });
     }
-    let (mut whole, mut results) = (Whole::new(request), Results::new());
+    let mut whole = Whole::new(request);
+    let mut results = Results::new();
     while let Some(page) = whole.next(visit).await? {
         for campaign in page {
             if let Some(spec) = campaign.spec.as_ref().filter(|_| switch.applies_in(campaign.phase())) {

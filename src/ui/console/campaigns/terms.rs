@@ -83,7 +83,8 @@ fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figu
 
 /// The terms that matter to somebody who books, each with its title.
 fn rules(terms: &OwnerTerms, currency: &str) -> Vec<(&'static str, String)> {
-    let (lowest, highest) = (money(terms.min_price_micros(), currency), terms.max_price_micros());
+    let lowest = money(terms.min_price_micros(), currency);
+    let highest = terms.max_price_micros();
     let rival = "If several campaigns promote the same track, the higher price wins.";
     let price = match highest {
         0 => format!("At least {lowest} for each billed play. {rival}"),
@@ -130,7 +131,8 @@ fn rules(terms: &OwnerTerms, currency: &str) -> Vec<(&'static str, String)> {
         ("Opt-in", opt_ins),
     ];
     if terms.max_frequency_cap() > 0 {
-        let (cap, window) = (terms.max_frequency_cap(), length_text(terms.min_frequency_window_ms()));
+        let cap = terms.max_frequency_cap();
+        let window = length_text(terms.min_frequency_window_ms());
         let times = if cap == 1 { "once".to_owned() } else { format!("{cap} times") };
         rules.push(("Each listener", format!("A campaign reaches the same listener at most {times} in {window}.")));
     }

@@ -68,12 +68,13 @@ fn of_open(
     explained: Option<&ExplainCampaignResponse>,
     limit: &str,
 ) -> Option<Verdict> {
-    let (is_opt_in, pace) = (campaign.opt_in_artist.is_some(), pace(campaign));
+    let is_opt_in = campaign.opt_in_artist.is_some();
+    let pace = pace(campaign);
     let checks = explained.iter().flat_map(|explained| &explained.checks);
     let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
     let condition = blocking.find(|condition| *condition != DeliveryCondition::InFlight);
-    let (obstacle, lacks_listeners) =
-        (condition.map(advice::of), condition == Some(DeliveryCondition::TracksRequested));
+    let obstacle = condition.map(advice::of);
+    let lacks_listeners = condition == Some(DeliveryCondition::TracksRequested);
     if let Some(attention) = &campaign.attention {
         let general = if attention.kind() == AttentionKind::Blocked { "" } else { WIDEN };
         let remedy = obstacle.map_or(general, |advice| advice.remedy);
@@ -177,11 +178,13 @@ mod tests {
     #[test]
     fn a_new_campaign_is_not_blamed_for_its_tracks_until_it_is_behind() {
         let spec = CampaignSpec { budget_micros: 1_000, price_micros: 1, ..Default::default() };
-        let (condition, result) = (DeliveryCondition::TracksRequested.into(), CheckResult::Blocks.into());
+        let condition = DeliveryCondition::TracksRequested.into();
+        let result = CheckResult::Blocks.into();
         let checks = vec![DeliveryCheck { condition, result, ..Default::default() }];
         let explained = ExplainCampaignResponse { checks, ..Default::default() };
         for (planned, start) in [(1, "The campaign is booked"), (2, "The campaign is behind")] {
-            let (phase, planned_micros) = (CampaignPhase::Running.into(), Some(planned));
+            let phase = CampaignPhase::Running.into();
+            let planned_micros = Some(planned);
             let campaign = Campaign { spec: Some(spec.clone()), phase, planned_micros, ..Default::default() };
             assert!(of(&campaign, &spec, Some(&explained), false).unwrap().headline.starts_with(start));
         }

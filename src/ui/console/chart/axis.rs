@@ -55,7 +55,8 @@ pub(super) fn times(&Frame { ref times_ms, zone, is_daily, .. }: &Frame) -> Vec<
     let within_day =
         [(1_000, &[1, 2, 5, 10, 30][..]), (MINUTE_MS, &[1, 2, 5, 10, 15, 30]), (HOUR_MS, &[1, 2, 3, 6, 12])];
     let mut steps_ms = within_day.iter().flat_map(|(unit_ms, counts)| counts.iter().map(move |count| count * unit_ms));
-    let (first, last) = (calendar::day_at(zone, times_ms.start), calendar::day_at(zone, times_ms.end));
+    let first = calendar::day_at(zone, times_ms.start);
+    let last = calendar::day_at(zone, times_ms.end);
     let tick = |at_ms, label| Tick { percent: 100.0 * share(times_ms, at_ms), label };
     let date = |day| calendar::date(day).strftime(if last - first > 366 { "%b %Y" } else { "%-d %b" }).to_string();
     let Some(step_ms) = steps_ms.find(|step_ms| *step_ms >= least_ms && !is_daily) else {
@@ -69,7 +70,8 @@ pub(super) fn times(&Frame { ref times_ms, zone, is_daily, .. }: &Frame) -> Vec<
     let format = if step_ms < MINUTE_MS { "%H:%M:%S" } else { "%H:%M" };
     let mut ticks = Vec::new();
     for day in first..=last {
-        let (from_ms, until_ms) = (calendar::start_ms(zone, day), calendar::start_ms(zone, day + 1));
+        let from_ms = calendar::start_ms(zone, day);
+        let until_ms = calendar::start_ms(zone, day + 1);
         let begin_ms = from_ms + times_ms.start.saturating_sub(from_ms).next_multiple_of(step_ms);
         // A day with a change of the clocks would otherwise end with a label just before the next day's.
         for at_ms in (begin_ms..=times_ms.end.min(until_ms.saturating_sub(step_ms / 2))).step_by(step_ms as usize) {

@@ -87,7 +87,8 @@ impl Hour {
     fn pieces(&self, amounts: impl Iterator<Item = Point>) -> Vec<Vec<Point>> {
         let amounts: Vec<Point> = amounts.collect();
         let piece = |run: &[Point]| {
-            let (first, (last_ms, last)) = (run[0], run[run.len() - 1]);
+            let first = run[0];
+            let (last_ms, last) = run[run.len() - 1];
             let middle = |&(start_ms, amount): &Point| (start_ms.midpoint(self.period(start_ms).end), amount);
             [first].into_iter().chain(run.iter().map(middle)).chain([(self.period(last_ms).end, last)]).collect()
         };
@@ -112,7 +113,8 @@ impl Hour {
         let bands: Vec<_> = partial.map(|period| self.period(period.start_ms)).collect();
         let bands =
             (!bands.is_empty()).then_some(Series { title: "Partial", class: "gap", shape: Shape::Bands(bands) });
-        let (times_ms, unit) = (self.times_ms.clone(), Unit::Millionths(unit));
+        let times_ms = self.times_ms.clone();
+        let unit = Unit::Millionths(unit);
         let frame = Frame { times_ms, zone: &TimeZone::UTC, unit, is_daily: false };
         Chart::new(&frame, bands.into_iter().chain(lines).collect(), summary)
     }
@@ -210,7 +212,8 @@ mod tests {
             let periods = [ClusterPeriod { start_ms: 5_000, covered_ms: 5_000, complete, calls }];
             Hour { times_ms: 0..10_000, period_ms: 30_000 }.rates(&periods, "requests", |calls| calls.count).to_string()
         };
-        let (whole, partial) = (chart(true), chart(false));
+        let whole = chart(true);
+        let partial = chart(false);
         assert!(whole.contains(">40</text>") && whole.contains(r#"d="M500.0 0.0L750.0 0.0L1000.0 0.0""#), "{whole}");
         assert!(!whole.contains("Partial") && partial.contains(r#"d="M500.0 0V1000H1000.0V0Z""#), "{partial}");
     }

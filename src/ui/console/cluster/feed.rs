@@ -81,8 +81,10 @@ mod tests {
 
     #[tokio::test]
     async fn answers_and_outages_are_shared_for_a_few_seconds_but_refusals_are_not() {
-        let (shared, start) = (SharedFeed::default(), Instant::now());
-        let (refused, outage) = (Err(StatusCode::UNAUTHORIZED), Err(StatusCode::SERVICE_UNAVAILABLE));
+        let shared = SharedFeed::default();
+        let start = Instant::now();
+        let refused = Err(StatusCode::UNAUTHORIZED);
+        let outage = Err(StatusCode::SERVICE_UNAVAILABLE);
         for (at_s, fresh, expected) in
             [(0, refused, refused), (1, Ok(1), Ok(1)), (5, Ok(2), Ok(1)), (6, outage, outage), (7, Ok(3), outage)]
         {

@@ -120,13 +120,16 @@ pub(super) fn before_and_after(
 }
 
 fn planned(node_id: u64, shards: &BTreeMap<u32, [Placed<'_>; 2]>, is_after: bool, resting: &[u64]) -> NodeShards {
-    let (mut tiles, mut led, mut undecided) = (Vec::new(), 0, 0);
+    let mut tiles = Vec::new();
+    let mut led = 0;
+    let mut undecided = 0;
     for (shard, [before, after]) in shards {
         let (this, other) = if is_after { (after, before) } else { (before, after) };
         if !this.nodes.contains(&node_id) {
             continue;
         }
-        let (leads, stays) = (this.leader == node_id, other.nodes.contains(&node_id));
+        let leads = this.leader == node_id;
+        let stays = other.nodes.contains(&node_id);
         let (class, mark, change) = match (is_after, leads) {
             (false, _) if !stays => ("leaves", "−", ", leaves this node"),
             (true, _) if !stays => ("arrives", "+", ", is copied to this node"),

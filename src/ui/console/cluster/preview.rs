@@ -83,7 +83,8 @@ struct StepRow<'a> {
 
 impl<'a> StepRow<'a> {
     fn new(step: &'a PlannedStep) -> Self {
-        let (from, to) = (node_list(&step.from), node_list(&step.to));
+        let from = node_list(&step.from);
+        let to = node_list(&step.to);
         Self { shard: shard_name(step.shard), from, to, copies: step.copied(), why: &step.why }
     }
 }

@@ -66,7 +66,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
     }
     let selection = visit.client.get_selection(GetSelectionRequest { owner: view.owner.clone() }).await?;
     let selection = selection.selection.unwrap_or_default();
-    let (obstacle, may_change) = (obstacle(&selection), visit.may_change(&view.owner));
+    let obstacle = obstacle(&selection);
+    let may_change = visit.may_change(&view.owner);
     let offers = Offers { may_change, may_add: may_change && obstacle.is_none() };
     let suggested = async { if view.is_start() { Some(Suggestions::read(&visit, &view, offers).await) } else { None } };
     let (listing, suggested) =

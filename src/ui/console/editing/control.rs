@@ -41,7 +41,8 @@ pub(crate) struct Control {
 impl Control {
     /// An input with what the visitor has typed into it, and its error.
     pub(crate) fn of(name: &'static str, [label, hint]: [&'static str; 2], typed: &Fields, errors: &Errors) -> Self {
-        let (label, value) = (label.to_owned(), typed.get(name).to_owned());
+        let label = label.to_owned();
+        let value = typed.get(name).to_owned();
         Self { name, label, hint, value, error: errors.of(name), ..Self::default() }
     }
 

@@ -76,7 +76,8 @@ fn next_flight(spec: &CampaignSpec, is_over: bool, now_ms: u64) -> RangeInclusiv
     let [first, last, today] =
         [spec.start_ms, spec.end_ms.saturating_sub(1), now_ms].map(|ms| calendar::day_at(&zone, ms));
     let next = if is_over { today } else { today.max(last + 1) };
-    let (first_day, next_day) = (calendar::date(first), calendar::date(next));
+    let first_day = calendar::date(first);
+    let next_day = calendar::date(next);
     let is_month = first_day.day() == 1 && first_day.last_of_month() == calendar::date(last) && next_day.day() == 1;
     let days = match is_month {
         true => next_day.last_of_month().day() as u32,
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_copy_counts_a_first_day_that_began_late() {
-        let (start_ms, end_ms) = (100 * DAY_MS + DAY_MS * 3 / 4, 107 * DAY_MS);
+        let start_ms = 100 * DAY_MS + DAY_MS * 3 / 4;
+        let end_ms = 107 * DAY_MS;
         let days = |end_ms| next_flight(&CampaignSpec { start_ms, end_ms, ..Default::default() }, false, 0).count();
         assert_eq!([end_ms, start_ms + 7 * DAY_MS].map(days), [7, 7]);
     }
@@ -126,13 +128,15 @@ mod tests {
                 boost_cap: 0.5,
                 ..CampaignSpec::default()
             };
-            let (spec, now_ms) = (review_new(&given, given.start_ms).unwrap().spec, at("2027-01-15") + 1_000);
+            let spec = review_new(&given, given.start_ms).unwrap().spec;
+            let now_ms = at("2027-01-15") + 1_000;
             let context = Context { currency: "", now_ms, origin_ms: now_ms, terms: None };
             let draft = copy(&spec, "Old (2)", is_over, context);
             assert_eq!(["start", "end"].map(|input| draft.typed.get(input)), expected);
             assert_eq!(["hold-ms", "boost-cap"].map(|input| draft.typed.get(input)), ["", "0.5"]);
             let made = draft.plan(None, context).unwrap().review.spec;
-            let (name, display_name) = ("old-2".to_owned(), "Old (2)".to_owned());
+            let name = "old-2".to_owned();
+            let display_name = "Old (2)".to_owned();
             assert_eq!(made, CampaignSpec { name, display_name, start_ms: made.start_ms, end_ms: made.end_ms, ..spec });
         }
     }

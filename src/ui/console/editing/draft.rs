@@ -139,7 +139,8 @@ impl Draft {
 
     /// The tracks in the text area. It is `None` if its text is not a valid list.
     pub(super) fn tracks(&self) -> Option<Vec<String>> {
-        let (setting, mut spec) = (settings::of_path("track_ids")?, CampaignSpec::default());
+        let setting = settings::of_path("track_ids")?;
+        let mut spec = CampaignSpec::default();
         read_setting(setting, self.typed.get(setting.option), 0, &mut spec).ok()?;
         Some(spec.track_ids)
     }
@@ -248,8 +249,8 @@ impl Draft {
     }
 
     fn parse(&self, touched: &[&'static Setting], context: Context<'_>) -> (CampaignSpec, Errors) {
-        let (mut spec, mut errors) =
-            (CampaignSpec { time_zone: "UTC".into(), ..Default::default() }, Errors::default());
+        let mut spec = CampaignSpec { time_zone: "UTC".into(), ..Default::default() };
+        let mut errors = Errors::default();
         // The dates need the time zone, even if it was not touched.
         let zone = self.offered().filter(|setting| matches!(setting.kind, Kind::TimeZone(_)));
         for setting in zone.chain(touched.iter().copied()) {
@@ -365,7 +366,8 @@ fn parse_one(
     if matches!(setting.kind, Kind::Duration(_)) && time::duration(typed).is_err() {
         return Err(format!("{typed:?} is not a length of time such as 30 seconds, 45 minutes or 1 day"));
     }
-    let (sign, currency) = (read_setting(setting, typed, context.origin_ms, spec)?, context.currency);
+    let sign = read_setting(setting, typed, context.origin_ms, spec)?;
+    let currency = context.currency;
     if let Some(sign) = sign.filter(|sign| !currency.is_empty() && !may_be_same(sign, currency)) {
         return Err(format!("the amount is in {sign}, but the cluster's currency is {currency}"));
     }
@@ -379,7 +381,8 @@ fn parse_one(
 /// Adds the violations to the errors. If an input could not be parsed, violations that involve several inputs are left
 /// out, because they may only follow from that input.
 fn add_violations(errors: &mut Errors, violations: &[FieldViolation]) {
-    let (wording, is_complete) = (words::wording(), errors.is_empty());
+    let wording = words::wording();
+    let is_complete = errors.is_empty();
     for FieldViolation { field, description, .. } in violations {
         let setting = settings::of_path(field);
         // The missing name has its error already.

@@ -34,7 +34,8 @@ pub(super) async fn ask(visit: Visit) -> Answer {
 /// The etag ties the confirmation to the campaign that it has shown, and not to a later one of the same name.
 pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     require(&visit, Role::Campaign)?;
-    let (name, etag) = (form.get("name"), form.get("etag"));
+    let name = form.get("name");
+    let etag = form.get("etag");
     let done = Redirect::to(&campaign_link(name)).into_response();
     if etag.is_empty() {
         return show(&visit, visit.campaign(name).await?, false);
@@ -66,7 +67,8 @@ fn show(visit: &Visit, campaign: Campaign, is_outdated: bool) -> Answer {
 }
 
 fn consequences(campaign: &Campaign, currency: &str) -> Vec<String> {
-    let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
+    let spec = campaign.spec.clone().unwrap_or_default();
+    let ledger = campaign.ledger.unwrap_or_default();
     let wait = match spec.late_window_ms() {
         0 => time::length(spec.hold_ms),
         late_ms => format!("{}, or up to {} after that", time::length(spec.hold_ms), time::length(late_ms)),
@@ -76,7 +78,8 @@ fn consequences(campaign: &Campaign, currency: &str) -> Vec<String> {
     };
     let mut all = vec!["Promotion stops within seconds. The results stay available.".to_owned()];
     if spec.goal_plays > 0 {
-        let (delivered, goal) = (text::count(ledger.billed), counted(spec.goal_plays, "play"));
+        let delivered = text::count(ledger.billed);
+        let goal = counted(spec.goal_plays, "play");
         all.extend([format!("The campaign has delivered {delivered} of {goal}."), late("count")]);
         return all;
     }

@@ -91,7 +91,8 @@ impl Panel {
             }),
             Err(why) => panel.warnings.push(Message::new(&why)),
         }
-        let (known, unseen) = (&visit.info.surfaces, gaps.unwrap_or_default().unseen_surfaces);
+        let known = &visit.info.surfaces;
+        let unseen = gaps.unwrap_or_default().unseen_surfaces;
         for surface in spec.surfaces.iter().filter(|surface| !known.is_empty() && !known.contains(surface)) {
             // An answer that has counted requests knows more surfaces than the list does.
             if !unseen.contains(surface) && panel.figures.is_empty() {
@@ -124,7 +125,8 @@ impl Panel {
     }
 
     fn add_figures(&mut self, forecast: &Forecast, spec: &CampaignSpec, affordable: Option<u64>, currency: &str) {
-        let (price_micros, has_goal) = (spec.price_micros, spec.goal_plays > 0);
+        let price_micros = spec.price_micros;
+        let has_goal = spec.goal_plays > 0;
         let mut hint = likely(forecast.low_plays, forecast.high_plays, forecast.goal_plays);
         if forecast.delivered_plays > 0 {
             hint += &format!(", including {} so far", text::count(forecast.delivered_plays));
@@ -170,7 +172,8 @@ impl Panel {
         if !is_known(answer.limit()) {
             panel.verdict = std::mem::take(&mut panel.notes).concat();
         } else {
-            let (period, range) = (length(answer.period_ms), likely(answer.low_plays, answer.high_plays, 0));
+            let period = length(answer.period_ms);
+            let range = likely(answer.low_plays, answer.high_plays, 0);
             let title = format!("Plays {} in {period}", if is_withdrawn { "given up" } else { "gained" });
             panel.figures.push([title, about(answer.expected_plays, 0), range]);
             let organic = about(answer.organic_plays, 0);
@@ -189,7 +192,8 @@ impl Panel {
 
     /// Forecasts the first campaigns of a sheet together. The answer has a forecast for each of them.
     pub(super) async fn of_sheet(visit: &Visit, mut campaigns: Vec<ForecastCampaignsRequest>, is_cut: bool) -> Self {
-        let (count, mut tracks) = (campaigns.len(), 0);
+        let count = campaigns.len();
+        let mut tracks = 0;
         campaigns.retain(|campaign| {
             tracks += campaign.spec.as_ref().map_or(0, |spec| spec.track_ids.len());
             tracks <= TRACKS_MAX
@@ -200,7 +204,8 @@ impl Panel {
             Ok(answer) => answer,
             Err(problem) => return Self::failed(&problem),
         };
-        let (mut panel, mut groups) = (Self::default(), [Vec::new(), Vec::new(), Vec::new()]);
+        let mut panel = Self::default();
+        let mut groups = [Vec::new(), Vec::new(), Vec::new()];
         for forecast in &answer.forecasts {
             let group = match forecast.limit() {
                 ForecastLimit::Budget => 0,
@@ -227,10 +232,8 @@ impl Panel {
     pub(super) fn of_row(&self, name: &str, currency: &str) -> Option<(String, bool)> {
         let mut forecasts = self.answer.iter().flat_map(|answer| &answer.forecasts);
         let forecast = forecasts.find(|forecast| forecast.name == name)?;
-        let (plays, range) = (
-            counted(forecast.expected_plays, "play"),
-            likely(forecast.low_plays, forecast.high_plays, forecast.goal_plays),
-        );
+        let plays = counted(forecast.expected_plays, "play");
+        let range = likely(forecast.low_plays, forecast.high_plays, forecast.goal_plays);
         let mut parts = match forecast.limit() {
             ForecastLimit::TooLittleTraffic => vec![TOO_LITTLE.to_owned()],
             ForecastLimit::Budget => vec![format!("expected: all {plays}")],

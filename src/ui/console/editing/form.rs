@@ -37,7 +37,8 @@ use crate::{
 /// The query can name the owner, a track to begin with, and words to search for.
 pub(super) async fn new(visit: Visit) -> Answer {
     require(&visit, Role::Campaign)?;
-    let (asked, own) = (visit.query.get("owner"), &visit.changeable);
+    let asked = visit.query.get("owner");
+    let own = &visit.changeable;
     let owner = own.iter().find(|own| *own == asked).or(own.first()).map_or(asked, String::as_str);
     let context = context(&visit, owner).await;
     let mut draft = Draft::suggested(owner, context);
@@ -190,7 +191,8 @@ async fn check_with_free_id(
     if current.is_some() || !draft.typed.get("name").is_empty() {
         return check(visit, plan, current).await;
     }
-    let (owner, with_owner) = (plan.given.owner.clone(), format!("{} {}", plan.given.display_name, plan.given.owner));
+    let owner = plan.given.owner.clone();
+    let with_owner = format!("{} {}", plan.given.display_name, plan.given.owner);
     for id in [plan.given.name.clone(), id_of(&with_owner)] {
         let found = visit.campaign(&id).await.ok().and_then(|campaign| campaign.spec);
         if found.is_some_and(|spec| spec.owner == owner) {
@@ -253,7 +255,8 @@ async fn apply(visit: &Visit, plan: &Plan, current: Option<&Campaign>, request_i
         return Ok(());
     };
     // The etag refuses an edit that comes between the check for conflicts and this call.
-    let (spec, etag) = (Some(plan.review.spec.clone()), current.etag.clone());
+    let spec = Some(plan.review.spec.clone());
+    let etag = current.etag.clone();
     let update_mask = Some(FieldMask { paths: plan.paths() });
     visit
         .client
@@ -264,7 +267,8 @@ async fn apply(visit: &Visit, plan: &Plan, current: Option<&Campaign>, request_i
 
 /// A failure as errors of the form. Only a visitor who has to log in again loses the form.
 fn errors_of(failure: Failure) -> Result<Errors, Problem> {
-    let (wording, mut errors) = (words::wording(), Errors::default());
+    let wording = words::wording();
+    let mut errors = Errors::default();
     for (path, why) in failure.violations() {
         errors.add(settings::of_path(path).map_or("", |setting| setting.option), &wording.violation(path, why));
     }

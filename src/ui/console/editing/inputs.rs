@@ -115,7 +115,9 @@ fn is_filled(controls: &[Control]) -> bool {
 impl Place {
     pub(super) fn of(draft: &Draft) -> Self {
         let Some(spec) = draft.base_spec() else {
-            let (title, action, back) = ("New campaign".into(), "/campaigns/new".into(), "/campaigns".into());
+            let title = "New campaign".into();
+            let action = "/campaigns/new".into();
+            let back = "/campaigns".into();
             return Self { title, action, back, is_new: true };
         };
         Self {
@@ -151,7 +153,8 @@ pub(super) async fn show(visit: &Visit, draft: &Draft, context: Context<'_>, err
     if visit.query.wants_json() && !errors.is_empty() {
         return Err(errors.into_failure().into());
     }
-    let (owner, is_whole) = (draft.typed.get("owner"), matches!(wanted, Wanted::Fresh | Wanted::All));
+    let owner = draft.typed.get("owner");
+    let is_whole = matches!(wanted, Wanted::Fresh | Wanted::All);
     let credit = if is_whole && !owner.is_empty() { Box::pin(credit_left_micros(visit, owner)).await } else { None };
     let mut draft = draft.clone();
     if is_whole {
@@ -183,8 +186,10 @@ pub(super) async fn show(visit: &Visit, draft: &Draft, context: Context<'_>, err
 
 /// Groups the form's inputs into the sections of the page. The text area for pasting track ids is returned separately.
 fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors) -> (Page, Control) {
-    let (Place { title, action, back, is_new }, info) = (Place::of(draft), &visit.info);
-    let (mut page, mut list) = (Page { title, action, back, hidden: draft.hidden(), ..Page::default() }, None);
+    let Place { title, action, back, is_new } = Place::of(draft);
+    let info = &visit.info;
+    let mut page = Page { title, action, back, hidden: draft.hidden(), ..Page::default() };
+    let mut list = None;
     for setting in draft.offered() {
         let mut control = control(setting, draft, terms, &errors, &info.currency);
         let is_unused = is_new && control.error.is_empty() && matches!(control.value.as_str(), "" | "stream");
@@ -227,7 +232,8 @@ fn page(visit: &Visit, draft: &Draft, terms: Option<OwnerTerms>, errors: Errors)
 }
 
 fn control(setting: &Setting, draft: &Draft, terms: Option<OwnerTerms>, errors: &Errors, currency: &str) -> Control {
-    let (value, is_new) = (draft.typed.get(setting.option).to_owned(), draft.base.is_none());
+    let value = draft.typed.get(setting.option).to_owned();
+    let is_new = draft.base.is_none();
     let is_expected = matches!(setting.field, "display_name" | "budget_micros" | "price_micros");
     let note = terms.map(|terms| limit(setting, &terms, currency)).unwrap_or_default();
     Control {

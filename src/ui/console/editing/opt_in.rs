@@ -93,7 +93,8 @@ pub(super) async fn ask(visit: Visit) -> Answer {
 pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     require(&visit, Role::Campaign)?;
     visit.client = visit.client.with_deadlines(Deadlines::each(CALL_MAX));
-    let (mut errors, mut outcome) = (Errors::default(), None);
+    let mut errors = Errors::default();
+    let mut outcome = None;
     match (&sent.file, asked(&sent)) {
         _ if sent.is_too_large => {
             let larger = format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20);
@@ -132,10 +133,12 @@ fn page(sent: &Sent, errors: Errors) -> Page<'_> {
         ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with tracks.", Input::Line),
     ]
     .map(|(name, label, hint, input)| {
-        let (label, value) = (label.to_owned(), sent.fields.get(name).to_owned());
+        let label = label.to_owned();
+        let value = sent.fields.get(name).to_owned();
         Control { name, label, hint, input, value, error: errors.of(name), ..Control::default() }
     });
-    let (controls, catalogue_link) = (controls.to_vec(), link("/catalogue", &[("owner", sent.fields.get("owner"))]));
+    let controls = controls.to_vec();
+    let catalogue_link = link("/catalogue", &[("owner", sent.fields.get("owner"))]);
     Page { sent, errors, controls, catalogue_link, obstacle: String::new(), may_change: true, outcome: None }
 }
 
@@ -158,8 +161,8 @@ fn asked(sent: &Sent) -> Result<SelectionChange, (&'static str, String)> {
 
 async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange) -> Result<Outcome, Failure> {
     let place = visit.admit_upload().await.map_err(|problem| *problem.failure)?;
-    let (bytes, sheet) =
-        (file.bytes.clone(), Some(sent.fields.get("sheet").to_owned()).filter(|name| !name.is_empty()));
+    let bytes = file.bytes.clone();
+    let sheet = Some(sent.fields.get("sheet").to_owned()).filter(|name| !name.is_empty());
     let fingerprint = format!("{:016x}", campaign_key(&format!("{} {asked:?} {sheet:?}", file.carried())));
     let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
@@ -173,7 +176,8 @@ async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange)
     Box::pin(listed.check_isrcs(&visit.client)).await?;
     let tracks: Arc<[OptInTrack]> = Arc::from(std::mem::take(&mut listed.tracks));
     let send = async |change| visit.client.change_selection(change, Arc::clone(&tracks)).await.map_err(Failure::from);
-    let (is_confirmed, etag) = (sent.fields.get("step") == "apply", sent.fields.get("etag").to_owned());
+    let is_confirmed = sent.fields.get("step") == "apply";
+    let etag = sent.fields.get("etag").to_owned();
     let mut applied = None;
     if is_confirmed && !etag.is_empty() && sent.fields.get("fingerprint") == fingerprint {
         match send(SelectionChange { etag, ..asked.clone() }).await {

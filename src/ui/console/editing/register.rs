@@ -93,7 +93,9 @@ pub(super) async fn ask(visit: Visit) -> Answer {
 pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     check_access(&visit)?;
     visit.client = visit.client.with_deadlines(Deadlines::each(CALL_MAX));
-    let (mut errors, mut outcome, typed) = (Errors::default(), None, |name: &str| sent.fields.get(name));
+    let mut errors = Errors::default();
+    let mut outcome = None;
+    let typed = |name: &str| sent.fields.get(name);
     match (&sent.file, Reading::typed(typed("map-column"), typed("ignore-column"), typed("sheet"))) {
         _ if sent.is_too_large => {
             let larger = format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20);
@@ -133,7 +135,9 @@ fn page(sent: &Sent, errors: Errors, outcome: Option<Outcome>) -> Page<'_> {
 
 async fn import(visit: &Visit, sent: &Sent, file: &File, reading: Reading) -> Result<Outcome, Failure> {
     let place = visit.admit_upload().await.map_err(|problem| *problem.failure)?;
-    let (bytes, options, dropped) = (file.bytes.clone(), format!("{reading:?}"), CancellationToken::new());
+    let bytes = file.bytes.clone();
+    let options = format!("{reading:?}");
+    let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
     // The place stays taken until the reading has stopped, even if the request is dropped.
     let read = move || {

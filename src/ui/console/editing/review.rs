@@ -58,7 +58,8 @@ pub(super) async fn show(
     current: Option<&Campaign>,
     Attempt { request_id, errors, context }: Attempt<'_>,
 ) -> Answer {
-    let (before, after) = (current.and_then(|campaign| campaign.spec.as_ref()), &plan.review.spec);
+    let before = current.and_then(|campaign| campaign.spec.as_ref());
+    let after = &plan.review.spec;
     let ids = [before.map(|spec| spec.track_ids.clone()).unwrap_or_default(), after.track_ids.clone()].concat();
     let (known, forecast) =
         tokio::join!(Box::pin(tracks::read(visit, &ids)), Box::pin(Panel::of_draft(visit, draft, context)));

@@ -82,7 +82,8 @@ pub(super) async fn read(visit: &Visit, names: &[String]) -> Option<Vec<Track>> 
 /// An entry for each id or ISRC. `known` is the result of [`read`].
 pub(super) fn entries(names: &[String], known: Option<&[Track]>) -> Vec<Entry> {
     let entry = |name: &String| {
-        let (tracks, isrc) = (known.unwrap_or_default(), value::isrc(name));
+        let tracks = known.unwrap_or_default();
+        let isrc = value::isrc(name);
         let by_isrc = || tracks.iter().find(|track| isrc.as_ref() == Some(&track.isrc));
         match tracks.iter().find(|track| track.track_id == *name).or_else(by_isrc) {
             Some(track) => Entry::of(name, track),

@@ -150,7 +150,8 @@ fn show(visit: &Visit, sent: &Sent, errors: Errors, outcome: Option<Outcome>, da
         ("ignore-column", "Columns to leave out", "Separate them with commas. Notes are left out anyway."),
     ]
     .map(|(name, label, hint)| {
-        let (label, value) = (label.to_owned(), sent.fields.get(name).to_owned());
+        let label = label.to_owned();
+        let value = sent.fields.get(name).to_owned();
         let zones = || [vec![(String::new(), "As the file says".to_owned())], places::zones(&value)].concat();
         let input = if name == "time-zone" { Input::Choice(zones()) } else { Input::Line };
         Control { name, label, hint, input, value, error: errors.of(name), ..Control::default() }
@@ -166,7 +167,8 @@ async fn import(
     options: Options,
     place: Place,
 ) -> Result<(Outcome, Imported), Failure> {
-    let (is_confirmed, now_ms) = (sent.fields.get("step") == "apply", visit.info.now_ms);
+    let is_confirmed = sent.fields.get("step") == "apply";
+    let now_ms = visit.info.now_ms;
     let origin_ms = sent.fields.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
     let (campaigns, findings, _place) = read(file.clone(), options.clone(), origin_ms, place).await?;
     let versions =
@@ -175,9 +177,11 @@ async fn import(
     let is_applied = is_confirmed && sent.fields.get("fingerprint") == fingerprint;
 
     let labels = OPTION_LABELS.map(|(option, label)| (option.to_owned(), label.to_owned())).to_vec();
-    let (wording, mut checked) = (Wording::of_form(&labels).with_file(&findings.file_names), Checked::default());
+    let wording = Wording::of_form(&labels).with_file(&findings.file_names);
+    let mut checked = Checked::default();
     checked.findings = findings;
-    let (mut missing, mut planned) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut planned = Vec::new();
     for (campaign, index) in campaigns.into_iter().zip(0..) {
         let version = versions.get(&campaign.spec.name).cloned().flatten();
         let exists = version.is_some();
@@ -187,12 +191,15 @@ async fn import(
         checked.add(campaign, &options, now_ms, |request| {
             pin(request, version);
             if !is_applied && planned.len() <= FORECASTS_MAX {
-                let (spec, given, update) = (request.spec.clone(), request.given.clone(), exists);
+                let spec = request.spec.clone();
+                let given = request.given.clone();
+                let update = exists;
                 planned.push((index, ForecastCampaignsRequest { spec, given, update, ..Default::default() }));
             }
         })?;
     }
-    let (lines, is_cut) = (checked.lines.clone(), checked.is_cut);
+    let lines = checked.lines.clone();
+    let is_cut = checked.is_cut;
     checked.warn_of_postponed(&visit.client).await?;
     let mut imported = carry_out(&visit.client, checked, !is_applied, Output::new(true)).await?;
     imported.warnings.extend(is_cut.then(|| file::why_cut(lines.len())));
@@ -214,10 +221,12 @@ async fn import(
     for (verdict, tone, remarks) in kinds {
         rows.extend(remarks.into_iter().take(LISTED_MAX).map(|Remark { index, name, text }| {
             let exists = versions.get(name).is_some_and(Option::is_some) || verdict == "Created";
-            let (line, link) = (lines.get(index as usize).copied().unwrap_or(0), exists.then(|| campaign_link(name)));
+            let line = lines.get(index as usize).copied().unwrap_or(0);
+            let link = exists.then(|| campaign_link(name));
             let panel = forecast.as_ref().filter(|_| matches!(tone, "ok" | "info"));
             let forecast = panel.and_then(|panel| panel.of_row(name, &visit.info.currency));
-            let (name, text) = (shortened(name).into_owned(), in_form(&text));
+            let name = shortened(name).into_owned();
+            let text = in_form(&text);
             Row { line, name, link: link.unwrap_or_default(), verdict, tone, text, forecast }
         }));
     }
@@ -254,7 +263,8 @@ async fn forecast_of(
     mut planned: Vec<(u64, ForecastCampaignsRequest)>,
     imported: &Imported,
 ) -> Option<Panel> {
-    let (result, is_cut) = (&imported.result, planned.len() > FORECASTS_MAX);
+    let result = &imported.result;
+    let is_cut = planned.len() > FORECASTS_MAX;
     planned.truncate(FORECASTS_MAX);
     planned.retain(|(index, _)| {
         result.failures.iter().all(|one| one.index != *index) && imported.skipped.iter().all(|one| one.index != *index)
@@ -277,7 +287,8 @@ async fn read<P: Send + 'static>(
     let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
     let read = move || {
-        let (title, reading) = (Path::new("the file"), &Reading { is_form: true, ..options.reading });
+        let title = Path::new("the file");
+        let reading = &Reading { is_form: true, ..options.reading };
         let sheet = sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, &reading.choice(), &|| dropped.is_cancelled());
         let mut campaigns = Vec::new();
         let take = |campaign| campaigns.push(campaign);

@@ -48,7 +48,8 @@ pub fn each_of(
     records_max: usize,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
-    let (mut findings, note) = (Findings::default(), sheet.note.clone());
+    let mut findings = Findings::default();
+    let note = sheet.note.clone();
     note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
     let tidied = |campaign: Result<Given, String>| {
         let mut campaign = campaign?;
@@ -89,7 +90,8 @@ pub fn tidy(spec: &mut CampaignSpec) -> Result<(), (&'static str, String)> {
     spec.surfaces.iter_mut().for_each(|surface| surface.make_ascii_lowercase());
     for setting in SETTINGS {
         let Kind::Targets(list) = setting.kind else { continue };
-        let (field, list) = (setting.field, list.of_mut(spec));
+        let field = setting.field;
+        let list = list.of_mut(spec);
         if !list.iter().any(|entry| entry.eq_ignore_ascii_case("all")) {
             continue;
         }
@@ -220,7 +222,8 @@ mod tests {
     #[test]
     fn offsets_count_from_the_time_that_the_caller_gives() {
         for text in ["name,end\nc,+1s\n", r#"{"name": "c", "end_ms": "+1s"}"#] {
-            let (sheet, mut ends_ms) = (Sheet::from(text.to_owned()), Vec::new());
+            let sheet = Sheet::from(text.to_owned());
+            let mut ends_ms = Vec::new();
             each_of(sheet, Path::new("f"), &Reading::default(), 5_000, 1, |given| ends_ms.push(given.spec.end_ms))
                 .expect("reads");
             assert_eq!(ends_ms, [6_000], "{text}");
@@ -231,8 +234,8 @@ mod tests {
     fn a_plain_date_in_json_is_in_the_campaigns_zone_or_else_in_that_of_the_option() {
         let flight = |own: &str, time_zone: Option<&str>| {
             let text = format!(r#"{{"start_ms": "2027-03-01", "end_ms": "2027-03-01", "time_zone": "{own}"}}"#);
-            let (reading, mut shown) =
-                (Reading { time_zone: time_zone.map(str::to_owned), ..Reading::default() }, None);
+            let reading = Reading { time_zone: time_zone.map(str::to_owned), ..Reading::default() };
+            let mut shown = None;
             let show = |given: Given| shown = Some([given.spec.start_ms, given.spec.end_ms].map(time::show).join(" "));
             let read = each_of(Sheet::from(text), Path::new("f"), &reading, 5_000, 1, show);
             read.map_or_else(|error| error.to_string(), |_| shown.unwrap_or_default())
@@ -262,7 +265,8 @@ mod tests {
     }
 
     fn of_text(text: &str) -> Result<Vec<Given>, String> {
-        let (sheet, mut campaigns) = (Sheet::from(text.to_owned()), Vec::new());
+        let sheet = Sheet::from(text.to_owned());
+        let mut campaigns = Vec::new();
         let read = each_of(sheet, Path::new("f"), &Reading::default(), 5_000, usize::MAX, |one| campaigns.push(one));
         read.map(|_| campaigns).map_err(|error| error.to_string())
     }
@@ -293,7 +297,8 @@ mod tests {
         #[test]
         fn any_value_of_any_setting_is_read_or_refused_with_its_line(value in VALUE) {
             for (field, _) in json::setting_names().iter().filter(|(field, _)| field != "name") {
-                let (table, json) = (format!("name,{field}\na,\"{value}\""), format!("\n{}", serde_json::json!({field: value})));
+                let table = format!("name,{field}\na,\"{value}\"");
+                let json = format!("\n{}", serde_json::json!({field: value}));
                 for error in [table, json].iter().filter_map(|text| of_text(text).err()) {
                     prop_assert!(error.starts_with("f: line 2, "), "{error}");
                 }

@@ -167,7 +167,8 @@ async fn look_up_pasts(
         async move { anyhow::Ok(client.get_campaign(&name).await?.state()) }
     };
     let found = bulk::each(&names, output, call).await?;
-    let (mut left_out, mut partly_spent) = (HashSet::new(), Vec::new());
+    let mut left_out = HashSet::new();
+    let mut partly_spent = Vec::new();
     for ((index, name, past), found) in pasts.into_iter().zip(found) {
         let reason = match (found, past) {
             (Ok(CampaignState::Active), Past::Paused) if imported.warnings.len() < WARNINGS_MAX => {
@@ -213,8 +214,10 @@ fn unpaused(line: u64, name: &str) -> String {
 async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &mut Imported) -> anyhow::Result<()> {
     let dry_run = imported.dry_run;
     let limits = if dry_run { CHECKED_AT_ONCE } else { SENT_AT_ONCE };
-    let (mut next, mut done) = (parts.next(limits)?, 0);
-    let (level, owner) = (older::level(client).await?, only_owner(client).await?);
+    let mut next = parts.next(limits)?;
+    let mut done = 0;
+    let level = older::level(client).await?;
+    let owner = only_owner(client).await?;
     loop {
         let Part { indexes, mut requests } = next;
         for ImportCampaignsRequest { spec, given, .. } in &mut requests {
@@ -226,7 +229,8 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
             }
         }
         let exported = kept::exported(&indexes, &requests);
-        let (caller, shown) = (client.clone(), bar.clone());
+        let caller = client.clone();
+        let shown = bar.clone();
         let call = tokio::spawn(async move {
             if dry_run {
                 return check(&caller, requests).await;

@@ -138,7 +138,9 @@ impl<'a> Pages<'a> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
         let may_be_short = self.filter.phases().next().is_some() || self.filter.search.is_some();
         let count = if may_be_short { PAGE_SIZE } else { u32::try_from(count).unwrap_or(PAGE_SIZE) };
-        let (page_size, order, descending) = (count.clamp(1, PAGE_SIZE), self.order.into(), self.descending);
+        let page_size = count.clamp(1, PAGE_SIZE);
+        let order = self.order.into();
+        let descending = self.descending;
         let request = v1::ListCampaignsRequest {
             page_size,
             page_token,
@@ -170,7 +172,8 @@ pub fn counts_plays(campaign: &Campaign) -> bool {
 
 /// How a campaign compares with its plan. It is `None` unless the campaign is running and the node knows its plan.
 pub fn pace(campaign: &Campaign) -> Option<Pace> {
-    let ((delivered, planned), price) = (progress(campaign), campaign.spec.as_ref()?.price_micros);
+    let (delivered, planned) = progress(campaign);
+    let price = campaign.spec.as_ref()?.price_micros;
     let has_plan = (campaign.planned_micros.is_some() || planned > 0) && campaign.opt_in_artist.is_none();
     (has_plan && campaign.phase() == CampaignPhase::Running).then(|| Pace::of(delivered, planned, price))
 }
@@ -187,8 +190,8 @@ pub fn explanation(of_node: &str, pace: Option<Pace>) -> String {
 /// The share of its plan that a running campaign has delivered. It is infinite for any other campaign, and for one
 /// whose plan has not reached its first delivery yet.
 pub fn share_of_plan(campaign: &Campaign) -> f64 {
-    let ((delivered, planned), price) =
-        (progress(campaign), campaign.spec.as_ref().map_or(0, |spec| spec.price_micros));
+    let (delivered, planned) = progress(campaign);
+    let price = campaign.spec.as_ref().map_or(0, |spec| spec.price_micros);
     let is_due = campaign.phase() == CampaignPhase::Running && planned >= price.max(1);
     if is_due { delivered as f64 / planned as f64 } else { f64::INFINITY }
 }

@@ -165,7 +165,8 @@ fn a_list_that_was_cut_is_noticed() {
 
 #[test]
 fn mistakes_of_several_campaigns_are_named_at_once() {
-    let (wrong, right) = ("{\"name\": 5}\n", "{\"name\": \"a\"}\n");
+    let wrong = "{\"name\": 5}\n";
+    let right = "{\"name\": \"a\"}\n";
     let error = read([wrong, right, wrong].concat().as_bytes()).expect_err("two are wrong");
     let lines: Vec<&str> = error.lines().map(|line| line.trim_start().split(':').next().unwrap_or_default()).collect();
     assert_eq!(lines, ["line 1, name", "line 3, name"]);
@@ -209,7 +210,8 @@ fn every_field_of_a_campaign_is_printed() {
         names
     };
     // A server may leave a message out: scripts see an empty one.
-    let (opt_in_artist, barred_tracks) = (Some(String::new()), vec![Default::default()]);
+    let opt_in_artist = Some(String::new());
+    let barred_tracks = vec![Default::default()];
     let campaign =
         v1::Campaign { opt_in_artist, barred_tracks, attention: Some(Default::default()), ..Default::default() };
     let campaign = serde_json::to_value(campaign).expect("writes");

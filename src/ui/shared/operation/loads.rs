@@ -27,7 +27,8 @@ fn loads(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> BTreeMap<u
         let nodes = steps.iter().rfind(|step| step.shard == shard.shard).map_or(&shard.target, |step| &step.to);
         let load = shard.load.unwrap_or_default();
         for (position, node) in nodes.iter().enumerate() {
-            let (sum, leads) = (loads.entry(*node).or_default(), u64::from(position == 0));
+            let sum = loads.entry(*node).or_default();
+            let leads = u64::from(position == 0);
             sum.leads += leads;
             sum.replicas += 1;
             sum.work_per_s += leads * load.leader_work_per_second;
@@ -39,7 +40,8 @@ fn loads(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> BTreeMap<u
 
 /// A table with each node's load before and after these steps.
 pub fn changes(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> String {
-    let (before, after) = (loads(status, &[]), loads(status, steps));
+    let before = loads(status, &[]);
+    let after = loads(status, steps);
     let mut table = table(["node", "leads", "replicas", "leader work/s", "MB"]);
     for (node, then) in &after {
         let figures = |load: &NodeLoad| {
@@ -57,8 +59,10 @@ pub fn thresholds(status: &GetClusterStatusResponse) -> String {
     let loads = loads(status, &[]);
     let busiest = Busiest::among(&loads.iter().map(|(node, load)| (*node, load.work_per_s)).collect());
     let Busiest { node, work, mean } = busiest;
-    let (sizes, limit) = (|| loads.values().map(|load| load.bytes), busiest.limit());
-    let (most, average) = (sizes().max().unwrap_or(0), sizes().sum::<u64>() / loads.len().max(1) as u64);
+    let sizes = || loads.values().map(|load| load.bytes);
+    let limit = busiest.limit();
+    let most = sizes().max().unwrap_or(0);
+    let average = sizes().sum::<u64>() / loads.len().max(1) as u64;
     let beyond = |is_beyond: bool| if is_beyond { ", but no move that is allowed would help enough" } else { "" };
     format!(
         "node {node} has the most leader work, {work}/s against a mean of {mean}. A rebalance acts above {limit}{}\n\

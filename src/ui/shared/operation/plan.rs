@@ -120,7 +120,8 @@ impl PlanView {
             // tests/system/failover/transfer.rs measures it.
             led => format!(", {} (each pauses its shard for less than 0.1 s)", counted(led as u64, "leader change")),
         };
-        let (steps, copied) = (counted(self.steps.len() as u64, "step"), counted(copied as u64, "replica"));
+        let steps = counted(self.steps.len() as u64, "step");
+        let copied = counted(copied as u64, "replica");
         format!("{steps}, {copied} to copy{bytes}{led}")
     }
 }

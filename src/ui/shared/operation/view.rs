@@ -142,7 +142,8 @@ pub fn remark(step: &OperationStep) -> String {
         return step.note.clone();
     }
     let left = step.bytes_total.saturating_sub(step.bytes_done);
-    let (done, total) = (mb(step.bytes_done), mb(step.bytes_total));
+    let done = mb(step.bytes_done);
+    let total = mb(step.bytes_total);
     let copied = match (step.bytes_total, step.bytes_per_second) {
         (0, _) => String::new(),
         (_, 0) => format!(" ({done} of {total} MB)"),
@@ -213,7 +214,8 @@ impl OperationView {
         if !self.steps.is_empty() {
             let mut table = table(["shard", "from nodes", "to nodes", "status", "reason", "remarks"]);
             for step in &self.steps {
-                let (from, to) = (nodes(&step.from_node_ids), nodes(&step.to_node_ids));
+                let from = nodes(&step.from_node_ids);
+                let to = nodes(&step.to_node_ids);
                 let state = json::name(step.state());
                 table.add_row([shard_name(step.shard), from, to, state, step.reason.clone(), remark(step)]);
             }
@@ -230,7 +232,9 @@ impl OperationView {
         let mut events = vec![event(self.begun_ms, format!("operation {operation}, {title}, started {by}"))];
         for step in self.steps.iter().filter(|step| step.ended_ms != 0 && step.begun_ms != 0) {
             let note = if step.note.is_empty() { String::new() } else { format!(" ({})", step.note) };
-            let (shard, to, state) = (name_of(step.shard), nodes(&step.to_node_ids), json::name(step.state()));
+            let shard = name_of(step.shard);
+            let to = nodes(&step.to_node_ids);
+            let state = json::name(step.state());
             events.push(event(
                 step.ended_ms,
                 format!("operation {operation}: moving {shard} to nodes {to}: {state}{note}"),

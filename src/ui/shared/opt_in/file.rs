@@ -91,7 +91,8 @@ impl Listed {
         let is_unused = |at: &usize| !columns.all().contains(at) && !header[*at].is_empty();
         let unused: Vec<String> = (0..header.len()).filter(is_unused).map(|at| header[at].clone()).collect();
         if !unused.is_empty() {
-            let (used, unused) = (&header[columns.tracks[0]], first_of(&unused, COLUMNS_NAMED));
+            let used = &header[columns.tracks[0]];
+            let unused = first_of(&unused, COLUMNS_NAMED);
             listed.notes.push(format!("the tracks are in the column {used}. These columns were not read: {unused}"));
         }
         let mut notes = std::mem::take(&mut listed.notes);

@@ -77,7 +77,8 @@ impl Rows {
     /// Checks the next row of the file.
     pub fn add(&mut self, (line, row): Read) {
         let checked = |update: TrackUpdate| {
-            let (id, encoded) = (update.track_id.as_str().into(), update.encode_to_vec().into());
+            let id = update.track_id.as_str().into();
+            let encoded = update.encode_to_vec().into();
             let wrong =
                 register::change(update).err().map(|failure| format!("{}: {}", failure.field, failure.description));
             wrong.map_or(Ok((id, encoded)), Err)
@@ -110,7 +111,8 @@ impl Rows {
 
     /// Sends the rows, and advances the bar by their number.
     pub async fn import(&self, client: &Client, dry_run: bool, bar: &ProgressBar) -> Result<Imported, Failure> {
-        let (failures, notes) = (self.failures.clone(), self.notes.clone());
+        let failures = self.failures.clone();
+        let notes = self.notes.clone();
         let mut imported = Imported { unchanged: self.repeated, failures, notes, dry_run, ..Imported::default() };
         let sent = send(client, &self.valid, bar, &mut imported).await;
         bar.finish_and_clear();

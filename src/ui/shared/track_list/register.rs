@@ -44,7 +44,9 @@ impl Reading {
         Sheet { text, note, traits }: Sheet,
         mut take: impl FnMut(Read),
     ) -> Result<Vec<String>, String> {
-        let (mut notes, mut mended, mut mended_count) = (Vec::from_iter(note), Vec::new(), 0);
+        let mut notes = Vec::from_iter(note);
+        let mut mended = Vec::new();
+        let mut mended_count = 0;
         let mut take = |(line, row): (u64, Result<Mended, String>)| {
             for what in row.iter().flat_map(|(_, what)| what) {
                 mended_count += 1;
@@ -74,7 +76,8 @@ impl Reading {
     ) -> Result<Vec<String>, String> {
         notes.extend(blank_title(&mut text, |header| self.columns(header).iter().flatten().count()).flatten());
         let table = open(text)?;
-        let (header, columns) = (table.header().to_vec(), self.columns(table.header()));
+        let header = table.header().to_vec();
+        let columns = self.columns(table.header());
         if let Some((from, _)) = self.mapped.iter().find(|(from, _)| !header.iter().any(|name| is_same(name, from))) {
             return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
         }
@@ -160,14 +163,17 @@ fn update(text_of: impl Fn(usize) -> Result<Option<String>, String>) -> Result<M
         }
         Some(text)
     };
-    let (title, artist) = (fitted(TITLE, title, NAME_BYTES_MAX), fitted(ARTIST, artist, NAME_BYTES_MAX));
+    let title = fitted(TITLE, title, NAME_BYTES_MAX);
+    let artist = fitted(ARTIST, artist, NAME_BYTES_MAX);
     // A reason that cannot be read may be all that makes the track ineligible.
     let reason = if matches!(eligible, Ok(Some(_))) { reason } else { Ok(reason?) };
-    let (isrc, reason) = (fitted(ISRC, isrc, NAME_BYTES_MAX), fitted(COLUMNS.len() - 1, reason, REASON_BYTES_MAX));
+    let isrc = fitted(ISRC, isrc, NAME_BYTES_MAX);
+    let reason = fitted(COLUMNS.len() - 1, reason, REASON_BYTES_MAX);
     let is_blank = |text: &str| BLANKS.iter().any(|blank| blank.eq_ignore_ascii_case(text));
     let plain = |text: Option<String>| text.map(|text| if is_blank(&text) { String::new() } else { text });
     let track_id = plain(id?).filter(|id| !id.is_empty()).ok_or("track_id: the value is missing")?;
-    let (word, mut reason) = (plain(eligible?), plain(reason));
+    let word = plain(eligible?);
+    let mut reason = plain(reason);
     let is_among = |words: &str, word: &str| words.split('|').any(|known| known == word);
     let eligible = match word.as_deref().map(value::fold).as_deref() {
         None => None,
@@ -180,7 +186,8 @@ fn update(text_of: impl Fn(usize) -> Result<Option<String>, String>) -> Result<M
         Some(word) if is_among(NO, word) => Some(false),
         Some(_) => return Err(format!("eligible: {:?} is neither yes nor no", word.unwrap_or_default())),
     };
-    let (mut isrc, owner) = (plain(isrc), plain(owner?));
+    let mut isrc = plain(isrc);
+    let owner = plain(owner?);
     if let Some(wrong) = isrc.take_if(|isrc| !isrc.is_empty() && value::isrc(isrc).is_none()) {
         mended.push(format!("isrc: {wrong:?} is not one ISRC like SE-ABC-27-00001. The cell was left out"));
     }
@@ -231,7 +238,8 @@ mod tests {
         let text = format!(
             "artist,title,id,isrc,eligible,note,note\nTotal,'61-'62,a,SEABC2700001;SEABC2700002,no,,\n#N/A,{long},b,,no,,"
         );
-        let (read, notes) = (tracks(&text), Reading::default().each_of(text.clone().into(), drop).expect("reads"));
+        let read = tracks(&text);
+        let notes = Reading::default().each_of(text.clone().into(), drop).expect("reads");
         let texts = |track: &TrackUpdate| {
             [&track.artist, &track.title, &track.isrc].map(|text| text.clone().unwrap_or("-".into()))
         };

@@ -14,7 +14,8 @@ fn readings(text: &str) -> [Vec<String>; 3] {
 
 /// The tracks that an import of campaigns finds.
 fn promoted(text: &str) -> Result<Vec<String>, String> {
-    let (reading, mut findings) = (sheet::Reading::default(), sheet::Findings::default());
+    let reading = sheet::Reading::default();
+    let mut findings = sheet::Findings::default();
     let campaigns = json::all(sheet::campaigns(text.to_owned().into(), &reading, 0, &mut findings)?)?;
     Ok(campaigns.into_iter().flat_map(|given| given.spec.track_ids).collect())
 }

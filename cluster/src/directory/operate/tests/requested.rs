@@ -82,7 +82,8 @@ fn a_leadership_is_handed_over_when_nobody_can_be_taking_it_just_now() {
     // Node 2 leads now. If it did so before, it may be handing over to node 1, which was wanted until then.
     for (led_by, taken_ms, is_done) in [(Some(1), 0, true), (Some(2), 0, false), (Some(2), 2_000, true)] {
         let so_far = UnderWay { taken: Duration::from_millis(taken_ms), led_by };
-        let (leaders, under_way) = ([(ShardId(0), 2)].into(), [((1, 0), so_far)].into());
+        let leaders = [(ShardId(0), 2)].into();
+        let under_way = [((1, 0), so_far)].into();
         let seen = Observation { leaders, under_way, ..world.seen(Duration::ZERO) };
         assert_eq!(execute::next(&world.now(), &seen).is_some(), is_done, "led by {led_by:?}, {taken_ms} ms");
     }
@@ -210,7 +211,8 @@ fn news_of_a_leader_that_has_not_heard_of_the_way_back_lets_nobody_forget() {
     let old = world.replicas(0);
     world.change(id, OperationState::Cancelling, None);
     // It says which members it had before the move; node 4 may vote by now.
-    let (node_ids, membership_index) = (old.nodes.clone(), old.membership_index);
+    let node_ids = old.nodes.clone();
+    let membership_index = old.membership_index;
     let late =
         ConfirmReplicas { node_ids, membership_index, target_revision: old.target_revision, ..Default::default() };
     world.done(Command::ConfirmReplicas(late));
@@ -256,7 +258,8 @@ fn a_transfer_that_runs_out_of_time_names_its_successor() {
 #[test]
 fn a_step_whose_shard_never_gets_where_it_was_going_is_given_up_in_time() {
     let mut world = World::new(1, 5);
-    let (targets, placement_generation) = (vec![Target { shard: 0, node_ids: vec![1, 2, 5] }], world.generation());
+    let targets = vec![Target { shard: 0, node_ids: vec![1, 2, 5] }];
+    let placement_generation = world.generation();
     world.done(Command::SetTargets(SetTargets { targets, placement_generation }));
     let id = world.drain(2).expect("begins");
     world.execute(Duration::from_millis(TIMEOUT_MS - 1));
@@ -306,7 +309,8 @@ fn a_move_that_is_taken_back_does_not_wait_for_a_node_that_is_gone_for_good() {
     world.execute(Duration::ZERO);
     // Its leader has let go of node 3, and has not said that it is done with all of it.
     let Replicas { target, target_revision, .. } = world.replicas(0);
-    let (node_ids, membership_index) = (target, world.index);
+    let node_ids = target;
+    let membership_index = world.index;
     let early = ConfirmReplicas {
         node_ids,
         membership_index,
@@ -447,7 +451,9 @@ fn shards_that_have_lost_most_of_their_nodes_hold_up_no_others() {
         (0..5).for_each(|shard| world.arrive(shard));
     }
     assert!(!world.replicas(1).all().any(|node| node == 4), "two of three were left");
-    let (now, is_away, operation) = (world.now(), |node| node > 3, world.operation(id));
+    let now = world.now();
+    let is_away = |node| node > 3;
+    let operation = world.operation(id);
     let lost: Vec<&OperationStep> = operation.steps.iter().filter(|step| step.is_open()).collect();
     for step in &lost {
         assert_eq!(step.state(), StepState::Waiting);
@@ -489,7 +495,8 @@ fn what_has_failed_is_planned_anew_beside_shards_that_are_stuck_halfway() {
 #[test]
 fn a_plan_that_is_judged_to_be_wrong_is_not_carried_out() {
     let mut world = World::new(1, 4);
-    let (targets, placement_generation) = (vec![Target { shard: 0, node_ids: vec![3] }], world.generation());
+    let targets = vec![Target { shard: 0, node_ids: vec![3] }];
+    let placement_generation = world.generation();
     world.done(Command::SetTargets(SetTargets { targets, placement_generation }));
     world.arrive(0);
     // The only replica can't be on two nodes on its way.

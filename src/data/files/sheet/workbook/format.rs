@@ -59,7 +59,8 @@ impl Format {
     /// Reads the part of a format that applies to positive numbers.
     pub(super) fn new(code: &str) -> Self {
         let code: String = code.chars().take(CODE_CHARS_MAX).collect();
-        let (mut pieces, mut chars) = (Vec::new(), code.chars());
+        let mut pieces = Vec::new();
+        let mut chars = code.chars();
         while let Some(c) = chars.next() {
             match c {
                 ';' => break,
@@ -156,7 +157,8 @@ fn decimal(number: f64) -> String {
 /// Fills a mask with digits from the right. Its first place takes all the digits that are left.
 fn masked(digits: &str, mask: &[Piece]) -> String {
     let first = mask.iter().position(|piece| matches!(piece, Piece::Code(_)));
-    let (mut digits, mut reversed) = (digits.chars().rev(), Vec::new());
+    let mut digits = digits.chars().rev();
+    let mut reversed = Vec::new();
     for (at, piece) in mask.iter().enumerate().rev() {
         match *piece {
             Piece::Literal(c) => reversed.push(c),
@@ -173,7 +175,8 @@ fn masked(digits: &str, mask: &[Piece]) -> String {
 /// an end date includes its day and an end at 00:00 does not.
 fn moment(days: f64, has_clock: bool, is_1904: bool) -> String {
     let seconds = (days * DAY_S).round();
-    let (days, seconds) = (seconds.div_euclid(DAY_S), seconds.rem_euclid(DAY_S) as u32);
+    let days = seconds.div_euclid(DAY_S);
+    let seconds = seconds.rem_euclid(DAY_S) as u32;
     let (year, month, day, ..) = ExcelDateTime::new(days, ExcelDateTimeType::DateTime, is_1904).to_ymd_hms_milli();
     let date = format!("{year}-{month:02}-{day:02}");
     if seconds == 0 && !has_clock {

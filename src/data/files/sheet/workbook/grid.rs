@@ -100,7 +100,9 @@ impl<'a> Grid<'a> {
         let filled_rows = (0..=last_row).filter(|row| self.cells.range((*row, 0)..(row + 1, 0)).next().is_some());
         // One far cell makes every row wide.
         self.count(filled_rows.count() as u64 * u64::from(last_column) + u64::from(last_row) + 1)?;
-        let (mut text, mut traits, mut cells) = (String::new(), Vec::new(), self.cells.into_iter().peekable());
+        let mut text = String::new();
+        let mut traits = Vec::new();
+        let mut cells = self.cells.into_iter().peekable();
         for row in 0..=last_row {
             let mut reached = None;
             while let Some(((_, column), cell)) = cells.next_if(|((of, _), _)| *of == row) {

@@ -58,7 +58,8 @@ impl<'a> Parts<'a> {
             let path = |target: String| if target.starts_with('/') { target } else { format!("{folder}{target}") };
             targets.extend(link.get("Id").zip(link.get("Target").map(path)));
         })?;
-        let (mut sheet_paths, mut needs_calculation) = (Vec::new(), false);
+        let mut sheet_paths = Vec::new();
+        let mut needs_calculation = false;
         archive.each(&format!("{folder}workbook.xml"), |_, element| match element.name() {
             b"sheet" => {
                 sheet_paths.push(element.get("id").and_then(|id| targets.get(&id).cloned()).unwrap_or_default())
@@ -72,7 +73,9 @@ impl<'a> Parts<'a> {
 
     /// The layout of the sheet at this position in the workbook.
     pub(super) fn layout(&mut self, position: usize) -> io::Result<Layout> {
-        let (mut layout, mut rows, mut column) = (Layout::default(), 0_u32, 0_u32);
+        let mut layout = Layout::default();
+        let mut rows = 0_u32;
+        let mut column = 0_u32;
         let path = self.sheet_paths.get(position).map_or("", String::as_str);
         // A row or a cell without an address follows the previous one.
         self.archive.each(path, |section, element| match (section, element.name()) {
@@ -97,7 +100,9 @@ impl<'a> Parts<'a> {
 }
 
 fn styles(archive: &mut Archive<'_>, path: &str) -> io::Result<Vec<Style>> {
-    let (mut formats, mut struck_fonts, mut ids) = (HashMap::new(), Vec::new(), Vec::new());
+    let mut formats = HashMap::new();
+    let mut struck_fonts = Vec::new();
+    let mut ids = Vec::new();
     archive.each(path, |section, element| match (section, element.name()) {
         (b"numFmts", b"numFmt") => {
             formats.extend(element.number("numFmtId").zip(element.get("formatCode").map(|code| Format::new(&code))));
@@ -151,7 +156,9 @@ impl<'a> Archive<'a> {
         let mut reader = Reader::from_reader(BufReader::new(self.zip.by_index(*position)?));
         let config = reader.config_mut();
         (config.expand_empty_elements, config.check_end_names) = (true, false);
-        let (mut buffer, mut section, mut depth) = (Vec::new(), Vec::new(), 0_usize);
+        let mut buffer = Vec::new();
+        let mut section = Vec::new();
+        let mut depth = 0_usize;
         loop {
             buffer.clear();
             match reader.read_event_into(&mut buffer).map_err(io::Error::other)? {

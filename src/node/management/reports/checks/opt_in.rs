@@ -13,8 +13,10 @@ use super::{Facts, advised};
 pub fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool) -> Vec<DeliveryCheck> {
     let is_on_target = facts.diagnosis.is_some_and(|diagnosis| !diagnosis.blocks(LostReason::NoTraffic));
     let adapt = |ordinary: DeliveryCheck| {
-        let (condition, result) = (ordinary.condition(), ordinary.result());
-        let (blocks, is_known) = (result == CheckResult::Blocks, result != CheckResult::Unknown);
+        let condition = ordinary.condition();
+        let result = ordinary.result();
+        let blocks = result == CheckResult::Blocks;
+        let is_known = result != CheckResult::Unknown;
         let advice = advice::of_opt_in(condition);
         Some(match condition {
             Condition::BudgetLeft | Condition::DailyCap | Condition::MoneyFree | Condition::EnoughTraffic => {

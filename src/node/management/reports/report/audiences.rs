@@ -134,8 +134,8 @@ impl Audiences {
         }
         for RowAudience { owner, campaign, key, sketches, is_partial } in rows {
             checkpoint().await;
-            let (key, mut row) =
-                ((owner, campaign, key), RowAudience { sketches, is_partial, ..RowAudience::default() });
+            let key = (owner, campaign, key);
+            let mut row = RowAudience { sketches, is_partial, ..RowAudience::default() };
             if let Some(earlier) = self.merged.get(&key) {
                 let mut listeners = Listeners::from_wire(earlier)?;
                 listeners.merge(&Listeners::from_wire(&row)?);

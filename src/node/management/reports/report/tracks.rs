@@ -34,7 +34,8 @@ impl Tracks {
 impl Rows<'_> {
     /// Collects the campaign's tracks. `parts` are those of the report's period.
     pub(super) fn add_tracks(&mut self, parts: &[OwnerPart<'_>]) {
-        let (history, spec) = (self.history, self.spec);
+        let history = self.history;
+        let spec = self.spec;
         if self.query.days.is_some() {
             for part in parts {
                 let tracks = history.tracks_in(part).into_iter().map(|(member, tally)| (key_of(member), tally));

@@ -68,7 +68,8 @@ pub(in crate::requests) fn check_editable(spec: &Spec) -> Result<(), ApiError> {
 impl Admission<'_> {
     /// Completes, resolves, merges and checks a draft. It changes nothing.
     pub(in crate::requests) async fn prepare(&self, draft: Draft<'_>, deadline: Instant) -> Result<Edit, ApiError> {
-        let (management, now_ms) = (self.management, self.management.agreed_ms());
+        let management = self.management;
+        let now_ms = self.management.agreed_ms();
         let old = draft.current.and_then(|campaign| campaign.spec.as_ref());
         let given = self.complete(draft.given, old, deadline).await?;
         match old {

@@ -72,7 +72,8 @@ impl Admission<'_> {
         given: &[&CampaignSpec],
         deadline: Instant,
     ) -> Result<Arc<Lookup>, ReadError> {
-        let (mut names, mut is_restricted) = (Vec::new(), false);
+        let mut names = Vec::new();
+        let mut is_restricted = false;
         for given in given {
             checkpoint().await;
             is_restricted |= self.without_lookup(&self.complete(given, None, deadline).await?.owner).is_restricted();
@@ -85,7 +86,8 @@ impl Admission<'_> {
     }
 
     fn without_lookup(&self, owner: &str) -> Tracks {
-        let (allowed, is_bound) = (allowed_tracks(self.management, owner, false), !self.caller.owners.is_empty());
+        let allowed = allowed_tracks(self.management, owner, false);
+        let is_bound = !self.caller.owners.is_empty();
         Tracks { lookup: Arc::default(), owner: owner.to_owned(), allowed, is_bound, kept: BTreeSet::new() }
     }
 
@@ -118,7 +120,8 @@ impl Tracks {
         if !self.lookup.has_register {
             return names.to_vec();
         }
-        let (mut ids, mut seen) = (Vec::new(), BTreeSet::from_iter(names.iter().cloned()));
+        let mut ids = Vec::new();
+        let mut seen = BTreeSet::from_iter(names.iter().cloned());
         for name in names {
             let found = self.lookup.resolve(name, &self.owner, self.allowed, self.is_bound);
             if self.kept.contains(name) || found.contains(name) {

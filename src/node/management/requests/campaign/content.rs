@@ -24,7 +24,8 @@ pub(super) fn of(spec: &v1::CampaignSpec, paths: Option<&[String]>) -> Content {
             list.of_mut(&mut given).sort_unstable();
         }
     }
-    let (start_ms, end_ms) = (mem::take(&mut given.start_ms), mem::take(&mut given.end_ms));
+    let start_ms = mem::take(&mut given.start_ms);
+    let end_ms = mem::take(&mut given.end_ms);
     let mut names: Vec<&str> = paths.unwrap_or_default().iter().map(String::as_str).collect();
     names.sort_unstable();
     names.dedup();
@@ -126,7 +127,8 @@ mod tests {
             };
             mask::logged(before, after).into_iter().map(line).collect::<String>()
         };
-        let (full, empty) = (full(), v1::CampaignSpec::default());
+        let full = full();
+        let empty = v1::CampaignSpec::default();
         let expected = r#"name "spring" "" 3ee0b778864f0fbb
 owner "Fjörd" "" a2bc3bf98d01fa37
 labels "a-b=, a=z" "" 93184d64d87b158a

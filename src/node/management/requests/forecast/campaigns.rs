@@ -58,7 +58,8 @@ pub async fn forecast(
     let edited = |request: &ForecastCampaignsRequest| request.update && is_name(name_of(request));
     let names: Vec<&str> = requests.iter().filter(|request| edited(request)).map(name_of).collect();
     let mut found = Box::pin(management.campaigns.find_all(&names, deadline)).await.into_iter();
-    let (mut current, mut edits) = (Vec::new(), BTreeSet::new());
+    let mut current = Vec::new();
+    let mut edits = BTreeSet::new();
     let in_call =
         |at: usize, error: ApiError| if requests.len() > 1 { of_campaign(at, &requests[at], error) } else { error };
     for (at, request) in requests.iter().enumerate() {
@@ -72,7 +73,8 @@ pub async fn forecast(
     }
 
     let lookup = Arc::new(asker.look_up(&track_names(requests, &current)).await?);
-    let (mut plans, mut asked) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut asked = Vec::new();
     for (at, (there, request)) in current.into_iter().zip(requests).enumerate() {
         checkpoint().await;
         let plan = Box::pin(plan(asker, request, there, &lookup)).await.map_err(|error| in_call(at, error))?;
@@ -89,7 +91,8 @@ pub async fn forecast(
 
     let mut forecasts = Vec::new();
     for (at, (plan, request)) in plans.iter().zip(requests).enumerate() {
-        let (campaign, prediction) = (&forecast.asked[at], &forecast.answer.predictions[at]);
+        let campaign = &forecast.asked[at];
+        let prediction = &forecast.answer.predictions[at];
         let tracks = reply::Tracks::of(asker, &plan.spec, campaign, prediction).await;
         let mut gaps = tracks.gaps(&forecast.basis, &lookup);
         gaps.warnings.extend(plan.refusal.clone());
@@ -233,7 +236,8 @@ fn figures(plan: &Plan, campaign: &Campaign, prediction: &Prediction) -> v1::For
 
 /// What the booked campaigns lose, as far as the caller may know it.
 fn loss(asker: Asker<'_>, forecast: &Forecast) -> v1::ForecastLoss {
-    let (mut campaigns, mut others) = (Vec::new(), forecast.answer.bystander_loss);
+    let mut campaigns = Vec::new();
+    let mut others = forecast.answer.bystander_loss;
     for (rival, lost) in forecast.rivals.iter().zip(&forecast.answer.losses) {
         match rival.spec.as_ref().filter(|spec| asker.caller.covers(&spec.owner)) {
             Some(spec) => {

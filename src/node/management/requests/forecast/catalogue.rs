@@ -78,9 +78,10 @@ pub async fn opt_in(
     }
     let like = ("opt_in.like_track_id", like_track_id.as_str());
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Outlook, &mut spec, &names, like)).await?;
-    let (campaign, prediction) = (&forecast.asked[0], &forecast.answer.predictions[0]);
-    let (tracks, plays) =
-        (reply::Tracks::of(asker, &spec, campaign, prediction).await, prediction.supply.unwrap_or_default());
+    let campaign = &forecast.asked[0];
+    let prediction = &forecast.answer.predictions[0];
+    let tracks = reply::Tracks::of(asker, &spec, campaign, prediction).await;
+    let plays = prediction.supply.unwrap_or_default();
     let organic_plays: f64 = prediction.tracks.iter().map(|track| track.organic_plays).sum();
     let period_ms = spec.end_ms - spec.start_ms;
     Ok(v1::ForecastOptInResponse {
@@ -128,9 +129,11 @@ pub async fn suggest(
     }
     names.truncate(TRACKS_MAX);
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Suggestion, &mut spec, &names, ("", ""))).await?;
-    let (campaign, prediction) = (&forecast.asked[0], &forecast.answer.predictions[0]);
+    let campaign = &forecast.asked[0];
+    let prediction = &forecast.answer.predictions[0];
     let is_promoted = |id: &str| asker.management.forecasts.promotes(&spec.owner, track_key(id));
-    let (mut tracks, mut kept) = (reply::Tracks::of(asker, &spec, campaign, prediction).await, Vec::new());
+    let mut tracks = reply::Tracks::of(asker, &spec, campaign, prediction).await;
+    let mut kept = Vec::new();
     for (id, track) in std::mem::take(&mut tracks.predicted) {
         checkpoint().await;
         if track.is_known && !(asked.skip_promoted && is_promoted(id)) {
@@ -217,7 +220,8 @@ async fn forecast(
 ) -> Result<(Lookup, Forecast), ApiError> {
     let mut looked_up: Vec<&str> = names.iter().map(String::as_str).collect();
     looked_up.push(like.1);
-    let (lookup, owner) = (asker.look_up(&looked_up).await?, spec.owner.clone());
+    let lookup = asker.look_up(&looked_up).await?;
+    let owner = spec.owner.clone();
     let rights = asker.rights(&lookup, &owner);
     spec.tracks = rights.resolve(names).await;
     if spec.tracks.len() > TRACKS_MAX {
@@ -240,7 +244,8 @@ async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result
         return Ok(chosen.artists.into_values().flatten().collect());
     }
     let filter = TrackFilter { owners: vec![owner.to_owned()], eligible: Some(true), ..TrackFilter::default() };
-    let (mut ids, mut next) = (Vec::new(), Some(String::new()));
+    let mut ids = Vec::new();
+    let mut next = Some(String::new());
     while let Some(after) = next.filter(|_| ids.len() <= TRACKS_MAX) {
         let page =
             Box::pin(asker.management.register.list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
@@ -253,7 +258,8 @@ async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result
 /// The tracks of the owner's campaigns and opt-ins. It stops soon after [`TRACKS_MAX`].
 async fn promoted(asker: Asker<'_>, owner: &str) -> Result<Vec<String>, ApiError> {
     let filter = ListFilter { owner: Some(owner.to_owned()), with_opt_ins: true, ..ListFilter::default() };
-    let (mut query, mut ids) = (ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() }, BTreeSet::new());
+    let mut query = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
+    let mut ids = BTreeSet::new();
     loop {
         let page = asker.management.campaigns.list(&query, asker.deadline).await?;
         for view in &page.views {

@@ -98,7 +98,8 @@ fn quoted<'a>(names: impl IntoIterator<Item = &'a String>, count: usize) -> Stri
 
 /// The basis of a forecast whose longest flight has this length.
 pub(super) fn basis(asker: Asker<'_>, basis: &Basis, flight_ms: u64) -> v1::ForecastBasis {
-    let (mut warnings, missing_nodes) = (Vec::new(), Vec::from_iter(basis.missing_nodes.iter().copied()));
+    let mut warnings = Vec::new();
+    let missing_nodes = Vec::from_iter(basis.missing_nodes.iter().copied());
     let numbers: Vec<String> = missing_nodes.iter().map(u64::to_string).collect();
     match &numbers[..] {
         [] => {}
@@ -159,7 +160,8 @@ impl<'a> Tracks<'a> {
         let mut tracks = Self { owners: &asker.caller.owners, spec, predicted: Vec::new(), excluded: Vec::new() };
         for id in &spec.tracks {
             checkpoint().await;
-            let (next, keys) = (tracks.predicted.len(), [track_key(id), without_traffic(track_key(id))]);
+            let next = tracks.predicted.len();
+            let keys = [track_key(id), without_traffic(track_key(id))];
             match prediction.tracks.get(next) {
                 Some(track) if keys.contains(&campaign.bidder.tracks[next]) => tracks.predicted.push((id, track)),
                 _ => tracks.excluded.push(id),

@@ -118,8 +118,11 @@ impl Job<'_> {
 
     async fn rounds(&self, has_written: &mut bool) -> Result<(Selection, Plan), ApiError> {
         let Self { management, owner, deadline, .. } = *self;
-        let (mut stamp, mut is_fenced, mut is_admitted) = (self.management.agreed_ms(), false, false);
-        let (mut found, mut taken) = (None, BTreeSet::new());
+        let mut stamp = self.management.agreed_ms();
+        let mut is_fenced = false;
+        let mut is_admitted = false;
+        let mut found = None;
+        let mut taken = BTreeSet::new();
         for _ in 0..ROUNDS_MAX {
             if !is_fenced {
                 (is_fenced, is_admitted) =
@@ -130,7 +133,8 @@ impl Job<'_> {
             let room = Room { taken: taken.clone(), ..self.room(stamp) };
             let (before, mut plan) = self.plan(&room, !is_admitted).await?;
             let order = (stamp, before.at_ms);
-            let (found_first, writes) = (found.take().unwrap_or(before), std::mem::take(&mut plan.writes));
+            let found_first = found.take().unwrap_or(before);
+            let writes = std::mem::take(&mut plan.writes);
             is_admitted = true;
             *has_written |= !writes.is_empty();
             let unwritten =
@@ -169,7 +173,8 @@ impl Job<'_> {
 
     /// What the owner's terms and the node's limits leave for the carriers.
     fn room(&self, stamp: u64) -> Room {
-        let (management, terms) = (self.management, follow::carrier_terms(self.management, self.owner));
+        let management = self.management;
+        let terms = follow::carrier_terms(self.management, self.owner);
         let artists_max = max_tracks(self.management, self.caller, self.owner).min(ARTISTS_MAX);
         let artists_max = artists_max.min(management.settings.max_campaigns / ARTISTS_PART) as usize;
         Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp, level: management.shards.feature_level() }
@@ -177,7 +182,8 @@ impl Job<'_> {
 
     /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
     fn admit(&self, before: &Selection, plan: &Plan, room: &Room) -> Result<(), ApiError> {
-        let (Self { management, caller, owner, .. }, widened) = (*self, plan.widened_months(before));
+        let Self { management, caller, owner, .. } = *self;
+        let widened = plan.widened_months(before);
         let Some(count) = widened.into_iter().map(|month| plan.after.len(month)).max() else { return Ok(()) };
         let max = max_tracks(management, caller, owner);
         let recorded_max =
@@ -206,9 +212,11 @@ impl Job<'_> {
 }
 
 async fn warnings(management: &Management, resolved: &Resolved, before: &Selection, plan: &Plan) -> Vec<String> {
-    let (mut warnings, change) = (resolved.warnings.clone(), &resolved.change);
+    let mut warnings = resolved.warnings.clone();
+    let change = &resolved.change;
     if change.action == SelectionAction::Remove {
-        let (homes, mut unknown) = (before.homes().await, Vec::new());
+        let homes = before.homes().await;
+        let mut unknown = Vec::new();
         for (name, ids) in &resolved.removed {
             checkpoint().await;
             unknown.extend(ids.iter().all(|id| !homes.contains_key(id.as_str())).then_some(name));

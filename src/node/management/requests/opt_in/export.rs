@@ -38,7 +38,9 @@ struct Position {
 impl Position {
     fn parse(token: &str) -> Option<Self> {
         let [now_ms, shard, name, incarnation, skipped] = token.split('/').collect::<Vec<_>>()[..] else { return None };
-        let (now_ms, shard, skipped) = (now_ms.parse().ok()?, shard.parse().ok()?, skipped.parse().ok()?);
+        let now_ms = now_ms.parse().ok()?;
+        let shard = shard.parse().ok()?;
+        let skipped = skipped.parse().ok()?;
         Some(Self { now_ms, shard, after: (name.to_owned(), incarnation.parse().ok()?), skipped })
     }
 
@@ -68,7 +70,8 @@ pub async fn page(
     };
     let days =
         calendar::period(&asked.period, (at.now_ms / DAY_MS) as u32).map_err(|why| ApiError::invalid("period", why))?;
-    let (from_ms, ends_ms) = (u64::from(*days.start()) * DAY_MS, (u64::from(*days.end()) + 1) * DAY_MS);
+    let from_ms = u64::from(*days.start()) * DAY_MS;
+    let ends_ms = (u64::from(*days.end()) + 1) * DAY_MS;
     if from_ms > at.now_ms {
         return Err(ApiError::invalid("period", "has not begun yet. The selection itself shows the next month"));
     }
@@ -80,21 +83,24 @@ pub async fn page(
         ..Default::default()
     };
     // The register can add a title and an artist to each record.
-    let (added_bytes, mut bytes) =
-        (if management.register.may_have_register() { 2 * NAME_BYTES_MAX } else { 0 } + 32, 0);
+    let added_bytes = if management.register.may_have_register() { 2 * NAME_BYTES_MAX } else { 0 } + 32;
+    let mut bytes = 0;
     'page: for _ in 0..PAGE_PARTS {
         if at.shard >= management.shards.shard_count() {
             break;
         }
-        let ((after, after_incarnation), logs_at_ms) = (at.after.clone(), Some(at.now_ms));
+        let (after, after_incarnation) = at.after.clone();
+        let logs_at_ms = Some(at.now_ms);
         let query = ReadCarriers { shard: at.shard, owner: owner.clone(), after, after_incarnation, logs_at_ms };
         let part = management.carriers.carriers(&query, deadline).await?;
         page.may_be_incomplete |= part.lost.iter().any(|lost| lost.from_ms < page.until_ms && from_ms < lost.until_ms);
         for CarrierView { campaign, log, .. } in part.carriers {
             checkpoint().await;
-            let (campaign, log) = (campaign.unwrap_or_default(), log.unwrap_or_default());
+            let campaign = campaign.unwrap_or_default();
+            let log = log.unwrap_or_default();
             let Some(spec) = campaign.spec.filter(|spec| caller.covers(&spec.owner)) else { continue };
-            let (artist, until_ms) = (spec.opt_in.unwrap_or_default().artist, page.until_ms);
+            let artist = spec.opt_in.unwrap_or_default().artist;
+            let until_ms = page.until_ms;
             let spans = log.spans().into_iter().filter(|span| span.from_ms < until_ms && from_ms < span.until_ms);
             for span in spans.skip(at.skipped) {
                 checkpoint().await;

@@ -70,7 +70,8 @@ pub(in crate::requests) async fn update_now(
 /// Keeps the carriers in the shards that this node leads up to date.
 pub(crate) async fn keep_updated(management: Arc<Management>) {
     let job = Job::new(management.register.workload.clone(), Tenant::OPERATOR, true);
-    let (mut terms_version, mut terms_hash) = (0, 0);
+    let mut terms_version = 0;
+    let mut terms_hash = 0;
     // The hash of the terms, the late window and the feature level for which each shard has been checked.
     let mut checked: BTreeMap<ShardId, (u64, u64, u32)> = BTreeMap::new();
     loop {
@@ -81,8 +82,8 @@ pub(crate) async fn keep_updated(management: Arc<Management>) {
             terms_hash = hash_of_terms(&management);
         }
         let level = management.shards.feature_level();
-        let (wanted, is_used) =
-            ((terms_hash, management.cluster_settings().late_window_ms, level), level >= feature::OPT_INS);
+        let wanted = (terms_hash, management.cluster_settings().late_window_ms, level);
+        let is_used = level >= feature::OPT_INS;
         for shard in management.topology.shards.iter() {
             let leads = is_used && shard.role() == Role::Leading && !shard.book().is_restoring();
             if leads && checked.get(&shard.id) == Some(&wanted) {
@@ -114,7 +115,8 @@ async fn catch_up(management: &Management, deadline: Instant) -> Result<(), ApiE
 
 /// Updates the carriers of a shard's local replica. Returns whether all of them are up to date.
 async fn update_shard(management: &Management, shard: ShardId) -> bool {
-    let (mut next, mut is_done) = (Some(ReadCarriers { shard: shard.0, ..ReadCarriers::default() }), true);
+    let mut next = Some(ReadCarriers { shard: shard.0, ..ReadCarriers::default() });
+    let mut is_done = true;
     while let Some(query) = next {
         let Some(part) = management.carriers.carriers_here(&query).await else { return false };
         let deadline = Instant::now() + WAIT_MAX;
@@ -158,7 +160,8 @@ async fn update(
     let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
     // Fences keep a track out of two carriers. These writes move no track, so they use a stamp that no fence stops.
     // Each write names the revision that it has read, so it cannot overwrite a concurrent change.
-    let (order, author) = ((u64::MAX, before.at_ms), Author { name: AUTHOR.into(), ..Author::default() });
+    let order = (u64::MAX, before.at_ms);
+    let author = Author { name: AUTHOR.into(), ..Author::default() };
     let unwritten = Box::pin(management.carriers.set_carriers(&owner, order, writes, Some(&author), deadline)).await?;
     Ok(!unwritten.is_stale)
 }

@@ -35,7 +35,8 @@ pub(super) fn has_cost_limit(management: &Management) -> bool {
 /// Sums up an owner's selection.
 #[boxed]
 pub async fn summary(management: &Management, caller: &Caller, selection: &Selection) -> v1::Selection {
-    let (owner, mut stopped_tracks) = (&selection.owner, 0);
+    let owner = &selection.owner;
+    let mut stopped_tracks = 0;
     for carrier in &selection.carriers {
         checkpoint().await;
         let tracks = carrier.months[THIS_MONTH].tracks.iter();
@@ -85,7 +86,8 @@ pub async fn artists(
     selection: &Selection,
     asked: &v1::ListSelectedArtistsRequest,
 ) -> Result<v1::ListSelectedArtistsResponse, ApiError> {
-    let ((size, after), mut all) = (page(asked.page_size, &asked.page_token)?, BTreeMap::new());
+    let (size, after) = page(asked.page_size, &asked.page_token)?;
+    let mut all = BTreeMap::new();
     for Carrier { name, artist, months: [this, next], .. } in &selection.carriers {
         checkpoint().await;
         if this.tracks.len() + next.tracks.len() > 0 {
@@ -112,9 +114,13 @@ pub async fn tracks(
     asked: &v1::ListSelectedTracksRequest,
     deadline: Instant,
 ) -> Result<v1::ListSelectedTracksResponse, ApiError> {
-    let ((size, after), wanted) = (page(asked.page_size, &asked.page_token)?, clean(&asked.artist));
-    let (folded, is_exact) = (fold(&wanted), selection.carriers.iter().any(|carrier| carrier.artist == wanted));
-    let (homes, mut tracks, mut has_more) = (selection.homes().await, Vec::new(), false);
+    let (size, after) = page(asked.page_size, &asked.page_token)?;
+    let wanted = clean(&asked.artist);
+    let folded = fold(&wanted);
+    let is_exact = selection.carriers.iter().any(|carrier| carrier.artist == wanted);
+    let homes = selection.homes().await;
+    let mut tracks = Vec::new();
+    let mut has_more = false;
     for (track, homes) in homes.range::<str, _>((after, Bound::Unbounded)) {
         checkpoint().await;
         let is_wanted = |carrier: &&Carrier| {
@@ -136,7 +142,8 @@ pub async fn tracks(
         });
     }
     let ids: Vec<&str> = tracks.iter().map(|track| track.track_id.as_str()).collect();
-    let (mut known, mut bytes) = (management.register.titles(&ids, &caller.owners, deadline).await, 0);
+    let mut known = management.register.titles(&ids, &caller.owners, deadline).await;
+    let mut bytes = 0;
     let count = tracks.len();
     tracks.retain_mut(|track| {
         if let Some(known) = known.remove(&track.track_id) {

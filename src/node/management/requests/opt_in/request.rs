@@ -41,7 +41,8 @@ pub(super) struct Resolved {
 
 /// Checks what does not depend on the cluster.
 pub(super) fn check(asked: &SelectionChange, tracks: &[OptInTrack]) -> Result<(), ApiError> {
-    let (mut bad, action) = (Violations::default(), asked.action());
+    let mut bad = Violations::default();
+    let action = asked.action();
     let mut check = |holds: bool, field: &str, why: &str| bad.check(holds, || field.into(), || why.into());
     check(action != SelectionAction::Unspecified, "action", "must be REPLACE, ADD or REMOVE");
     let names_tracks = !tracks.is_empty() || !asked.artists.is_empty() || asked.all_tracks;
@@ -92,8 +93,8 @@ impl Resolver<'_> {
             request_hash: request_hash(asked, tracks).await,
             ..Change::default()
         };
-        let (mut resolved, removes) =
-            (Resolved { change, ..Resolved::default() }, asked.action() == SelectionAction::Remove);
+        let mut resolved = Resolved { change, ..Resolved::default() };
+        let removes = asked.action() == SelectionAction::Remove;
         let mut names = Vec::new();
         for OptInTrack { track, .. } in tracks {
             checkpoint().await;
@@ -153,7 +154,8 @@ impl Resolver<'_> {
     /// Whether most names of a replacement come from a wrong column: the register lacks them although it has tracks of the
     /// owner, or they have spaces as titles do.
     async fn looks_misread(&self, names: &[&str], lookup: &Lookup) -> Result<bool, ApiError> {
-        let (mut unknown, mut spaced) = (0, 0);
+        let mut unknown = 0;
+        let mut spaced = 0;
         for name in names {
             checkpoint().await;
             if lookup.named(name).is_empty() {
@@ -169,7 +171,8 @@ impl Resolver<'_> {
 
     /// The selected ids with leading zeros that these names lack, each under its form without the zeros.
     async fn padded_ids(&self, names: &[&str]) -> Result<BTreeMap<String, String>, ApiError> {
-        let (Self { management, owner, deadline, .. }, mut padded) = (self, BTreeMap::new());
+        let Self { management, owner, deadline, .. } = self;
+        let mut padded = BTreeMap::new();
         if names.iter().any(|name| name.bytes().all(|byte| byte.is_ascii_digit())) {
             let selection = management.carriers.selection(owner, management.agreed_ms(), *deadline).await?;
             for id in selection.homes().await.into_keys() {
@@ -186,7 +189,8 @@ impl Resolver<'_> {
 
     /// Adds one entry to the change. An error has the reason, and says whether it is known which track was meant.
     fn add_entry(&self, resolved: &mut Resolved, lookup: &Lookup, entry: &OptInTrack) -> Result<(), (String, bool)> {
-        let (OptInTrack { track, artist }, change) = (entry, &mut resolved.change);
+        let OptInTrack { track, artist } = entry;
+        let change = &mut resolved.change;
         if let Some(why) = wrong_track(track) {
             return Err((if track.is_empty() { "the track is missing".to_owned() } else { why }, false));
         }
@@ -222,7 +226,9 @@ impl Resolver<'_> {
 
     /// Adds all eligible tracks that the register has for the owner.
     async fn add_all(&self, change: &mut Change) -> Result<(), ApiError> {
-        let (owner, mut next, mut has_any) = (self.owner, Some(String::new()), false);
+        let owner = self.owner;
+        let mut next = Some(String::new());
+        let mut has_any = false;
         let filter = TrackFilter { owners: vec![owner.to_owned()], eligible: Some(true), ..TrackFilter::default() };
         while let Some(after) = next {
             let page = self.management.register.list_tracks(&filter, &after, 8 * READ_MAX, self.deadline).await?;
@@ -240,8 +246,10 @@ impl Resolver<'_> {
 
     /// Adds the owner's tracks by these artists. A removal also names what is selected under their names.
     async fn add_artists(&self, resolved: &mut Resolved, names: &[String]) -> Result<(), ApiError> {
-        let (Self { management, owner, deadline, .. }, change) = (self, &mut resolved.change);
-        let (mut search, removes) = (ArtistSearch::new(names), change.action == SelectionAction::Remove);
+        let Self { management, owner, deadline, .. } = self;
+        let change = &mut resolved.change;
+        let mut search = ArtistSearch::new(names);
+        let removes = change.action == SelectionAction::Remove;
         search.read(&management.register, owner, (!removes).then_some(true), *deadline).await?;
         if removes {
             for carrier in management.carriers.selection(owner, management.agreed_ms(), *deadline).await?.carriers {

@@ -34,7 +34,8 @@ pub(super) async fn review(
     changed: OwnerRecord,
     deadline: Instant,
 ) -> Result<v1::SetTermsResponse, ApiError> {
-    let (name, new) = (&*changed.name, changed.own_terms());
+    let name = &*changed.name;
+    let new = changed.own_terms();
     let window_ms = management.cluster_settings().late_window_ms;
     let defaults = if name == DEFAULTS { changed.clone() } else { record(management, DEFAULTS) };
     let mut own: BTreeMap<String, Option<v1::OwnerTerms>> = BTreeMap::new();
@@ -64,7 +65,8 @@ pub(super) async fn review(
         name => [name.to_owned()].into(),
     };
     let owner = Some(described(management, changed.clone(), &defaults));
-    let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, management.agreed_ms());
+    let mut response = v1::SetTermsResponse { owner, ..Default::default() };
+    let now_ms = management.agreed_ms();
     // This one term also binds the owners that have no token.
     let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
     let owners = concerned.iter().filter(|_| !concerns_all).cloned().collect();
@@ -89,8 +91,9 @@ pub(super) async fn review(
             response.misfit_count += u64::from(!violations.is_empty());
             if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
                 let field = |one: FieldViolation| v1::InvalidField { field: one.field, description: one.description };
-                let (name, owner, violations) =
-                    (spec.name.clone(), spec.owner.clone(), violations.into_iter().map(field));
+                let name = spec.name.clone();
+                let owner = spec.owner.clone();
+                let violations = violations.into_iter().map(field);
                 response.misfits.push(v1::MisfitCampaign { name, owner, violations: violations.collect() });
             }
         }
@@ -103,7 +106,8 @@ pub(super) async fn review(
 fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
     let allowed = if terms.own_tracks_only() { Allowed::Own } else { Allowed::Any };
     let mut bars = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
-    let (first, count) = (bars.next()?, 1 + bars.count());
+    let first = bars.next()?;
+    let count = 1 + bars.count();
     let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
     Some(FieldViolation::new(
         "spec.track_ids",

@@ -100,7 +100,8 @@ async fn set_default_terms(
 
 /// The own terms that a request gives an owner with this record.
 fn wanted_terms(request: &v1::SetTermsRequest, record: &OwnerRecord) -> Result<Option<OwnerTerms>, ApiError> {
-    let (old, unknown) = (record.own_terms(), |path| format!("must name fields of the terms, but has {path:?}"));
+    let old = record.own_terms();
+    let unknown = |path| format!("must name fields of the terms, but has {path:?}");
     let new = match &request.update_mask {
         Some(mask) => {
             let kept = OwnerTerms { credit_limit_micros: record.limit_micros, ..old.unwrap_or_default() };

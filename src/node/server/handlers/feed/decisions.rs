@@ -34,7 +34,8 @@ pub(super) async fn start(
 }
 
 async fn watch(api: Arc<Api>, take: TakeDecisions, sender: Sender<WatchDecisionsResponse>) -> Result<(), ApiError> {
-    let (mut unreachable, mut greeting) = (BTreeSet::new(), Some(WatchDecisionsResponse::default()));
+    let mut unreachable = BTreeSet::new();
+    let mut greeting = Some(WatchDecisionsResponse::default());
     loop {
         let begun = Instant::now();
         let nodes: Vec<u64> = api.node.host().directory().borrow().members().map(|(node, _)| *node).collect();

@@ -74,7 +74,8 @@ impl Reading {
             if query.position > next_position {
                 return Err(wrong_cursor(query.shard, &format!("the shard's feed ends at position {next_position}")));
             }
-            let (is_news, caught_up) = (end.is_none() || cursor.position != query.position, place.caught_up);
+            let is_news = end.is_none() || cursor.position != query.position;
+            let caught_up = place.caught_up;
             // Two encoded messages in a row are one message with the fields of both.
             place.encode(&mut rows).expect("a vector grows");
             if is_news && self.sender.send(Ok(Encoded(rows))).await.is_err() {

@@ -68,7 +68,8 @@ pub(super) async fn run(Args { step, wait, yes, common }: Args, output: Output) 
             confirm_switch(output).await?;
         }
     }
-    let (begun, mut waited_for) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut waited_for = Vec::new();
     if step == Step::Status {
         return output.result(&progress, describe);
     }

@@ -78,9 +78,11 @@ impl Targets {
             return tokio::task::spawn_blocking(move || file::names(&path, output)).await?;
         }
         let Self { for_owner, for_label, .. } = self;
-        let (owner, label) = (for_owner.clone(), for_label.clone());
+        let owner = for_owner.clone();
+        let label = for_label.clone();
         let mut pages = Pages::new(client, Filter { owner, label, ..Filter::default() });
-        let (mut names, mut found) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut found = 0;
         while let Some(page) = pages.next(PAGE_SIZE).await? {
             found += page.len();
             let fitting = page.into_iter().filter(&fits);

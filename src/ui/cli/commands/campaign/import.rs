@@ -40,9 +40,11 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let (given, read) = (args.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
+    let given = args.clone();
+    let read = bar(args.common.json, None, "{spinner} {pos} campaigns read");
     let mut checked = tokio::task::spawn_blocking(move || Checked::read(&given.file, &given.options, &read)).await??;
-    let (wording, lines) = (wording.with_file(&checked.findings.file_names), checked.lines.clone());
+    let wording = wording.with_file(&checked.findings.file_names);
+    let lines = checked.lines.clone();
     if checked.is_cut {
         file::warn_of_cut(lines.len(), output);
     }

@@ -94,7 +94,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let mut campaigns = Vec::new();
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
-    let (kept, is_sorted) = (args.limit.saturating_add(1), args.sort == Order::Behind && !descending);
+    let kept = args.limit.saturating_add(1);
+    let is_sorted = args.sort == Order::Behind && !descending;
     let mut ranked = HashSet::new();
     // A cluster below feature level 4 cannot rank, so all its campaigns are read and sorted here.
     while (campaigns.len() < kept || is_sorted && pages.order != CampaignOrder::Behind)
@@ -143,8 +144,10 @@ fn table(campaigns: &[Campaign], explains: bool) -> String {
         [campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros), ledger.settled_micros, ledger.open_micros]
     }));
     for campaign in campaigns {
-        let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
-        let ((delivered, planned), is_money) = (progress(campaign), !counts_plays(campaign));
+        let spec = campaign.spec.clone().unwrap_or_default();
+        let ledger = campaign.ledger.unwrap_or_default();
+        let (delivered, planned) = progress(campaign);
+        let is_money = !counts_plays(campaign);
         let is_opt_in = campaign.opt_in_artist.is_some();
         let amount =
             |amount| if is_money { look::money_in_column(amount, decimals) } else { look::counted(amount, "play") };

@@ -82,7 +82,8 @@ pub(super) async fn delete(
         return Err(money.into());
     }
     if force {
-        let (client, Targets { etag, request_id, .. }) = (change.common.client()?, change.targets);
+        let client = change.common.client()?;
+        let Targets { etag, request_id, .. } = change.targets;
         let request =
             v1::DeleteCampaignRequest { name: names[0].clone(), etag, request_id, accepted_loss_micros: None };
         let delete = async |micros| {
@@ -107,7 +108,8 @@ pub(super) async fn run(
     let Args { targets, common } = args;
     let names = targets.named()?;
     let client = common.client()?;
-    let (dry_run, request_id) = (targets.dry_run, targets.request_id.clone());
+    let dry_run = targets.dry_run;
+    let request_id = targets.request_id.clone();
     if let ([name], false) = (&names[..], dry_run) {
         show(output, verb.make(&client, name.clone(), targets.etag, request_id).await?)?;
         return Ok(ExitCode::SUCCESS);
@@ -132,7 +134,8 @@ pub(super) async fn run(
     }
     let change = move |name: String| {
         // Each campaign remembers its own requests: one id serves all.
-        let (client, request_id) = (client.clone(), request_id.clone());
+        let client = client.clone();
+        let request_id = request_id.clone();
         async move {
             if dry_run {
                 let campaign = client.get_campaign(&name).await?;
@@ -240,7 +243,8 @@ fn at_stake(campaign: &Campaign) -> Option<Failure> {
     let has_money = ledger.settled_micros > 0 || ledger.open_micros > 0;
     let is_over = matches!(campaign.state(), CampaignState::Ended | CampaignState::Deleting);
     (has_money && !is_over).then(|| {
-        let (billed, open) = (money(ledger.settled_micros), money(ledger.open_micros));
+        let billed = money(ledger.settled_micros);
+        let open = money(ledger.open_micros);
         Failure::new(
             REFUSED,
             format!(

@@ -65,7 +65,8 @@ impl Edit {
         self.lists.check(&self.spec)?;
         let mut settings = self.spec.read_for_update()?;
         self.lists.clear(&mut settings);
-        let (wording, edits) = (wording.with_file(&settings.file_names), self.lists.edits()?);
+        let wording = wording.with_file(&settings.file_names);
+        let edits = self.lists.edits()?;
         Ok(Change { settings, edits, etag: String::new(), request_id: String::new(), wording })
     }
 
@@ -151,7 +152,8 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     }
     let dry_run = targets.dry_run;
     let act = move |name: String| {
-        let (client, change) = (client.clone(), change.clone());
+        let client = client.clone();
+        let change = change.clone();
         async move {
             let changes = if dry_run {
                 change.check(&client, &name).await?
@@ -196,7 +198,8 @@ impl Change {
     /// The request for a campaign, and what is to be removed from its lists but is not there.
     async fn request(&self, client: &Client, name: &str) -> anyhow::Result<(v1::UpdateCampaignRequest, Vec<String>)> {
         let Settings { mut spec, fields: mut paths, base, local, .. } = self.settings.clone();
-        let (mut etag, mut notes) = (self.etag.clone(), Vec::new());
+        let mut etag = self.etag.clone();
+        let mut notes = Vec::new();
         if !self.edits.is_empty() {
             let campaign = client.get_campaign(name).await?;
             let current = campaign.spec.unwrap_or_default();
@@ -250,7 +253,8 @@ impl Change {
             return Ok(Vec::new());
         }
         let check = |name: String| {
-            let (client, change) = (client.clone(), self.clone());
+            let client = client.clone();
+            let change = self.clone();
             async move { anyhow::Ok(postponed::is_postponed(&change.check(&client, &name).await?, time::now_ms())) }
         };
         let found = each(names, output, check).await?;

@@ -45,7 +45,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let mut stream = client.watch_pacing(request.clone()).await?;
     // Billed and reserved money are sums of prices, so the price's decimals show them exactly.
     let campaign = client.get_campaign(&request.name).await?;
-    let (counts_plays, spec) = (counts_plays(&campaign), campaign.spec.unwrap_or_default());
+    let counts_plays = counts_plays(&campaign);
+    let spec = campaign.spec.unwrap_or_default();
     let decimals = look::decimals([spec.budget_micros, spec.price_micros]);
     let money = |amount: u64| {
         if counts_plays { look::counted(amount, "play") } else { look::money_in_column(amount, decimals) }

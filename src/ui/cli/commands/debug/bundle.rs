@@ -91,7 +91,8 @@ pub(super) async fn run(Args { out, common }: Args) -> anyhow::Result<ExitCode> 
 async fn reach(common: &Common, missing: &mut Missing) -> anyhow::Result<Vec<Reached>> {
     let clients = common.clients()?;
     let infos = join_all(clients.iter().map(Client::server_info)).await;
-    let (mut reached, mut first_failure) = (Vec::new(), None);
+    let mut reached = Vec::new();
+    let mut first_failure = None;
     for ((address, client), info) in common.addresses().into_iter().zip(clients).zip(infos) {
         let info = info.map_err(Failure::from);
         first_failure = first_failure.or_else(|| info.as_ref().err().cloned());

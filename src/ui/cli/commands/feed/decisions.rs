@@ -49,7 +49,8 @@ async fn print(
     stop: &CancellationToken,
     output: Output,
 ) -> anyhow::Result<()> {
-    let (mut has_begun, mut is_recording) = (false, false);
+    let mut has_begun = false;
+    let mut is_recording = false;
     while let Some(next) = stop.run_until_cancelled(stream.next()).await {
         match next {
             Ok(mut message) => {

@@ -76,7 +76,9 @@ fn every(typed: &str) -> Result<Duration, String> {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     let Args { place, reader, every, once, all_outcomes, omit_listeners, decisions, compact, adopt, common } = args;
-    let (target, client, output) = (place.target()?, common.client()?, Output::new(common.json));
+    let target = place.target()?;
+    let client = common.client()?;
+    let output = Output::new(common.json);
     let place = target.to_string();
     let options = ExportOptions {
         reader,

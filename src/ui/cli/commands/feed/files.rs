@@ -91,7 +91,9 @@ pub(super) struct Gaps {
 }
 
 pub(super) async fn compact(Compact { place, before, json }: Compact) -> anyhow::Result<()> {
-    let (target, output, merged) = (place.target()?, Output::new(json), AtomicUsize::new(0));
+    let target = place.target()?;
+    let output = Output::new(json);
+    let merged = AtomicUsize::new(0);
     let before = before.unwrap_or_else(|| date_of(time::now_ms()));
     let notify = |event: ExportEvent<'_>| {
         if let ExportEvent::Merged { files, .. } = event {
@@ -106,7 +108,8 @@ pub(super) async fn compact(Compact { place, before, json }: Compact) -> anyhow:
 }
 
 pub(super) async fn gaps(Gaps { place, accept, json }: Gaps) -> anyhow::Result<u8> {
-    let (target, output) = (place.target()?, Output::new(json));
+    let target = place.target()?;
+    let output = Output::new(json);
     let mut gaps = andante_feed::gaps(&target).await.map_err(Failure::from)?;
     if let Some(unknown) = accept.iter().find(|name| gaps.iter().all(|gap| gap.to_string() != **name)) {
         let why = format!("{target} has no gap {unknown:?}. Run the command without --accept to see its gaps");

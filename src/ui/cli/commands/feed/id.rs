@@ -32,7 +32,8 @@ pub(super) fn run(Args { tokens, json }: Args) -> anyhow::Result<()> {
         let ids: Result<Vec<_>, _> = tokens.iter().map(|token| id_of(token)).collect();
         return ids.map_err(Failure::usage)?.into_iter().try_for_each(|id| print(id).map(drop));
     }
-    let (mut input, mut line) = (io::stdin().lock(), Vec::new());
+    let mut input = io::stdin().lock();
+    let mut line = Vec::new();
     for number in 1_u64.. {
         line.clear();
         if input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {

@@ -58,7 +58,8 @@ pub(super) struct Args {
 pub(super) async fn run(
     Args { reader, follow, peek, all_outcomes, omit_listeners, common }: Args,
 ) -> anyhow::Result<()> {
-    let (client, output) = (common.client()?, Output::new(common.json));
+    let client = common.client()?;
+    let output = Output::new(common.json);
     if !peek {
         let mut request = CreateFeedReaderRequest { name: reader.clone(), all_outcomes, ..Default::default() };
         // The setting cannot be undone, so it is made only once the reader is known not to be an exporter's.
@@ -69,7 +70,8 @@ pub(super) async fn run(
         }
     }
     let stream = client.read_feed(ReadFeedRequest { reader: reader.clone(), follow, ..ReadFeedRequest::default() });
-    let (written, stop) = (watch::Sender::new(Vec::new()), CancellationToken::new());
+    let written = watch::Sender::new(Vec::new());
+    let stop = CancellationToken::new();
     let is_read = tokio::select! {
         biased;
         () = until_forced_to_end(&stop, WRITE_GRACE) => Ok(true),
@@ -87,7 +89,8 @@ pub(super) async fn run(
 }
 
 async fn create(client: &Client, request: &CreateFeedReaderRequest, output: Output) -> anyhow::Result<()> {
-    let (name, response) = (&request.name, client.create_feed_reader(request).await?);
+    let name = &request.name;
+    let response = client.create_feed_reader(request).await?;
     let reader = response.reader.unwrap_or_default();
     if response.created {
         output.note(created(name));

@@ -83,7 +83,8 @@ fn describe(status: &GetFeedStatusResponse) -> String {
 }
 
 pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyhow::Result<()> {
-    let (client, output) = (common.client()?, Output::new(common.json));
+    let client = common.client()?;
+    let output = Output::new(common.json);
     let readers = client.feed_status().await?.readers;
     let reader = readers.iter().find(|reader| reader.name == name);
     if !yes {

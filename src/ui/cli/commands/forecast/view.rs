@@ -51,7 +51,9 @@ pub(super) fn many(response: &ForecastCampaignsResponse, file_lines: &[u64]) -> 
     }
     look::align_right(&mut table, 1..=5);
     let count = |is: fn(&Forecast) -> bool| response.forecasts.iter().filter(|one| is(one)).count();
-    let (all, short, unknown) = (count(|_| true), count(forecast::falls_short), count(|one| !is_known(one.limit())));
+    let all = count(|_| true);
+    let short = count(forecast::falls_short);
+    let unknown = count(|one| !is_known(one.limit()));
     let open = count(|one| is_known(one.limit()) && one.goal_plays == 0);
     let without = if open > 0 { format!(", {open} without a budget") } else { String::new() };
     let summary = format!(
@@ -84,7 +86,8 @@ pub(super) fn opt_in(response: &ForecastOptInResponse) -> String {
 pub(super) fn suggestions(response: &SuggestTracksResponse) -> String {
     let mut lines = Vec::new();
     if !response.tracks.is_empty() {
-        let (compared, period) = (counted(response.compared_tracks, "track"), forecast::length(response.period_ms));
+        let compared = counted(response.compared_tracks, "track");
+        let period = forecast::length(response.period_ms);
         lines = vec![tracks(&response.tracks, true), format!("Of {compared}, these would gain the most in {period}.")];
     }
     lines.push(in_line(&response.explanation).into_owned());

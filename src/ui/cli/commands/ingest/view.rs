@@ -34,7 +34,8 @@ impl View {
 
     /// A monitor whose messages go to standard error, or with `--json` to standard output.
     pub(super) fn monitor(&self) -> Monitor {
-        let (output, bar) = (self.output, self.bar.clone());
+        let output = self.output;
+        let bar = self.bar.clone();
         Monitor::new(move |Notice { event, message, is_warning }| {
             if output.is_json() {
                 // A service keeps running even if its output is closed.
@@ -151,7 +152,8 @@ fn of_files(FileCounts { read, known, unfinished, rejected, temporary, other_nam
 }
 
 fn progress(counts: &Counts, backlog_bytes: u64) -> String {
-    let (billed, skipped) = (counts.of(Tally::Billed), counts.of(Tally::NoToken) + counts.of(Tally::Ignored));
+    let billed = counts.of(Tally::Billed);
+    let skipped = counts.of(Tally::NoToken) + counts.of(Tally::Ignored);
     let left = if backlog_bytes > 0 { format!(", {} MB to read", mb(backlog_bytes)) } else { String::new() };
     format!(
         "{}: {billed} billed, {skipped} skipped, {} rejected{left}",

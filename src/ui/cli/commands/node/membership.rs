@@ -90,7 +90,8 @@ pub(super) async fn is_alone(env: &Env, config: &Config) -> bool {
             return false;
         }
     }
-    let (addresses, until) = (config.join_addresses(), Instant::now() + ALONE_AFTER);
+    let addresses = config.join_addresses();
+    let until = Instant::now() + ALONE_AFTER;
     loop {
         let is_last_look = Instant::now() >= until;
         if join_all(addresses.iter().map(|address| is_member_at(env, address))).await.contains(&true) {
@@ -117,7 +118,8 @@ pub(super) fn join(config: &Config) -> anyhow::Result<Option<Join>> {
 
 /// The connection to other nodes.
 pub(super) fn peer_config(config: &Config, forms: bool) -> anyhow::Result<PeerConfig> {
-    let (addr, advertise) = (config.peer, config.advertise.clone());
+    let addr = config.peer;
+    let advertise = config.advertise.clone();
     let zone = config.zone.clone().unwrap_or_default();
     // The first node of a cluster has no token yet.
     let join = if forms { None } else { join(config)? };
@@ -183,7 +185,8 @@ mod tests {
             form,
             ..Config::default()
         };
-        let (here, open) = ("127.0.0.1:1", "192.0.2.1:1");
+        let here = "127.0.0.1:1";
+        let open = "192.0.2.1:1";
         for (grpc, peer, join, form, expected) in [
             (here, here, "", false, Some(true)),
             (here, here, "a:1", false, Some(false)),

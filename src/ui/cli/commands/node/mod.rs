@@ -161,7 +161,8 @@ async fn serve(
     let forms = forms(&config, args.take_over)? || is_alone(&env, &config).await;
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
-    let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
+    let grpc = listeners.grpc_addr();
+    let http = listeners.http_addr();
     let actors = Threads::for_actors().context("cannot start the threads for the campaign actors")?;
     let node_config = NodeConfig {
         data_dir: config.data_dir.clone(),
@@ -192,7 +193,8 @@ async fn serve(
     let info = node.info();
     let instance = format!("{:032x}-{}", u128::from_be_bytes(info.cluster_id), info.node_id);
     let _traces = telemetry::export_traces(config.otlp_endpoint.as_deref(), instance);
-    let (tls, auth) = (server_tls(&config, &node, &env).await?, config.auth_on());
+    let tls = server_tls(&config, &node, &env).await?;
+    let auth = config.auth_on();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let sign_on = config.sign_on().map(SignOn::open).transpose()?.map(Arc::new);
     sign_on.iter().for_each(|sign_on| node.access().add_sign_on(sign_on.clone()));

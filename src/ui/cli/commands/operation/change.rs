@@ -23,12 +23,14 @@ impl Trial {
             let steps = now.steps.iter().zip(&then.steps);
             steps.filter(|(now, then)| now.state != then.state && then.state() == state).count()
         };
-        let (back, dropped) = (becomes(StepState::Cancelling), becomes(StepState::Cancelled));
+        let back = becomes(StepState::Cancelling);
+        let dropped = becomes(StepState::Cancelled);
         if back + dropped > 0 {
             would.push(format!("{} would be undone and {dropped} would not start", counted(back as u64, "step")));
         }
         if now.moves_at_once != then.moves_at_once {
-            let (now, then) = (now.moves_at_once, counted(u64::from(then.moves_at_once), "shard"));
+            let now = now.moves_at_once;
+            let then = counted(u64::from(then.moves_at_once), "shard");
             would.push(format!("at most {then} would move at once instead of {now}"));
         }
         if now.bytes_per_second != then.bytes_per_second {
@@ -36,7 +38,8 @@ impl Trial {
                 0 => "the default rate".to_owned(),
                 bytes => format!("{bytes} bytes per second"),
             };
-            let (now, then) = (rate(now.bytes_per_second), rate(then.bytes_per_second));
+            let now = rate(now.bytes_per_second);
+            let then = rate(then.bytes_per_second);
             would.push(format!("each node would send snapshots at {then} instead of {now}"));
         }
         let would = if would.is_empty() { "nothing would change".to_owned() } else { would.join("; ") };

@@ -100,7 +100,8 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
     if args.file.is_none() && named.is_empty() && args.artists.is_empty() && !args.all_tracks && !sets_targets {
         return Err(Failure::usage("name the tracks with a file, --track, --artist or --all").into());
     }
-    let (file, sheet) = (args.file, args.sheet);
+    let file = args.file;
+    let sheet = args.sheet;
     let read = move || file.map(|path| Listed::read(&path, sheet)).transpose();
     let mut listed = tokio::task::spawn_blocking(read).await??.unwrap_or_default();
     listed.notes.iter().for_each(|note| output.note(format_args!("note: {note}")));

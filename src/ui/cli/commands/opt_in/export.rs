@@ -59,7 +59,8 @@ struct Export {
 
 /// Prints nothing unless all pages have arrived, so that no file has only a part of the records.
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
-    let (client, mut export) = (args.common.client()?, Export::default());
+    let client = args.common.client()?;
+    let mut export = Export::default();
     let mut request =
         ExportOptInsRequest { period: args.period, owner: args.owner.unwrap_or_default(), page_token: String::new() };
     let read = bar(output.is_json(), None, "{spinner} {pos} records read");

@@ -46,7 +46,8 @@ struct Shown {
 }
 
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
-    let (client, owner) = (args.common.client()?, args.owner.unwrap_or_default());
+    let client = args.common.client()?;
+    let owner = args.owner.unwrap_or_default();
     let selection = client.get_selection(v1::GetSelectionRequest { owner: owner.clone() }).await?.selection;
     let mut shown = Shown { selection: selection.unwrap_or_default(), ..Shown::default() };
     if args.by == Some(By::Artist) {
@@ -59,8 +60,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 }
 
 async fn artists(client: &Client, owner: String) -> Result<Vec<SelectedArtist>, CallError> {
-    let (mut request, mut all) =
-        (v1::ListSelectedArtistsRequest { owner, page_size: PAGE_SIZE, ..Default::default() }, Vec::new());
+    let mut request = v1::ListSelectedArtistsRequest { owner, page_size: PAGE_SIZE, ..Default::default() };
+    let mut all = Vec::new();
     loop {
         let page = client.list_selected_artists(request.clone()).await?;
         all.extend(page.artists);
@@ -95,8 +96,8 @@ pub(super) fn months_table(selection: &Selection, rows: Vec<Row>) -> String {
 }
 
 fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
-    let (mut lines, [this, next]) =
-        (vec![months_table(selection, opt_in::facts(selection))], opt_in::months(selection));
+    let mut lines = vec![months_table(selection, opt_in::facts(selection))];
+    let [this, next] = opt_in::months(selection);
     if let Some(artists) = artists {
         let mut table = look::table(["artist", &this, &next, "campaigns"]);
         for SelectedArtist { artist, this_month, next_month, campaigns } in artists {

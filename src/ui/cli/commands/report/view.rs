@@ -79,7 +79,8 @@ pub(super) fn table(report: &Report) -> String {
     let estimated = if summary.audience.is_some() { &audience::COLUMNS[..] } else { &[] };
     let titles = described.iter().chain(columns.iter().map(|column| &column.title)).chain(estimated);
     let titles = group_by.iter().map(json::name).chain(titles.map(|title| (*title).to_owned()));
-    let (texts, numbers) = (group_by.len() + described.len(), columns.len() + estimated.len());
+    let texts = group_by.len() + described.len();
+    let numbers = columns.len() + estimated.len();
     let mut table = look::table(titles.chain([String::new()]).collect::<Vec<_>>());
     let decimals = decimals(rows);
     // The bars compare money, unless the report has none.
@@ -130,9 +131,11 @@ fn is_described(row: &ReportRow) -> bool {
 }
 
 pub(super) fn statement(report: &Report) -> String {
-    let (summary, mut parts) = (&report.summary, Vec::new());
+    let summary = &report.summary;
+    let mut parts = Vec::new();
     for (rows, due) in report.by_owner() {
-        let (total, decimals) = (statement_figures(rows), decimals(rows));
+        let total = statement_figures(rows);
+        let decimals = decimals(rows);
         let columns: Vec<&Column> = STATEMENT_COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
         let mut table =
             look::table(["campaign"].into_iter().chain(columns.iter().map(|column| column.title)).collect::<Vec<_>>());

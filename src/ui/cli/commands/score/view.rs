@@ -43,7 +43,8 @@ pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> Stri
 /// A placement with its token on the second line, and its id on the third.
 pub(crate) fn placement(placement: &Placement) -> String {
     let Placement { track_id, campaign, .. } = placement;
-    let (track, token) = (in_line(track_id), token_to_text(&placement.token));
+    let track = in_line(track_id);
+    let token = token_to_text(&placement.token);
     // An older node sends no id.
     let id = placement_id::of_token(&placement.token).map(|id| format!("\n  id {id}")).unwrap_or_default();
     if placement.hold_out {
@@ -57,8 +58,11 @@ pub(crate) fn placement(placement: &Placement) -> String {
 }
 
 fn offer(offer: &Offer) -> String {
-    let (track, owner, price) = (in_line(&offer.track_id), in_line(&offer.owner), money(offer.price_micros));
-    let (campaign, quote) = (&offer.campaign, token_to_text(&offer.quote));
+    let track = in_line(&offer.track_id);
+    let owner = in_line(&offer.owner);
+    let price = money(offer.price_micros);
+    let campaign = &offer.campaign;
+    let quote = token_to_text(&offer.quote);
     if offer.protects {
         return format!("{track} is in the slate anyway and stays there, because campaign {campaign} contains it");
     }

@@ -54,7 +54,8 @@ pub(super) struct Remove {
 pub(super) async fn import(args: Import, client: &Client, output: Output) -> anyhow::Result<ExitCode> {
     // A refusal should not wait until a long file has been read.
     client.put_tracks(PutTracksRequest { tracks: Vec::new(), dry_run: true }).await?;
-    let (mut rows, reading) = (Rows::default(), bar(output.is_json(), None, "{spinner} {pos} rows read"));
+    let mut rows = Rows::default();
+    let reading = bar(output.is_json(), None, "{spinner} {pos} rows read");
     let notes = args.reading.each(&args.file, |row| {
         reading.inc(1);
         rows.add(row);

@@ -122,7 +122,8 @@ pub(super) async fn list(
     client: &Client,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let (mut request, mut listed) = (filter.request(), Listed::default());
+    let mut request = filter.request();
+    let mut listed = Listed::default();
     loop {
         // One more track shows whether the limit cuts the list.
         request.page_size = (limit + 1 - listed.tracks.len() as u32).min(READ_MAX as u32);
@@ -163,7 +164,8 @@ fn table(tracks: &[Track]) -> String {
 pub(super) async fn export(args: Export, client: &Client, output: Output) -> anyhow::Result<ExitCode> {
     let dialect = args.format.unwrap_or(if args.common.json { Format::Json } else { Format::Csv }).dialect();
     let mut exported = BufWriter::new(tempfile::tempfile().context("a temporary file can't be created")?);
-    let (mut request, mut count) = (args.filter.request(), 0);
+    let mut request = args.filter.request();
+    let mut count = 0;
     let bar = bar(args.common.json, None, "{spinner} {pos} tracks {per_sec}");
     if let Some(dialect) = dialect {
         writeln!(exported, "{MARK}{}", cell::line(COLUMNS.map(|(field, _)| field.to_owned()).into(), dialect))?;

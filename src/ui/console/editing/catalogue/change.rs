@@ -75,7 +75,9 @@ async fn proceed(mut visit: Visit, fields: Fields, is_confirmed: bool) -> Answer
     visit.client = visit.client.with_deadlines(Deadlines::each(CALL_MAX));
     let view = View::of(&fields, &visit.info.owners);
     let (change, named) = asked(&view, &fields)?;
-    let (adds, mut errors, mut is_outdated) = (change.action() == SelectionAction::Add, Errors::default(), false);
+    let adds = change.action() == SelectionAction::Add;
+    let mut errors = Errors::default();
+    let mut is_outdated = false;
     if is_confirmed {
         let confirmed = SelectionChange { etag: fields.get("etag").to_owned(), ..change.clone() };
         match visit.client.change_selection(confirmed, Arc::clone(&named)).await.map_err(Failure::from) {

@@ -106,7 +106,8 @@ pub(super) async fn read(
     let (part, selected) =
         tokio::join!(Box::pin(read_part(visit, view)), Box::pin(selected_artists(visit, view, selected_count)));
     let (tracks, next_part) = part?;
-    let (has_register, is_partial) = (!tracks.is_empty(), !view.after.is_empty() || !next_part.is_empty());
+    let has_register = !tracks.is_empty();
+    let is_partial = !view.after.is_empty() || !next_part.is_empty();
     let mut artists = by_artist(view, tracks, selected?, is_partial);
     let mut listing = Listing { has_register, is_partial, ..Listing::default() };
     let is_exact = !is_partial && view.search.is_empty();
@@ -125,7 +126,8 @@ pub(super) async fn read(
     } else {
         artists.iter().map(|artist| artist_row(view, artist, offers, is_exact)).collect()
     };
-    let (skip, end) = (view.skip, view.skip.saturating_add(ROWS_MAX));
+    let skip = view.skip;
+    let end = view.skip.saturating_add(ROWS_MAX);
     if skip > 0 {
         listing.previous = View { skip: skip.saturating_sub(ROWS_MAX), ..view.clone() }.link();
     }
@@ -140,10 +142,12 @@ pub(super) async fn read(
 
 /// The tracks of the view's part, and the token of the next part.
 async fn read_part(visit: &Visit, view: &View) -> Result<(Vec<Track>, String), Problem> {
-    let (mut tracks, mut page_token) = (Vec::new(), view.after.clone());
+    let mut tracks = Vec::new();
+    let mut page_token = view.after.clone();
     for _ in 0..PART_CALLS {
-        let (owner, search, artist) =
-            (view.owner.clone(), view.search.clone(), view.artist.clone().unwrap_or_default());
+        let owner = view.owner.clone();
+        let search = view.search.clone();
+        let artist = view.artist.clone().unwrap_or_default();
         let request =
             ListTracksRequest { page_size: READ_MAX as u32, page_token, owner, artist, search, eligible: None };
         let page = visit.client.list_tracks(request).await?;
@@ -162,7 +166,8 @@ fn calls_max(selected_count: u64) -> usize {
 }
 
 async fn selected_artists(visit: &Visit, view: &View, selected_count: u64) -> Result<Vec<SelectedArtist>, Problem> {
-    let (mut artists, mut page_token) = (Vec::new(), String::new());
+    let mut artists = Vec::new();
+    let mut page_token = String::new();
     for _ in 0..calls_max(selected_count) {
         let request = ListSelectedArtistsRequest { owner: view.owner.clone(), page_size: SELECTED_PAGE, page_token };
         let page = visit.client.list_selected_artists(request).await?;
@@ -184,9 +189,11 @@ async fn selected_tracks(
     selected_count: u64,
 ) -> Result<Vec<SelectedTrack>, Problem> {
     let name = if selected_count <= u64::from(SELECTED_PAGE) { "" } else { artist.name.as_str() };
-    let (mut tracks, mut page_token) = (Vec::new(), String::new());
+    let mut tracks = Vec::new();
+    let mut page_token = String::new();
     for _ in 0..calls_max(selected_count) {
-        let (owner, artist) = (view.owner.clone(), name.to_owned());
+        let owner = view.owner.clone();
+        let artist = name.to_owned();
         let request = ListSelectedTracksRequest { owner, page_size: SELECTED_PAGE, page_token, artist };
         let page = visit.client.list_selected_tracks(request).await?;
         tracks.extend(page.tracks);
@@ -243,7 +250,9 @@ fn eligible(artist: &Artist) -> u64 {
 
 /// `is_exact` says whether the artist has all its tracks, and not only those of a search or of one part.
 fn artist_actions(view: &View, artist: &Artist, offers: Offers, is_exact: bool) -> Vec<(&'static str, String)> {
-    let (subject, eligible, mut actions) = (Subject::Artist(&artist.name), eligible(artist), Vec::new());
+    let subject = Subject::Artist(&artist.name);
+    let eligible = eligible(artist);
+    let mut actions = Vec::new();
     if artist.name.is_empty() {
         return actions;
     }
@@ -304,7 +313,8 @@ fn track_rows(
 }
 
 fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers) -> Row {
-    let (id, months) = (track.track_id.as_str(), [state.this_month, state.next_month]);
+    let id = track.track_id.as_str();
+    let months = [state.this_month, state.next_month];
     let title = if track.title.is_empty() { id } else { track.title.as_str() };
     let mut actions = Vec::new();
     if offers.may_add && track.eligible && months != [true, true] {
@@ -345,7 +355,8 @@ mod tests {
         };
         let tracks = [("Älv", true), ("Älv", false), ("alv", true), ("Bo", true), ("Cy", false), ("", true)];
         let tracks = tracks.map(|(artist, eligible)| track(artist, eligible)).into();
-        let (view, offers) = (View::default(), Offers { may_change: true, may_add: true });
+        let view = View::default();
+        let offers = Offers { may_change: true, may_add: true };
         let selection = vec![selected("Älv", 1, 1), selected("Bo", 0, 1), selected("Unlisted", 2, 2)];
         let shown = |artist: &Artist| {
             let row = artist_row(&view, artist, offers, true);

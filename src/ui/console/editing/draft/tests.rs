@@ -91,7 +91,8 @@ fn a_browsers_inputs_for_days_times_and_targets_change_only_what_was_touched() {
         "start=2027-01-15&start-time=08:59&end=2027-10-31&end-time=02:30&market=DE&market=SE&market=&surface=";
     assert_eq!(changed(untouched).paths().len(), 0);
     let plan = changed("end=2027-11-30&end-time=&market=SE&market=NO&market=SE&surface=radio&surface=Radio");
-    let (spec, end) = (&plan.review.spec, settings::of_path("end_ms").unwrap());
+    let spec = &plan.review.spec;
+    let end = settings::of_path("end_ms").unwrap();
     assert_eq!((spec.markets.concat(), spec.surfaces.concat()), ("NOSE".into(), "radio".into()));
     assert_eq!([words::typed(end, spec), words::shown(end, spec, "")], ["2027-11-30", "30 November 2027"]);
     assert_eq!(spec.start_ms, NOW_MS - 12_345);

@@ -80,7 +80,9 @@ impl<S: Sync, const FILE_BYTES: usize> FromRequest<S> for Sent<FILE_BYTES> {
 /// The body of a form, or `None` if it is too large. The parser gets it in one piece, because it would otherwise search
 /// all that it holds for the end of a header whenever another byte arrives.
 async fn whole(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, axum::Error> {
-    let (mut chunks, mut form, mut bytes) = (body.into_data_stream(), Vec::new(), 0);
+    let mut chunks = body.into_data_stream();
+    let mut form = Vec::new();
+    let mut bytes = 0;
     while bytes <= BODY_BYTES_MAX
         && let Some(chunk) = chunks.try_next().await?
     {
@@ -95,9 +97,11 @@ async fn whole(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, axum::Er
 impl<const FILE_BYTES: usize> Sent<FILE_BYTES> {
     /// Returns `None` if an input breaks its limits.
     async fn read(mut parts: Multipart<'static>) -> multer::Result<Option<Self>> {
-        let (mut sent, mut carried) = (Self::default(), None);
+        let mut sent = Self::default();
+        let mut carried = None;
         while let Some(part) = parts.next_field().await? {
-            let (name, title) = (part.name().unwrap_or_default().to_owned(), part.file_name().map(str::to_owned));
+            let name = part.name().unwrap_or_default().to_owned();
+            let title = part.file_name().map(str::to_owned);
             match (name.as_str(), title.filter(|title| !title.is_empty())) {
                 ("file", Some(title)) => {
                     sent.file = content(part, FILE_BYTES).await?.map(|bytes| File::new(&title, bytes));

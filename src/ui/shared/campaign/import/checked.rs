@@ -73,7 +73,9 @@ pub struct Checked {
 impl Checked {
     /// Reads and checks the whole file before anything is sent.
     pub fn read(path: &Path, options: &Options, progress: &ProgressBar) -> anyhow::Result<Self> {
-        let (mut checked, mut kept, now_ms) = (Self::default(), Ok(()), time::now_ms());
+        let mut checked = Self::default();
+        let mut kept = Ok(());
+        let now_ms = time::now_ms();
         let read = file::each(path, FILE_BYTES_MAX, &options.reading, |campaign| {
             progress.inc(1);
             if kept.is_ok() {
@@ -94,7 +96,8 @@ impl Checked {
         now_ms: u64,
         amend: impl FnOnce(&mut ImportCampaignsRequest),
     ) -> anyhow::Result<()> {
-        let (index, line) = (self.lines.len() as u64, campaign.line);
+        let index = self.lines.len() as u64;
+        let line = campaign.line;
         self.lines.push(line);
         self.is_cut |= campaign.is_cut;
         if let Some(reason) = why_over(&campaign, now_ms) {
@@ -105,7 +108,8 @@ impl Checked {
             self.refuse(index, campaign.spec.name, reason);
             return Ok(());
         }
-        let (name, settings) = (&campaign.spec.name, self.hasher.hash_one(campaign.spec.encode_to_vec()));
+        let name = &campaign.spec.name;
+        let settings = self.hasher.hash_one(campaign.spec.encode_to_vec());
         match self.firsts.entry(self.hasher.hash_one(name)) {
             Entry::Occupied(first) if !name.is_empty() => {
                 let (first_line, first_settings) = *first.get();
@@ -176,7 +180,8 @@ impl Checked {
         if self.future.count() == 0 {
             return Ok(None);
         }
-        let (mut parts, mut names) = (std::mem::take(&mut self.future).read(HashSet::new())?, Vec::new());
+        let mut parts = std::mem::take(&mut self.future).read(HashSet::new())?;
+        let mut names = Vec::new();
         let now_ms = client.server_info().await?.now_ms;
         loop {
             // An answer lists all changes of that many records.
@@ -215,7 +220,8 @@ fn request(campaign: Given, options: &Options) -> ImportCampaignsRequest {
     if paths.is_empty() {
         paths.push("name".to_owned());
     }
-    let (given, base) = (Some(prost_types::FieldMask { paths }), campaign.base.filter(|_| !options.overwrite));
+    let given = Some(prost_types::FieldMask { paths });
+    let base = campaign.base.filter(|_| !options.overwrite);
     ImportCampaignsRequest { spec: Some(campaign.spec), given, update: options.update, base }
 }
 

@@ -75,9 +75,12 @@ pub(super) struct Part {
 impl Parts {
     /// The next requests; none after the last one.
     pub(super) fn next(&mut self, limits: Limits) -> anyhow::Result<Part> {
-        let (mut part, mut part_bytes, mut bytes) = (Part::default(), 0, Vec::new());
+        let mut part = Part::default();
+        let mut part_bytes = 0;
+        let mut bytes = Vec::new();
         while self.left > 0 && part.indexes.len() < limits.campaigns {
-            let (index, length) = (self.number()?, self.number()? as usize);
+            let index = self.number()?;
+            let length = self.number()? as usize;
             if part_bytes > 0 && part_bytes + HEAD_BYTES + length > limits.bytes {
                 self.file.seek_relative(-(HEAD_BYTES as i64))?;
                 break;

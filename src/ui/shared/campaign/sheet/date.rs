@@ -101,7 +101,8 @@ fn date(text: &str) -> Option<Result<Date, &'static str>> {
     let numbers: Vec<u16> = parts.iter().map_while(|part| part.parse().ok()).collect();
     let [one, other, _] = numbers[..] else { return None };
     let ordered = |year: &str, month: &str, day: &str| format!("{year}-{month:0>2}-{day:0>2}");
-    let (day_first, month_first) = (ordered(third, second, first), ordered(third, first, second));
+    let day_first = ordered(third, second, first);
+    let month_first = ordered(third, first, second);
     Some(Ok(match (first.len(), third.len()) {
         (4, _) => Date::Known { day: ordered(first, second, third), is_day_first: None },
         // Where dots are used the day comes first.

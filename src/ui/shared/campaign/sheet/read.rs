@@ -102,7 +102,8 @@ pub(crate) fn campaigns<'a>(
         ),
         false => Joiner::default(),
     };
-    let (traits, notation) = (Arc::new(traits), OnceCell::new());
+    let traits = Arc::new(traits);
+    let notation = OnceCell::new();
     let mut reader = Reader { text, traits, previous: None, reading, now_ms, columns, names, notation, findings };
     for (at, name) in table.header().iter().enumerate() {
         let of_mapped = || amount::of_unit(name).filter(|_| reader.columns[at].is_amount());
@@ -206,8 +207,8 @@ pub fn id_of(title: &str) -> String {
 impl Reader<'_> {
     /// The campaign of a row, or `None` for a row that is skipped.
     fn row(&mut self, row: &Row) -> Result<Option<Given>, String> {
-        let (traits, is_set_apart) =
-            (Arc::clone(&self.traits), self.previous.as_ref().is_some_and(|(line, _)| line + 1 < row.line));
+        let traits = Arc::clone(&self.traits);
+        let is_set_apart = self.previous.as_ref().is_some_and(|(line, _)| line + 1 < row.line);
         if let Some(filler) = Filler::of(row, &self.columns, &self.names, &traits, is_set_apart) {
             filler.note().into_iter().for_each(|note| self.findings.note(note, row.line, || note.into()));
             return Ok(None);

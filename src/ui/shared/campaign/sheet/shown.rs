@@ -106,7 +106,8 @@ mod tests {
             ("daily_cap_plays", "0.4", "0", "0.4"),
             ("relevance_floor", "0.333333333333333", "0.33", "0.333333333333333"),
         ] {
-            let (column, traits) = (Column::of(header).expect("a column"), [Trait::Rounded(shown.into())]);
+            let column = Column::of(header).expect("a column");
+            let traits = [Trait::Rounded(shown.into())];
             assert_eq!(text(cell, traits.iter(), column, 2, &mut Findings::default()).as_deref(), Ok(expected));
         }
     }

@@ -314,7 +314,8 @@ fn the_headers_of_a_record_company_are_known_or_can_be_mapped() {
 
     let with = |mappings: &[&str]| {
         let mapped = mappings.iter().map(|one| mapping(one)).collect::<Result<_, _>>()?;
-        let (reading, mut findings) = (Reading { mapped, ..Reading::default() }, Findings::default());
+        let reading = Reading { mapped, ..Reading::default() };
+        let mut findings = Findings::default();
         let text = "Our plan\nProject,Label,Spend (SEK)\nc,north,5\n".to_owned();
         let spec = json::all(campaigns(text.into(), &reading, 0, &mut findings)?)?.remove(0).spec;
         Ok::<_, String>((spec.owner, spec.budget_micros, findings.notes().concat(), findings.currency))

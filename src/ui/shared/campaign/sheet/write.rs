@@ -38,7 +38,8 @@ fn with_told(
 
 /// The row of a campaign.
 pub fn row(campaign: &Campaign, dialect: Dialect) -> String {
-    let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
+    let spec = campaign.spec.clone().unwrap_or_default();
+    let ledger = campaign.ledger.unwrap_or_default();
     let decimal = |number: String| number.replace('.', &dialect.decimal.to_string());
     let settings = exported().map(|setting| match (setting.kind, setting_text(&spec, setting)) {
         (Kind::Text(_) | Kind::TimeZone(_) | Kind::Tracks(_) | Kind::Targets(_) | Kind::Labels(_), text) => {

@@ -181,7 +181,8 @@ impl Edits {
             for label in &self.remove_labels {
                 // `key=value` only goes if it has that value.
                 let (key, value) = label.split_once('=').unwrap_or((label.as_str(), ""));
-                let (key, value) = (key.trim(), value.trim());
+                let key = key.trim();
+                let value = value.trim();
                 if spec.labels.get(key).is_some_and(|now| value.is_empty() || value == now) {
                     spec.labels.remove(key);
                 } else {
