@@ -12,7 +12,7 @@ fn is_level(count: &BTreeMap<NodeId, usize>) -> bool {
     count.values().max() <= count.values().min().map(|fewest| fewest + 1).as_ref()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_grows_from_one_node_to_five_without_interruption() {
     let mut nodes = Nodes::start(8, 1).await;
     nodes.led_as_preferred().await;
@@ -49,7 +49,7 @@ async fn a_cluster_grows_from_one_node_to_five_without_interruption() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leaderships_return_to_a_restarted_node_and_no_replica_moves() {
     let mut nodes = Nodes::start(9, 3).await;
     nodes.spread(3).await;

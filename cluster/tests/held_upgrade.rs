@@ -26,7 +26,7 @@ fn level(nodes: &Nodes) -> u32 {
     nodes.directory().cluster.as_ref().expect("is formed").feature_level
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_hold_covers_nodes_that_restart_or_join_without_the_option() {
     let mut nodes = Nodes::start_with(1, 1, OLD).await;
     restart(&mut nodes, 0, HOLDING).await;
@@ -53,7 +53,7 @@ async fn a_hold_covers_nodes_that_restart_or_join_without_the_option() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_hold_outlasts_the_last_node_whose_data_is_unmarked() {
     let mut nodes = Nodes::start_with(1, 2, OLD).await;
     nodes.spread(2).await;

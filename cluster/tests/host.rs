@@ -45,7 +45,7 @@ const _: fn() = || {
     };
 };
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_command_is_applied_once_and_answered_with_the_machines_reply() {
     let dir = tempfile::tempdir().expect("dir");
     let host = start(MemoryStores::default(), dir.path()).await;
@@ -58,7 +58,7 @@ async fn a_command_is_applied_once_and_answered_with_the_machines_reply() {
     host.shutdown().await.expect("stops");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_graceful_restart_gives_the_same_state_and_has_nothing_to_apply_again() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -80,7 +80,7 @@ async fn a_graceful_restart_gives_the_same_state_and_has_nothing_to_apply_again(
     assert_eq!(value(&again.reply), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_loses_no_acknowledged_command() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     for round in 1..=5 {
@@ -96,7 +96,7 @@ async fn a_crash_loses_no_acknowledged_command() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_independent_replay_of_the_logs_gives_what_recovery_gives() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let small = || HostConfig { snapshot_every: 40, ..config(dir.path()) };
@@ -112,7 +112,7 @@ async fn an_independent_replay_of_the_logs_gives_what_recovery_gives() {
     assert_eq!(digests(&host).await, replayed.iter().map(|shard| shard.digest).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_and_snapshots_never_get_ahead_of_the_flushed_log() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -135,7 +135,7 @@ async fn records_and_snapshots_never_get_ahead_of_the_flushed_log() {
     until("the entry is applied after all", || host.status(S0).applied == host.status(S0).last_log).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_lets_the_log_be_purged_and_the_next_start_continues_after_it() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let small = || HostConfig { snapshot_every: 20, shards: Some(1), ..HostConfig::new(dir.path()) };
@@ -152,7 +152,7 @@ async fn a_snapshot_lets_the_log_be_purged_and_the_next_start_continues_after_it
     assert_eq!(digests(&host).await, before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn damaged_records_are_rebuilt_from_snapshot_and_log() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let small = || HostConfig { snapshot_every: 20, ..config(dir.path()) };
@@ -185,7 +185,7 @@ async fn damaged_records_are_rebuilt_from_snapshot_and_log() {
     assert_eq!(digests(&host).await, before, "what was rebuilt is durable again");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn damaged_records_of_a_purged_log_without_its_snapshot_refuse_the_start() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let small = || HostConfig { snapshot_every: 20, ..config(dir.path()) };
@@ -203,7 +203,7 @@ async fn damaged_records_of_a_purged_log_without_its_snapshot_refuse_the_start()
     assert!(matches!(&refused, StartError::Gap { group, .. } if *group == S0.group()), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_that_has_lost_its_log_refuses_the_start() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     start(stores.clone(), dir.path()).await.shutdown().await.expect("stops");
@@ -216,7 +216,7 @@ async fn a_group_that_has_lost_its_log_refuses_the_start() {
     assert!(matches!(refused, StartError::LostGroup { group: GroupId(2) } | StartError::Gap { .. }), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_node_on_the_same_directory_is_refused_until_the_first_is_gone() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -227,7 +227,7 @@ async fn a_second_node_on_the_same_directory_is_refused_until_the_first_is_gone(
     start(stores, dir.path()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_number_of_shards_is_chosen_once() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let with = |shards| HostConfig { shards, ..HostConfig::new(dir.path()) };
@@ -248,7 +248,7 @@ async fn the_number_of_shards_is_chosen_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_proposal_error_says_whether_the_command_may_have_been_applied() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -276,7 +276,7 @@ async fn a_proposal_error_says_whether_the_command_may_have_been_applied() {
     assert_eq!(propose(&host, S0, add(1, 1)).await, Err(ProposeError::Stopping));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn proposals_in_flight_are_bounded_until_the_disk_has_written_them() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -296,7 +296,7 @@ async fn proposals_in_flight_are_bounded_until_the_disk_has_written_them() {
     assert_eq!(value(&reply), andante_cluster::host::MAX_IN_FLIGHT as u64);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_sync_stops_the_node_and_acknowledges_nothing() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -314,7 +314,7 @@ async fn a_failed_sync_stops_the_node_and_acknowledges_nothing() {
     assert_eq!(value(&propose(&host, S0, add(1, 0)).await.expect("applied").reply), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_machine_that_panics_stops_the_node() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores, dir.path()).await;
@@ -325,7 +325,7 @@ async fn a_machine_that_panics_stops_the_node() {
     assert_eq!(propose(&host, ShardId(1), add(1, 1)).await, Err(ProposeError::Stopping));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settings_are_kept_and_watched_and_written_only_at_the_expected_revision() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -346,7 +346,7 @@ async fn settings_are_kept_and_watched_and_written_only_at_the_expected_revision
     assert_eq!((setting.value, setting.revision), (Bytes::from_static(b"b"), second));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_term_is_announced_only_when_everything_before_it_is_applied() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;
@@ -369,7 +369,7 @@ async fn a_term_is_announced_only_when_everything_before_it_is_applied() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_nearly_full_disk_is_reported() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     stores.set_free_bytes(1);
@@ -378,7 +378,7 @@ async fn a_nearly_full_disk_is_reported() {
     propose(&host, S0, add(1, 1)).await.expect("commands that free space are still accepted");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shards_that_reach_the_interval_together_all_get_their_snapshots() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = try_start(stores, HostConfig { snapshot_every: 30, ..config(dir.path()) }).await.expect("starts");
@@ -387,7 +387,7 @@ async fn shards_that_reach_the_interval_together_all_get_their_snapshots() {
     until("all have a snapshot", || shards(&host).all(|shard| host.status(shard).snapshot.is_some())).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_disk_that_fails_while_a_node_ends_is_the_reason_it_ends_with() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = start(stores.clone(), dir.path()).await;

@@ -38,7 +38,7 @@ use crate::trio::{Trio, counter, token};
 
 const S0: ShardId = ShardId(0);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_node_grows_to_three_and_every_shard_gets_three_confirmed_replicas() {
     let mut trio = Trio::start_one(true).await;
     for shard in shards(trio.host(0)) {
@@ -55,7 +55,7 @@ async fn one_node_grows_to_three_and_every_shard_gets_three_confirmed_replicas()
     trio.equal_digests().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn any_node_takes_commands_reads_and_settings_for_all() {
     let trio = Trio::start(false).await;
     for (sum, node) in (1..).zip([0, 1, 2, 1, 0, 2]) {
@@ -77,7 +77,7 @@ async fn any_node_takes_commands_reads_and_settings_for_all() {
     seen.wait_for(|directory| directory.settings.contains_key("name")).await.expect("runs");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn when_a_node_dies_the_others_lead_its_shards_and_it_comes_back_with_another_address() {
     let mut trio = Trio::start(true).await;
     for round in 1..=3 {
@@ -99,7 +99,7 @@ async fn when_a_node_dies_the_others_lead_its_shards_and_it_comes_back_with_anot
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn all_nodes_may_stop_and_start_again_with_other_addresses() {
     let mut trio = Trio::start(true).await;
     trio.host(1).submit(S0, add(1, 5), soon()).await.expect("applied");
@@ -109,7 +109,7 @@ async fn all_nodes_may_stop_and_start_again_with_other_addresses() {
     assert_eq!(counter(trio.host(2), S0, 1).await, 5);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_moved_node_that_is_given_only_a_followers_address_finds_the_leader() {
     for secure in [true, false] {
         let mut trio = Trio::start(secure).await;
@@ -127,7 +127,7 @@ async fn a_moved_node_that_is_given_only_a_followers_address_finds_the_leader() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_majority_keeps_looking_for_a_moved_node_that_was_given_no_address() {
     let mut trio = Trio::start(true).await;
     trio.host(1).submit(S0, add(1, 5), soon()).await.expect("applied");
@@ -144,7 +144,7 @@ async fn a_majority_keeps_looking_for_a_moved_node_that_was_given_no_address() {
     assert_eq!(counter(trio.host(0), S0, 1).await, 5);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_moved_node_finds_a_peer_at_the_address_that_a_third_node_reports() {
     let mut five = Trio::start(true).await;
     five.join().await;
@@ -167,7 +167,7 @@ async fn a_moved_node_finds_a_peer_at_the_address_that_a_third_node_reports() {
     five.addresses_known(&[0, 1, 2]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_stops_in_an_orderly_way_hands_over_first() {
     let mut trio = Trio::start(false).await;
     trio.host(0).submit(S0, add(1, 1), soon()).await.expect("applied");
@@ -197,7 +197,7 @@ fn leads(host: &Host, shard: ShardId) -> bool {
     matches!(*host.leadership(shard).borrow(), Leadership::Leader { .. })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_its_followers_says_so_within_about_the_lease() {
     let mut trio = Trio::start(false).await;
     let leader = trio.leader_of(S0).await;
@@ -210,7 +210,7 @@ async fn a_leader_without_its_followers_says_so_within_about_the_lease() {
     assert!(matches!(refused, Err(ProposeError::Unavailable(_) | ProposeError::NotLeader { .. })), "{refused:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_stops_when_the_consensus_of_one_of_its_groups_panics() {
     let trio = Trio::start_one(false).await;
     let (host, group) = (trio.host(0), S0.group());
@@ -238,7 +238,7 @@ async fn a_node_stops_when_the_consensus_of_one_of_its_groups_panics() {
     assert_eq!(propose(host, ShardId(1), add(1, 1)).await, Err(ProposeError::Stopping), "no other group goes on");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_request_to_join_gets_the_same_node() {
     let trio = Trio::start_one(false).await;
     let host = trio.host(0);
@@ -258,7 +258,7 @@ async fn a_repeated_request_to_join_gets_the_same_node() {
     assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_a_good_token_of_this_cluster_lets_a_node_join() {
     let (trio, other) = (Trio::start_one(true).await, Trio::start_one(true).await);
     let foreign = token(other.host(0)).await;
@@ -275,7 +275,7 @@ async fn only_a_good_token_of_this_cluster_lets_a_node_join() {
     assert_eq!(trio.host(0).directory().borrow().nodes.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_address_that_is_taken_is_found_out_before_anything_is_changed() {
     let trio = Trio::start_one(false).await;
     let dir = tempfile::tempdir().expect("dir");
@@ -285,7 +285,7 @@ async fn an_address_that_is_taken_is_found_out_before_anything_is_changed() {
     assert_eq!(fs::read_dir(dir.path()).expect("readable").count(), 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_report_tells_how_the_replicas_are_and_that_a_write_is_possible() {
     let trio = Trio::start(false).await;
     let mut led = BTreeSet::new();
@@ -313,7 +313,7 @@ fn probe_error(group: &GroupReport) -> &str {
     group.leader.as_ref().map_or("it has no leader", |leader| &leader.probe_error)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn however_many_ask_for_a_report_a_group_is_probed_once_a_second() {
     let trio = Trio::start(false).await;
     let (begun, before) = (Instant::now(), led(trio.host(0).reports(soon()).await));
@@ -323,8 +323,9 @@ async fn however_many_ask_for_a_report_a_group_is_probed_once_a_second() {
         for reports in join_all((0..30).map(|i| trio.host(i % 3).reports(soon()))).await {
             after = led(reports);
         }
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // A second has passed since the first round, however long the last one took.
+    // A second has passed since the first round.
     after.extend(led(trio.host(0).reports(soon()).await));
     let seconds = begun.elapsed().as_secs();
     for (group, before) in before {
@@ -337,7 +338,7 @@ async fn however_many_ask_for_a_report_a_group_is_probed_once_a_second() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn who_has_no_time_to_wait_for_a_probe_spoils_it_for_nobody() {
     let trio = Trio::start(false).await;
     let leader = trio.leader_of(S0).await;
@@ -356,7 +357,7 @@ async fn who_has_no_time_to_wait_for_a_probe_spoils_it_for_nobody() {
     assert_eq!(probe_error(&patient), "", "{patient:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_hand_over_to_voters_that_have_fallen_silent_ends_as_soon_as_a_majority_is_back() {
     for silent in [1, 2] {
         let trio = Trio::start(false).await;
@@ -385,7 +386,7 @@ async fn a_hand_over_to_voters_that_have_fallen_silent_ends_as_soon_as_a_majorit
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_of_another_cluster_is_refused_in_words_and_changes_nothing() {
     let logged = Logged::start();
     let refused = "a connection was refused";
@@ -420,7 +421,7 @@ async fn a_node_of_another_cluster_is_refused_in_words_and_changes_nothing() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_crashes_and_restarts_again_and_again_is_never_taken_for_a_copy() {
     let mut trio = Trio::start(false).await;
     for round in 1..=20 {
@@ -523,6 +524,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
+/// This test runs on real time, because it copies the directories of real stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_copies_of_two_of_three_nodes_are_refused_and_their_latest_data_goes_on() {
     let mut nodes = OnDisk::start().await;
@@ -549,6 +551,7 @@ async fn old_copies_of_two_of_three_nodes_are_refused_and_their_latest_data_goes
     assert_eq!(counter(nodes.host(2), S0, 1).await, 7, "nothing acknowledged is lost");
 }
 
+/// This test runs on real time, because it copies the directories of real stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_processes_that_start_with_the_data_of_one_node_only_one_goes_on() {
     let mut nodes = OnDisk::start().await;
@@ -565,6 +568,7 @@ async fn of_two_processes_that_start_with_the_data_of_one_node_only_one_goes_on(
     nodes.host(2).submit(S0, add(1, 1), soon()).await.expect("the others take it for node 3");
 }
 
+/// This test runs on real time, because it copies the directories of real stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_joins_in_place_of_its_former_self_on_request_once_that_has_ended() {
     let mut nodes = OnDisk::start().await;

@@ -1,4 +1,4 @@
-//! A node on the production stores: raft-engine, sled, snapshot files.
+//! A node on the production stores: raft-engine, sled, snapshot files. Their threads need real time.
 
 use std::path::Path;
 use tonic::service::Routes;

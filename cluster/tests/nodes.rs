@@ -1,11 +1,10 @@
-//! Any number of nodes of one cluster in one process, on in-memory stores and real connections.
+//! Any number of nodes of one cluster in one process, on in-memory stores and virtual time.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use andante_cluster::{
     GroupId, Host, HostConfig, NodeId,
     directory::Directory,
-    env::SystemRng,
     host::{Join, Leadership, StartError},
     storage::memory::MemoryStores,
 };
@@ -16,7 +15,10 @@ use tokio::{
 };
 use tonic::service::Routes;
 
-use crate::toy::{add, env, factory, knows_preferred_leaders, shards, soon, value};
+use crate::{
+    toy::{add, env, factory, knows_preferred_leaders, shards, soon, value},
+    virtual_time::{SeededRng, wait_a_moment},
+};
 
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -61,7 +63,7 @@ impl Nodes {
     pub(crate) async fn try_add(&mut self) -> Result<(), StartError> {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let stores = MemoryStores::default();
-        stores.set_sync_time(self.sync_time, self.sync_time, Arc::new(SystemRng));
+        stores.set_sync_time(self.sync_time, self.sync_time, Arc::new(SeededRng));
         self.members.push(Member { dir, stores, host: None });
         self.try_run(self.members.len() - 1).await
     }
@@ -167,6 +169,8 @@ impl Nodes {
                 for shard in shards(&host) {
                     let applied = host.submit(shard, add(9, 1), soon()).await.expect("moves do not interrupt writes");
                     assert_eq!(value(&applied.reply), rounds, "once each");
+                    // On a single node, a write takes no virtual time.
+                    wait_a_moment().await;
                 }
             }
             rounds

@@ -55,7 +55,7 @@ fn leader(host: &Host, shard: ShardId) -> Option<NodeId> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn shards_leave_nodes_without_a_failed_write() {
     let nodes = Nodes::start(8, 5).await;
     nodes.spread(3).await;
@@ -98,7 +98,7 @@ async fn shards_leave_nodes_without_a_failed_write() {
     assert!(writer.await.expect("no write failed") > 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_was_on_a_node_that_stays_away_is_rebuilt_elsewhere_and_a_new_one_gets_its_share() {
     let mut nodes = Nodes::start(6, 4).await;
     nodes.spread(3).await;
@@ -127,7 +127,7 @@ async fn what_was_on_a_node_that_stays_away_is_rebuilt_elsewhere_and_a_new_one_g
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_in_time_keeps_what_it_has() {
     let mut nodes = Nodes::start(6, 4).await;
     nodes.spread(3).await;
@@ -147,7 +147,7 @@ async fn a_node_that_comes_back_in_time_keeps_what_it_has() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_shard_of_a_drain_stays_if_that_is_cancelled_and_the_others_go() {
     let nodes = Nodes::start(6, 5).await;
     nodes.spread(3).await;
@@ -191,7 +191,7 @@ impl Answerer for Popular {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_leads_the_popular_shards_gives_one_away() {
     let nodes = Nodes::start(6, 3).await;
     nodes.spread(3).await;
@@ -223,7 +223,7 @@ async fn a_node_that_leads_the_popular_shards_gives_one_away() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_cluster_relieves_a_busy_node_by_itself_without_a_failed_write() {
     let nodes = Nodes::start(9, 3).await;
     nodes.spread(3).await;
@@ -249,8 +249,7 @@ async fn the_cluster_relieves_a_busy_node_by_itself_without_a_failed_write() {
     nodes.shut_down().await;
 }
 
-/// The test checks only that the transfers are not early, so a slow machine cannot fail it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn on_slow_disks_a_transfer_keeps_its_distance_from_a_stop_and_from_the_previous_transfer() {
     let mut nodes = Nodes::start(1, 0).await;
     nodes.sync_time = Duration::from_millis(90);

@@ -13,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-use crate::peers;
+use crate::{peers, virtual_time::Pipes};
 use andante_cluster::{
     GroupId, NodeId, Record,
-    env::{Incoming, Io, Network, TcpNetwork},
+    env::{Incoming, Io, Network, OsThreads},
     host::Join,
     peer::{AskError, DEFAULT_SNAPSHOT_STALL, JoinError, JoinRequest, LedGroup, PeerServiceClient, join},
     raft::{
@@ -62,7 +62,7 @@ fn patient() -> RPCOption {
 
 async fn elects_and_replicates(nodes: Vec<Node>) {
     for node in &nodes {
-        node.add_quick(GROUP, node.peers.transport()).await;
+        node.add(GROUP, node.peers.transport(), u64::MAX).await;
     }
     form(&nodes, GROUP).await;
     write(&nodes[0].replica(GROUP).raft, 0..500).await;
@@ -83,18 +83,18 @@ async fn elects_and_replicates(nodes: Vec<Node>) {
     agree(&nodes, GROUP).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_replicates_and_elects_in_plaintext() {
     elects_and_replicates(linked_nodes(3, None).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_replicates_and_elects_over_mutual_tls() {
     let authority = new_authority();
     elects_and_replicates(linked_nodes(3, Some(&authority)).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broken_link_fails_its_calls_at_once_and_reconnects() {
     let nodes = linked_nodes(2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -124,7 +124,7 @@ async fn a_broken_link_fails_its_calls_at_once_and_reconnects() {
     assert!(granted.expect("answered").vote_granted);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_link_that_loses_every_packet_is_detected_at_both_ends_and_reconnects() {
     let nodes = linked_nodes(2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -148,7 +148,7 @@ async fn a_link_that_loses_every_packet_is_detected_at_both_ends_and_reconnects(
     nodes[1].linked([1]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_question_has_its_own_answer_and_an_error_says_whether_it_may_have_arrived() {
     let nodes = linked_nodes(2, None).await;
     let peers = nodes[0].peers.clone();
@@ -173,7 +173,7 @@ async fn each_question_has_its_own_answer_and_an_error_says_whether_it_may_have_
     assert_eq!(ask(2, b" asks").await.as_deref(), Ok(&b"1 asks"[..]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_without_an_answer_ends_by_its_time_limit() {
     let nodes = linked_nodes(2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -185,7 +185,7 @@ async fn a_call_without_an_answer_ends_by_its_time_limit() {
     nodes[0].linked([2]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_appends_arrive_in_the_order_in_which_they_began() {
     let nodes = linked_nodes(2, None).await;
     let groups: Vec<GroupId> = (1..=8).map(GroupId).collect();
@@ -212,7 +212,7 @@ async fn concurrent_appends_arrive_in_the_order_in_which_they_began() {
     assert!(answers.iter().all(AppendEntriesResponse::is_success), "{answers:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn groups_under_load_replicate_without_conflicts() {
     let nodes = linked_nodes(3, None).await;
     let (conflicts, failures) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
@@ -250,7 +250,7 @@ async fn groups_under_load_replicate_without_conflicts() {
     assert!(batches < frames, "{frames} frames in {batches} messages");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_group_delays_no_other_and_its_calls_are_bounded() {
     let nodes = linked_nodes(2, None).await;
     let (slow, quick) = (GroupId(1), GroupId(2));
@@ -282,7 +282,7 @@ async fn a_slow_group_delays_no_other_and_its_calls_are_bounded() {
     assert_eq!(answers.into_iter().filter(|answer| matches!(answer, Ok(Ok(())))).count(), 64);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_to_a_group_without_a_replica_names_the_reason() {
     let nodes = linked_nodes(2, None).await;
     let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true };
@@ -294,7 +294,7 @@ async fn a_call_to_a_group_without_a_replica_names_the_reason() {
     assert!(unknown.expect_err("not known").to_string().contains("node 3 is not known"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_may_not_vote_grants_no_vote() {
     let nodes = linked_nodes(2, None).await;
     nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -310,7 +310,7 @@ async fn a_replica_that_may_not_vote_grants_no_vote() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_of_another_cluster_is_refused() {
     let here = Node::start(CLUSTER, 1, PeerSecurity::Plaintext).await;
     let other = Node::start([8; 16], 2, PeerSecurity::Plaintext).await;
@@ -324,7 +324,7 @@ async fn a_node_of_another_cluster_is_refused() {
     other.linked([]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_certified_by_another_authority_is_refused() {
     let (ours, theirs) = (new_authority(), new_authority());
     let here = Node::start(CLUSTER, 2, peers::certified(&ours, 2)).await;
@@ -335,7 +335,7 @@ async fn a_node_certified_by_another_authority_is_refused() {
     here.linked([]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_is_no_longer_served() {
     let nodes = linked_nodes(2, None).await;
     let mut client = PeerServiceClient::new(nodes[1].peers.channel(1).expect("known"));
@@ -351,7 +351,7 @@ async fn a_node_that_was_removed_is_no_longer_served() {
 }
 
 /// Otherwise the node that could replicate the newer directory would be refused for ever.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_has_just_joined_is_served_before_the_directory_lists_it() {
     let nodes = linked_nodes(1, None).await;
     let newer = Node::start(CLUSTER, NEWEST + 1, PeerSecurity::Plaintext).await;
@@ -360,7 +360,7 @@ async fn a_node_that_has_just_joined_is_served_before_the_directory_lists_it() {
     client.report(andante_cluster::peer::ReportRequest::default()).await.expect("answered");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_returns_at_another_address_is_linked_once_it_announces_it() {
     let mut nodes = linked_nodes(2, None).await;
     nodes.remove(1).crash().await;
@@ -373,7 +373,7 @@ async fn a_node_that_returns_at_another_address_is_linked_once_it_announces_it()
     assert_eq!(nodes[0].peers.addresses()[&2], again.address);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_process_that_claims_to_be_a_node_is_refused_while_the_first_one_answers() {
     let mut nodes = linked_nodes(2, None).await;
     let copy = Node::start(CLUSTER, 2, PeerSecurity::Plaintext).await;
@@ -389,7 +389,7 @@ async fn a_second_process_that_claims_to_be_a_node_is_refused_while_the_first_on
     client.report(andante_cluster::peer::ReportRequest::default()).await.expect("it takes the place of the first");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_peer_receives_the_groups_that_a_node_leads() {
     let nodes = linked_nodes(3, None).await;
     let led = vec![LedGroup { group: 4, term: 9 }];
@@ -400,7 +400,7 @@ async fn every_peer_receives_the_groups_that_a_node_leads() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_in_time_and_the_others_detect_it() {
     let nodes = linked_nodes(3, None).await;
     let start = Instant::now();
@@ -428,7 +428,7 @@ fn size(snapshot: &Snapshot) -> u64 {
     reader.info().size_bytes
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_arrives_in_chunks_at_the_throttled_rate() {
     let nodes = linked_nodes(2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -455,7 +455,7 @@ async fn a_snapshot_arrives_in_chunks_at_the_throttled_rate() {
     assert_eq!(nodes[1].handler.installs.load(Ordering::SeqCst), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_throttled_group_does_not_delay_snapshots_of_another_one() {
     let nodes = linked_nodes(2, None).await;
     nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
@@ -526,12 +526,12 @@ async fn has_failed(node: &Node, follower: &Replica, times: u64) {
     assert!(follower.storage.stores.snapshots.current(GROUP).expect("works").is_none());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_interrupted_snapshot_leaves_nothing_and_the_next_try_succeeds() {
     a_snapshot_arrives_after_harm(|wires| wires.break_off(position(1))).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_on_a_silent_connection_fails_and_the_next_try_succeeds() {
     // The keepalive closes the connection long before the transfer counts as stalled.
     a_snapshot_arrives_after_harm(|wires| wires.isolate(position(1), [position(2)])).await;
@@ -565,9 +565,10 @@ fn stuck(mut snapshot: Snapshot) -> (Snapshot, mpsc::Sender<()>) {
     (snapshot, release)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because a read of the snapshot blocks its thread.
+#[tokio::test]
 async fn a_stalled_snapshot_fails_at_either_end_and_the_next_try_succeeds() {
-    let nodes = linked_nodes(2, None).await;
+    let nodes = peers::linked_nodes_on(Arc::new(OsThreads), 2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
     let (stores, transport) = (MemoryStores::default(), nodes[0].peers.transport());
     for (times, strict) in (1..).zip([0, 1]) {
@@ -592,9 +593,10 @@ async fn a_stalled_snapshot_fails_at_either_end_and_the_next_try_succeeds() {
 }
 
 /// After a broken link a leader may send a snapshot of entries that have already arrived.
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because a read of the snapshot blocks its thread.
+#[tokio::test]
 async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues() {
-    let nodes = linked_nodes(2, None).await;
+    let nodes = peers::linked_nodes_on(Arc::new(OsThreads), 2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
     let (stores, transport, follower_peer) = (MemoryStores::default(), nodes[0].peers.transport(), peer(2, GROUP));
     let (vote, snapshot) = big_snapshot(&stores, 100);
@@ -629,7 +631,7 @@ async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues()
     until("all is applied", || follower.storage.replica.applied().last == Some(id(199))).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_was_disconnected_catches_up_by_a_snapshot() {
     let nodes = linked_nodes(3, None).await;
     for node in &nodes {
@@ -655,10 +657,10 @@ fn join_request(address: &str) -> JoinRequest {
     JoinRequest { address: address.to_owned(), ..JoinRequest::default() }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_joins_in_plaintext_through_any_address_that_answers() {
     let node = Node::start(CLUSTER, 1, PeerSecurity::Plaintext).await;
-    let env = env(Arc::new(TcpNetwork));
+    let env = env(Arc::new(Pipes));
     let unused = peers::listen(&env).await.local_addr().to_string();
     let asked = Join { addresses: vec![unused.clone(), node.address.clone()], token: String::new() };
     let joined = join(&env, &asked, None, join_request("n9:1"), soon()).await.expect("admitted");
@@ -682,7 +684,6 @@ struct Refusing;
 #[async_trait]
 impl Network for Refusing {
     async fn connect(&self, _: &str) -> io::Result<Box<dyn Io>> {
-        // The test's clock is paused, so this takes no real time.
         tokio::time::sleep(Duration::from_millis(30)).await;
         Err(io::ErrorKind::ConnectionRefused.into())
     }
@@ -703,11 +704,11 @@ async fn a_failed_join_keeps_its_reason_wherever_the_deadline_falls() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_joins_over_tls_by_its_token_and_may_do_nothing_else() {
     let authority = new_authority();
     let node = Node::start(CLUSTER, 1, peers::certified(&authority, 1)).await;
-    let env = env(Arc::new(TcpNetwork));
+    let env = env(Arc::new(Pipes));
     let asked = Join { addresses: vec![node.address.clone()], token: String::new() };
     let token = JoinToken { authority_fingerprint: authority.fingerprint(), secret: [1; 32] };
     let joined = join(&env, &asked, Some(&token), join_request("n9:1"), soon()).await.expect("admitted");
@@ -722,7 +723,7 @@ async fn a_new_node_joins_over_tls_by_its_token_and_may_do_nothing_else() {
     assert!(refused.to_string().contains("TLS"), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deadline_is_passed_on() {
     let nodes = linked_nodes(2, None).await;
     let mut client = PeerServiceClient::new(nodes[1].peers.channel(1).expect("known"));

@@ -13,7 +13,7 @@ use std::{
 
 use andante_cluster::{
     GroupId, NodeId,
-    env::{Env, Incoming, Network, OsThreads, SystemClock, SystemRng},
+    env::{Blocking, Env, Incoming, Network},
     peer::{
         AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, LedGroup, PeerHandler, Peers,
         ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, ReportResponse,
@@ -30,9 +30,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::{
-    Config,
     async_runtime::watch::WatchReceiver,
-    errors::{ForwardReason, StreamingError},
+    errors::StreamingError,
     network::RPCOption,
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
@@ -45,6 +44,7 @@ use tonic::{Status, service::Routes};
 
 use crate::{
     toy::{add, storage::Storage, until},
+    virtual_time::{Inline, SeededRng, VirtualClock, wait_a_moment},
     wires::{Position, Wires},
 };
 
@@ -158,17 +158,17 @@ pub(crate) struct Node {
 
 pub(crate) fn env(network: Arc<dyn Network>) -> Env {
     Env {
-        clock: Arc::new(SystemClock::default()),
+        clock: Arc::new(VirtualClock::default()),
         network,
-        rng: Arc::new(SystemRng),
-        blocking: Arc::new(OsThreads),
+        rng: Arc::new(SeededRng),
+        blocking: Arc::new(Inline),
         stores: Arc::new(MemoryStores::default()),
     }
 }
 
 /// Mutual TLS with a certificate for a node.
 pub(crate) fn certified(authority: &Authority, node: NodeId) -> PeerSecurity {
-    let clock = Arc::new(SystemClock::default());
+    let clock = Arc::new(VirtualClock::default());
     let now_ms = andante_cluster::env::Clock::now_ms(&*clock);
     let mutual = MutualTls::new(authority.cluster_id(), clock);
     mutual.install(NodeCertificate::issue(authority, node, now_ms).expect("issued")).expect("usable");
@@ -176,7 +176,7 @@ pub(crate) fn certified(authority: &Authority, node: NodeId) -> PeerSecurity {
 }
 
 pub(crate) fn new_authority() -> Authority {
-    let now_ms = andante_cluster::env::Clock::now_ms(&SystemClock::default());
+    let now_ms = andante_cluster::env::Clock::now_ms(&VirtualClock::default());
     Authority::generate(CLUSTER, now_ms).expect("made")
 }
 
@@ -187,11 +187,17 @@ pub(crate) fn position(node: NodeId) -> Position {
 
 impl Node {
     pub(crate) async fn start(cluster: [u8; 16], id: NodeId, security: PeerSecurity) -> Self {
-        Self::start_on(Arc::default(), cluster, id, security).await
+        Self::start_on(Arc::default(), Arc::new(Inline), cluster, id, security).await
     }
 
-    async fn start_on(wires: Arc<Wires>, cluster: [u8; 16], id: NodeId, security: PeerSecurity) -> Self {
-        let env = env(wires.network(position(id)));
+    async fn start_on(
+        wires: Arc<Wires>,
+        blocking: Arc<dyn Blocking>,
+        cluster: [u8; 16],
+        id: NodeId,
+        security: PeerSecurity,
+    ) -> Self {
+        let env = Env { blocking, ..env(wires.network(position(id))) };
         let incoming = listen(&env).await;
         let address = incoming.local_addr().to_string();
         let (peers, handler) = (Peers::new(&env, cluster, id, security, Default::default()), Arc::<Handler>::default());
@@ -199,24 +205,9 @@ impl Node {
         Self { id, peers, handler, wires, address }
     }
 
-    /// Adds a replica with long election timeouts, so that its leader stays on a busy machine.
+    /// Adds a replica of a group.
     pub(crate) async fn add(&self, group: GroupId, transport: Arc<dyn Transport>, snapshot_every: u64) -> Arc<Replica> {
         let config = config::config(group, snapshot_every).expect("valid");
-        let patient = Config {
-            election_timeout_min: config.election_timeout_min * 10,
-            election_timeout_max: config.election_timeout_max * 10,
-            quorum_loss_probe_interval: config.quorum_loss_probe_interval.map(|ms| ms * 10),
-            ..Config::clone(&config)
-        };
-        self.add_with(Arc::new(patient), group, transport).await
-    }
-
-    /// Adds a replica of a group with a node's own timers.
-    pub(crate) async fn add_quick(&self, group: GroupId, transport: Arc<dyn Transport>) -> Arc<Replica> {
-        self.add_with(config::config(group, u64::MAX).expect("valid"), group, transport).await
-    }
-
-    async fn add_with(&self, config: Arc<Config>, group: GroupId, transport: Arc<dyn Transport>) -> Arc<Replica> {
         let stores = MemoryStores::default();
         let storage = Storage::of_group(group, &stores);
         let network = GroupNetwork::new(group, transport);
@@ -257,10 +248,19 @@ pub(crate) const NEWEST: NodeId = 9;
 
 /// Nodes 1, 2, ... that know each other and are linked.
 pub(crate) async fn linked_nodes(count: u64, authority: Option<&Authority>) -> Vec<Node> {
+    linked_nodes_on(Arc::new(Inline), count, authority).await
+}
+
+/// As [`linked_nodes`], with another way to run blocking work.
+pub(crate) async fn linked_nodes_on(
+    blocking: Arc<dyn Blocking>,
+    count: u64,
+    authority: Option<&Authority>,
+) -> Vec<Node> {
     let (mut nodes, wires) = (Vec::new(), Arc::<Wires>::default());
     for id in 1..=count {
         let security = authority.map_or(PeerSecurity::Plaintext, |authority| certified(authority, id));
-        nodes.push(Node::start_on(wires.clone(), CLUSTER, id, security).await);
+        nodes.push(Node::start_on(wires.clone(), blocking.clone(), CLUSTER, id, security).await);
     }
     let addresses: BTreeMap<NodeId, String> = nodes.iter().map(|node| (node.id, node.address.clone())).collect();
     for node in &nodes {
@@ -286,31 +286,15 @@ pub(crate) async fn led(raft: &Raft, by: NodeId) {
     until("it leads", || raft.server_metrics().borrow_watched().current_leader == Some(by)).await;
     let asked = async {
         while raft.client_write(Command(add(0, 0))).await.is_err() {
-            pause().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), asked).await.expect("a majority is there");
 }
 
-/// Waits before the next check.
-async fn pause() {
-    tokio::time::sleep(Duration::from_millis(2)).await;
-}
-
-/// Adds 1 to each of these counters, all at once. On a busy machine the leader may lose its lease for a moment and
-/// refuse writes; they are retried.
+/// Adds 1 to each of these counters, all at once.
 pub(crate) async fn write(raft: &Raft, names: std::ops::Range<u64>) {
-    let writes = names.map(|name| async move {
-        loop {
-            match raft.client_write(Command(add(name, 1))).await {
-                Ok(_) => return,
-                Err(e) if e.forward_to_leader().is_some_and(|to| to.reason == ForwardReason::LeaseExpired) => {
-                    pause().await
-                }
-                Err(e) => panic!("not applied: {e}"),
-            }
-        }
-    });
+    let writes = names.map(|name| async move { raft.client_write(Command(add(name, 1))).await.expect("applied") });
     futures::future::join_all(writes).await;
 }
 

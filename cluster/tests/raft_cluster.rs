@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::toy;
+use crate::{toy, virtual_time::wait_a_moment};
 use andante_cluster::{
     NodeId,
     raft::{
@@ -169,6 +169,7 @@ impl Group {
         let first = &nodes[&1].raft;
         first.initialize(BTreeMap::from([(1, Member::default())])).await.expect("formed");
         first.wait(None).current_leader(1, "leads").await.expect("leads");
+        first.wait(None).applied_index_at_least(Some(1), "commits its membership").await.expect("commits");
         Self { wire, nodes }
     }
 
@@ -209,7 +210,7 @@ impl Group {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_gets_the_snapshot_of_a_purged_log_and_the_entries_after_it() {
     let group = Group::start(20).await;
     group.write(1, 0..100).await;
@@ -232,7 +233,7 @@ async fn purged() -> Group {
     group
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_takes_long_is_sent_once_however_much_is_written_meanwhile() {
     let group = purged().await;
     group.wire.delays_snapshots.send_replace(true);
@@ -244,7 +245,7 @@ async fn a_snapshot_that_takes_long_is_sent_once_however_much_is_written_meanwhi
     assert_eq!(group.wire.snapshots.lock().len(), 1, "the log after it was kept");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_had_to_wait_for_its_turn_is_the_newest() {
     let group = purged().await;
     let others = group.wire.turn.clone().lock_owned().await;
@@ -259,7 +260,7 @@ async fn a_snapshot_that_had_to_wait_for_its_turn_is_the_newest() {
     assert_eq!(turns, 1, "it keeps its turn while the newest is read");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_isolated_leader_drops_unacknowledged_commands_when_it_returns() {
     let group = Group::start(1_000).await;
     group.grow().await;
@@ -282,7 +283,7 @@ async fn an_isolated_leader_drops_unacknowledged_commands_when_it_returns() {
     assert!(old.marker() <= old.log.gate().index());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_next_leader_finishes_the_joint_configuration_that_a_dead_one_has_left() {
     let group = Group::start(1_000).await;
     group.grow().await;
@@ -307,7 +308,7 @@ async fn the_next_leader_finishes_the_joint_configuration_that_a_dead_one_has_le
     group.write(leader, 1..10).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_isolated_follower_does_not_raise_the_term() {
     let group = Group::start(1_000).await;
     group.grow().await;
@@ -321,7 +322,7 @@ async fn an_isolated_follower_does_not_raise_the_term() {
     assert_eq!(group.leader().await, 1, "the leader was not disturbed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_applies_before_its_log_is_flushed_but_writes_nothing_before() {
     let group = Group::start(1_000).await;
     group.grow().await;
@@ -338,9 +339,7 @@ async fn a_follower_applies_before_its_log_is_flushed_but_writes_nothing_before(
     .await;
     let flusher = follower.storage.stores.flusher.clone();
     let flush = tokio::spawn(async move { flusher.flush().await });
-    for _ in 0..1_000 {
-        tokio::task::yield_now().await;
-    }
+    wait_a_moment().await;
     assert!(!flush.is_finished());
     assert_eq!(follower.storage.marker(), before);
     follower.stores.log.release_flushes();

@@ -32,10 +32,13 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::toy::{
-    Counters, add,
-    storage::{GROUP, Storage},
-    until,
+use crate::{
+    toy::{
+        Counters, add,
+        storage::{GROUP, Storage},
+        until,
+    },
+    virtual_time::wait_a_moment,
 };
 
 /// The suite applies entries that no log holds, so its gate is open.
@@ -68,11 +71,12 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (Storage, TempDir)> for On
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_in_memory_stores_conform() {
     Suite::test_all(InMemory).await.expect("conforms");
 }
 
+/// This test runs on real time, because the real stores have threads of their own.
 #[tokio::test]
 async fn the_stores_on_disk_conform() {
     Suite::test_all(OnDisk).await.expect("conforms");
@@ -126,7 +130,7 @@ async fn records_are_written_after_half_a_minute_or_when_a_restart_would_have_mu
     assert_eq!(marker_after(5).await, Some(2), "the work counts from the last pass");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn records_of_entries_that_are_applied_but_not_flushed_wait_for_the_log() {
     let memory = MemoryStores::default();
     let storage = Storage::in_memory(&memory, None);
@@ -141,9 +145,7 @@ async fn records_of_entries_that_are_applied_but_not_flushed_wait_for_the_log() 
     let mut builder = storage.machine().try_create_snapshot_builder(true).await.expect("forced");
     let build = tokio::spawn(async move { builder.build_snapshot().await });
     // By then all work is done, except for what waits for the log.
-    for _ in 0..1_000 {
-        tokio::task::yield_now().await;
-    }
+    wait_a_moment().await;
     assert!(!flush.is_finished() && !build.is_finished());
     assert_eq!((storage.marker(), storage.replica.durable()), (Some(4), Some(4)));
     assert_eq!(storage.stores.snapshots.current(GROUP).expect("readable"), None);
@@ -154,7 +156,7 @@ async fn records_of_entries_that_are_applied_but_not_flushed_wait_for_the_log() 
     assert_eq!((storage.marker(), built.meta.last_log_id.map(|id| id.index)), (Some(8), Some(8)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_file_is_never_newer_than_the_durable_records() {
     let memory = MemoryStores::default();
     let storage = Storage::in_memory(&memory, None);
@@ -166,7 +168,7 @@ async fn a_snapshot_file_is_never_newer_than_the_durable_records() {
     assert!(crashed.marker() >= Some(8), "also after a crash");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_covers_a_snapshot_up_to_an_entry_that_it_has_once_that_is_flushed() {
     let memory = MemoryStores::default();
     let mut log = Storage::in_memory(&memory, None).log.clone();
@@ -181,9 +183,7 @@ async fn a_log_covers_a_snapshot_up_to_an_entry_that_it_has_once_that_is_flushed
     log.append((5..9).map(entry), IOFlushed::noop()).await.expect("queued");
     let on_task = log.clone();
     let covers = tokio::spawn(async move { on_task.covers(id(7)).await });
-    for _ in 0..1_000 {
-        tokio::task::yield_now().await;
-    }
+    wait_a_moment().await;
     assert!(!covers.is_finished(), "its leader would count on what a crash takes away");
     memory.log.release_flushes();
     assert!(covers.await.expect("runs").expect("readable"));
@@ -200,7 +200,7 @@ impl DiskObserver for Order {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn snapshots_are_built_one_at_a_time_in_the_order_in_which_they_are_due() {
     let (memory, order) = (MemoryStores::default(), Arc::new(Order::default()));
     memory.observe(order.clone());
@@ -214,9 +214,7 @@ async fn snapshots_are_built_one_at_a_time_in_the_order_in_which_they_are_due() 
         let replica = storage.stores.flusher.add(group, machine, Applied::default(), gate);
         builds.push(build(GroupMachine::new(replica, storage.stores.clone())));
     }
-    for _ in 0..1_000 {
-        tokio::task::yield_now().await;
-    }
+    wait_a_moment().await;
     assert!(order.0.lock().is_empty());
     memory.log.release_flushes();
     for build in builds {
@@ -225,7 +223,7 @@ async fn snapshots_are_built_one_at_a_time_in_the_order_in_which_they_are_due() 
     assert_eq!(*order.0.lock(), [1, 7, 2, 5].map(GroupId));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_few_large_entries_make_a_snapshot_due_as_many_small_ones_do() {
     let storage = Storage::in_memory(&MemoryStores::default(), None);
     let large = Bytes::from(vec![0; 8 << 20]);
@@ -316,6 +314,7 @@ impl Machine for Restoring {
     }
 }
 
+/// This test runs on real time, because it blocks one thread and checks that others go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_installation_delays_neither_other_groups_nor_those_who_ask_for_the_position() {
     let (from, to) = (MemoryStores::default(), MemoryStores::default());
@@ -341,7 +340,7 @@ async fn an_installation_delays_neither_other_groups_nor_those_who_ask_for_the_p
     assert_eq!(replica.applied().last.map(|id| id.index), Some(4));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_older_batch_never_lands_on_an_installed_snapshot() {
     let (source, target) = (MemoryStores::default(), MemoryStores::default());
     let (from, to) = (Storage::in_memory(&source, None), Storage::in_memory(&target, None));

@@ -29,7 +29,7 @@ fn serve_only(nodes: &Nodes) -> Vec<NodeId> {
     nodes.directory().serve_only.keys().copied().collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn they_join_and_leave_without_a_vote_a_replica_or_a_failed_write() {
     let mut nodes = Nodes::start_with(2, 3, HOLDING_SHARDS).await;
     nodes.spread(3).await;
@@ -62,7 +62,7 @@ async fn they_join_and_leave_without_a_vote_a_replica_or_a_failed_write() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_that_disappears_holds_up_no_operation_and_is_forgotten() {
     let mut nodes = Nodes::start_with(2, 2, HOLDING_SHARDS).await;
     nodes.configure = SERVING;
@@ -84,7 +84,7 @@ async fn one_that_disappears_holds_up_no_operation_and_is_forgotten() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_that_was_forgotten_while_it_ran_stops_and_can_start_again() {
     let mut nodes = Nodes::start_with(1, 1, HOLDING_SHARDS).await;
     nodes.configure = SERVING;
@@ -108,7 +108,7 @@ async fn one_that_was_forgotten_while_it_ran_stops_and_can_start_again() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_data_directory_keeps_its_kind() {
     let mut nodes = Nodes::start_with(1, 2, HOLDING_SHARDS).await;
     nodes.spread(2).await;
@@ -124,7 +124,7 @@ async fn a_data_directory_keeps_its_kind() {
     nodes.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_an_older_level_refuses_them() {
     let mut nodes = Nodes::start_with(1, 1, |config| config.feature_level = 4).await;
     nodes.configure = SERVING;

@@ -13,7 +13,7 @@ fn has_snapshots(host: &Host) -> bool {
     shards(host).all(|shard| host.status(shard).snapshot.is_some())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_disk_without_room_for_snapshots_stops_no_node() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     stores.set_free_bytes(10 << 20);
@@ -33,7 +33,7 @@ async fn a_disk_without_room_for_snapshots_stops_no_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_can_t_be_published_stops_no_node() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = try_start(stores.clone(), config(dir.path())).await.expect("starts");
@@ -45,7 +45,7 @@ async fn a_snapshot_that_can_t_be_published_stops_no_node() {
     add_ones(&host, 10).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn entries_are_counted_until_their_records_are_durable() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = try_start(stores, config(dir.path())).await.expect("starts");
@@ -56,7 +56,7 @@ async fn entries_are_counted_until_their_records_are_durable() {
     until("all are durable", || host.unsaved_entries() == 0 && host.saving_for().is_zero()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_log_of_few_large_entries_is_purged() {
     let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
     let host = try_start(stores, HostConfig { snapshot_every: 50_000, ..config(dir.path()) }).await.expect("starts");

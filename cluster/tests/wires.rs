@@ -10,11 +10,13 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use andante_cluster::env::{Incoming, Io, Network, TcpNetwork};
+use andante_cluster::env::{Incoming, Io, Network};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+use crate::virtual_time::Pipes;
 
 /// A node, by its position.
 pub type Position = usize;
@@ -110,13 +112,13 @@ impl Network for End {
                 poll_fn(|cx| self.wires.poll_open(cx, from, to)).await;
             }
         }
-        let io = TcpNetwork.connect(addr).await?;
+        let io = Pipes.connect(addr).await?;
         let broken = Box::pin(opened.cancelled_owned());
         Ok(Box::new(Wire { io, me: self.me, other, wires: self.wires.clone(), broken }))
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>> {
-        let incoming = TcpNetwork.listen(addr).await?;
+        let incoming = Pipes.listen(addr).await?;
         self.wires.0.lock().listeners.insert(incoming.local_addr().port(), self.me);
         Ok(incoming)
     }

@@ -1,13 +1,14 @@
 //! A campaign that pacing does not slow down.
 
 use andante_campaign::proto::{self, Kind};
-use andante_cluster::env::{Clock as _, SystemClock};
+
+use crate::virtual_time::now_ms;
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// A campaign with one track, in flight for two hours, with more money than a test can spend.
 pub fn spec(name: &str) -> proto::Spec {
-    let now_ms = SystemClock::default().now_ms();
+    let now_ms = now_ms();
     proto::Spec {
         name: name.into(),
         owner: "label".into(),

@@ -1,4 +1,4 @@
-//! Limits how many nodes the tests of one binary run at once.
+//! Limits how many processes of nodes the tests of one binary run at once.
 //!
 //! Most tests only wait, so many of them run in parallel. An unoptimised node needs processor time even when it is idle,
 //! and on a full machine its heartbeats come too late.

@@ -1,4 +1,4 @@
-//! A node behind its real API. Its stores are in memory unless it is given a folder.
+//! A node behind its real API. By default it runs on virtual time, with its stores in memory.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,25 +8,25 @@ use andante_api::v1::{
 };
 use andante_base::{access::CertificateSource, settings::Settings};
 use andante_cluster::{
-    env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
-    storage::{DiskStores, LogEngineConfig, memory::MemoryStores},
+    env::{Clock, Env, Network, SystemClock},
+    storage::{DiskStores, LogEngineConfig, Stores, memory::MemoryStores},
 };
 use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };
+use hyper_util::rt::TokioIo;
 use tokio::{sync::oneshot, task::JoinHandle};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{
+    Code, Status,
+    transport::{Channel, Endpoint, Uri},
+};
 use tonic_types::StatusExt as _;
+
+use crate::virtual_time::{Inline, Pipes, SeededRng, VirtualClock, now_ms, wait_a_moment};
 
 /// Longest wait for a condition; each takes milliseconds.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The default settings with the longest score deadline. With the usual one, a node on a busy machine counts as
-/// overloaded, and refuses scores and bulk work.
-pub fn patient_settings() -> Settings {
-    Settings { score_deadline_ms: 60_000, ..Settings::default() }
-}
 
 /// Configuration of a served node.
 pub struct Setup {
@@ -34,31 +34,54 @@ pub struct Setup {
     pub clock: Arc<dyn Clock>,
     pub auth: bool,
     pub certificate: Option<CertificateSource>,
-    /// A data directory that outlasts the node.
+    /// A data directory that outlasts the node. It needs [`Setup::on_real_time`].
     pub data_dir: Option<PathBuf>,
+    /// Whether the node uses the sockets, threads and randomness of the machine.
+    pub is_real: bool,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        let clock = Arc::new(SystemClock::default());
-        Self { settings: patient_settings(), clock, auth: false, certificate: None, data_dir: None }
+        let clock = Arc::new(VirtualClock::default());
+        Self { settings: Settings::default(), clock, auth: false, certificate: None, data_dir: None, is_real: false }
     }
 }
 
 impl Setup {
+    /// A node for tests of sockets, real disks or other processes. It has the longest score deadline. With the usual one,
+    /// a node on a busy machine counts as overloaded, and refuses scores and bulk work.
+    pub fn on_real_time() -> Self {
+        let settings = Settings { score_deadline_ms: 60_000, ..Settings::default() };
+        let clock = Arc::new(SystemClock::default());
+        Self { settings, clock, auth: false, certificate: None, data_dir: None, is_real: true }
+    }
+
     /// What the node runs on.
     pub fn env(&self) -> Env {
-        Env {
-            clock: self.clock.clone(),
-            network: Arc::new(TcpNetwork),
-            rng: Arc::new(SystemRng),
-            blocking: Arc::new(OsThreads),
-            stores: match self.data_dir {
-                Some(_) => Arc::new(DiskStores::new(self.clock.clone(), LogEngineConfig::default())),
-                None => Arc::new(MemoryStores::default()),
-            },
+        let clock = self.clock.clone();
+        let stores: Arc<dyn Stores> = match self.data_dir {
+            Some(_) => Arc::new(DiskStores::new(clock.clone(), LogEngineConfig::default())),
+            None => Arc::new(MemoryStores::default()),
+        };
+        if self.is_real {
+            Env { clock, stores, ..Env::production() }
+        } else {
+            Env { clock, stores, network: Arc::new(Pipes), rng: Arc::new(SeededRng), blocking: Arc::new(Inline) }
         }
     }
+}
+
+/// An endpoint without TLS.
+pub fn endpoint(addr: SocketAddr) -> Endpoint {
+    Endpoint::from_shared(format!("http://{addr}")).expect("an address")
+}
+
+/// A channel that connects through this network at its first call.
+pub fn channel_to(endpoint: Endpoint, network: Arc<dyn Network>) -> Channel {
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
+        let network = network.clone();
+        async move { network.connect(uri.authority().expect("an address").as_str()).await.map(TokioIo::new) }
+    }))
 }
 
 /// A served node; it ends with [`Served::stop`].
@@ -74,7 +97,7 @@ pub struct Served {
 
 impl Served {
     pub async fn start() -> Self {
-        Self::start_with(patient_settings()).await
+        Self::start_as(Setup::default()).await
     }
 
     pub async fn start_with(settings: Settings) -> Self {
@@ -95,6 +118,7 @@ impl Served {
             Some(source) => Some(node.server_tls(source, &env).await.expect("a certificate")),
             None => None,
         };
+        let channel = channel_to(endpoint(grpc), env.network.clone());
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn({
             let node = node.clone();
@@ -104,7 +128,6 @@ impl Served {
                 serve(node, &env, listeners, config, Box::pin(stopped)).await
             }
         });
-        let channel = Channel::from_shared(format!("http://{grpc}")).expect("an address").connect_lazy();
         Self { node, grpc, http, channel, stop, serving, dir }
     }
 
@@ -148,7 +171,7 @@ impl Served {
                 if let Some(placement) = answer.placements.into_iter().next() {
                     return placement;
                 }
-                tokio::task::yield_now().await;
+                wait_a_moment().await;
             }
         };
         tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
@@ -157,12 +180,11 @@ impl Served {
 
 /// A valid campaign that promotes the track `track-<name>`.
 pub fn spec(name: &str) -> v1::CampaignSpec {
-    let now_ms = SystemClock::default().now_ms();
     v1::CampaignSpec {
         name: name.into(),
         owner: "label".into(),
         track_ids: vec![format!("track-{name}")],
-        end_ms: now_ms + 3_600_000,
+        end_ms: now_ms() + 3_600_000,
         budget_micros: 100_000_000,
         price_micros: 1_000,
         hold_ms: 300_000,

@@ -1,4 +1,4 @@
-//! Three nodes in one process: stores in memory that survive crashes, wires that can be cut, no TLS.
+//! Three nodes on virtual time: stores in memory that survive crashes, wires that can be cut, no TLS.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use andante_api::v1;
 use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
 use andante_cluster::{
     ShardId,
-    env::{Clock, Env, OsThreads, SystemClock, SystemRng},
+    env::{Clock, Env},
     host::Join,
     storage::{Stores as _, memory::MemoryStores},
 };
@@ -19,7 +19,8 @@ use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;
 
 use super::{
-    machine::Permit,
+    served::{channel_to, endpoint},
+    virtual_time::{Inline, Pipes, SeededRng, VirtualClock, wait_a_moment},
     wires::{Position, Wires},
 };
 
@@ -27,8 +28,10 @@ use super::{
 pub const NODES: usize = 3;
 /// Longest wait for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Interval of checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The pause between two checks of a condition is a quarter of the time waited so far, within these bounds. Some checks,
+/// such as reading all metrics, cost far more than the idle nodes.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// A short tick makes grants and reports arrive sooner.
 const TICK_MS: u64 = 20;
@@ -44,7 +47,6 @@ pub struct Trio {
     shards: u32,
     /// Feature level of the nodes' programs.
     level: u32,
-    _permit: Permit,
 }
 
 /// A node's API, served until this is dropped.
@@ -81,13 +83,6 @@ impl Trio {
         Self::with(shards, Settings { tick_ms: TICK_MS, ..Settings::default() }).await
     }
 
-    /// As [`Trio::start`], but the clusters of other tests do not run beside this one. On a machine that they fill, a leader
-    /// can miss its heartbeats and be replaced.
-    pub async fn start_alone(shards: u32) -> Self {
-        let settings = vec![Settings { tick_ms: TICK_MS, ..Settings::default() }];
-        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL, true).await
-    }
-
     /// As [`Trio::start`], with settings.
     pub async fn with(shards: u32, settings: Settings) -> Self {
         Self::each(shards, vec![settings]).await
@@ -95,23 +90,22 @@ impl Trio {
 
     /// As [`Trio::start`], with settings of each node, by position; further nodes have the last ones.
     pub async fn each(shards: u32, settings: Vec<Settings>) -> Self {
-        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL, false).await
+        Self::build(shards, settings, Arc::new(VirtualClock::default()), FEATURE_LEVEL).await
     }
 
     /// As [`Trio::with`], of programs of an older feature level.
     pub async fn of_level(level: u32, shards: u32, settings: Settings) -> Self {
-        Self::build(shards, vec![settings], Arc::new(SystemClock::default()), level, false).await
+        Self::build(shards, vec![settings], Arc::new(VirtualClock::default()), level).await
     }
 
     /// As [`Trio::start`], with settings and the one clock of all nodes.
     pub async fn with_clock(shards: u32, settings: Settings, clock: Arc<dyn Clock>) -> Self {
-        Self::build(shards, vec![settings], clock, FEATURE_LEVEL, false).await
+        Self::build(shards, vec![settings], clock, FEATURE_LEVEL).await
     }
 
-    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32, alone: bool) -> Self {
-        let permit = Permit::acquire(NODES, alone);
+    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32) -> Self {
         let members = (0..NODES).map(|_| Member::new(false)).collect();
-        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level, _permit: permit };
+        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level };
         for i in 0..NODES {
             trio.run(i).await;
         }
@@ -175,8 +169,8 @@ impl Trio {
         Env {
             clock: self.clock.clone(),
             network: self.wires.network(i),
-            rng: Arc::new(SystemRng),
-            blocking: Arc::new(OsThreads),
+            rng: Arc::new(SeededRng),
+            blocking: Arc::new(Inline),
             stores: self.members[i].stores.clone(),
         }
     }
@@ -186,8 +180,7 @@ impl Trio {
         let (env, any) = (self.env(i), SocketAddr::from(([127, 0, 0, 1], 0)));
         let listeners = Listeners::bind(&env, any, any).await.expect("listens");
         let addr = listeners.grpc_addr();
-        let uri = format!("http://{addr}");
-        let channel = Channel::from_shared(uri).expect("an address").connect_lazy();
+        let channel = channel_to(endpoint(addr), Arc::new(Pipes));
         let node = self.node(i).clone();
         let serving = tokio::spawn(async move {
             serve(node, &env, listeners, ServeConfig::plain(16, PATIENCE), Box::pin(std::future::pending())).await
@@ -200,9 +193,9 @@ impl Trio {
         let member = &mut self.members[i];
         // Opening the stores anew disables the old ones: unsynced data is lost before anything ends in order.
         for cut_off in [
-            member.stores.open_log(Path::new(""), &OsThreads).map(drop),
-            member.stores.open_state(Path::new(""), &OsThreads).map(drop),
-            member.stores.open_snapshots(Path::new(""), &OsThreads).map(drop),
+            member.stores.open_log(Path::new(""), &Inline).map(drop),
+            member.stores.open_state(Path::new(""), &Inline).map(drop),
+            member.stores.open_snapshots(Path::new(""), &Inline).map(drop),
         ] {
             cut_off.expect("opens");
         }
@@ -222,9 +215,10 @@ impl Trio {
 
     /// Waits for a condition.
     pub async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
+        let begun = Instant::now();
         let waited = async {
             while !condition(self) {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep((begun.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             }
         };
         tokio::time::timeout(PATIENCE, waited).await.unwrap_or_else(|_| panic!("waited {PATIENCE:?} until {what}"));
@@ -264,7 +258,7 @@ impl Trio {
                 if let Some(placement) = reply.placements.into_iter().next() {
                     return placement;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                wait_a_moment().await;
             }
         };
         tokio::time::timeout(PATIENCE, asked).await.expect("a placement")

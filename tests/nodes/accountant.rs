@@ -382,7 +382,8 @@ async fn play_history(seed: u64) -> usize {
     accountant.statements.len()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because it recovers from copies of real stores.
+#[tokio::test]
 async fn credit_journals_statements_and_opt_ins_equal_the_accountants_books_for_three_years() {
     let histories = std::env::var("ANDANTE_HISTORIES").map_or(HISTORIES, |count| count.parse().expect("a number"));
     let months: Vec<usize> =

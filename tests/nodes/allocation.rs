@@ -11,6 +11,7 @@ use andante_testkit::{
     campaign,
     served::{Served, TIMEOUT, score_request, spec},
     trio::Trio,
+    virtual_time::wait_a_moment,
 };
 use tokio::time::Instant;
 
@@ -75,7 +76,7 @@ async fn until(
             return response;
         }
         assert!(Instant::now() < until, "{response:?}");
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
 }
 
@@ -97,10 +98,11 @@ async fn until_blocked(
             return explained;
         }
         assert!(Instant::now() < until, "{explained:?}");
+        wait_a_moment().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_does_not_pay_for_a_track_that_the_opt_in_of_its_owner_moves() {
     let served = Served::start().await;
     let node = &*served.node;
@@ -114,7 +116,7 @@ async fn a_campaign_does_not_pay_for_a_track_that_the_opt_in_of_its_owner_moves(
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace() {
     let served = Served::start().await;
     opt_in(&served.node, "d").await;
@@ -136,13 +138,14 @@ async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace(
             Some(figures) => break figures.displaced,
             None => assert!(Instant::now() < until, "{rows:?}"),
         }
+        wait_a_moment().await;
     };
     assert!((1..=offered).contains(&displaced), "{displaced} of {offered}");
     assert_eq!(rows(v1::ReportDimension::Track).await, []);
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leave() {
     let served = Served::start().await;
     let node = &*served.node;
@@ -193,10 +196,10 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_claim() {
     // The node stops promoting when its leader is silent for five seconds.
-    let mut trio = Trio::start_alone(2).await;
+    let mut trio = Trio::start(2).await;
     // The limit allows e in every slate, but both tracks in only an eighth of them. That leaves f below the floor.
     set(trio.node(0), |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.01, 1.0)).await;
     opt_in(trio.node(0), "e").await;
@@ -208,21 +211,14 @@ async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_f
 
     // That is more than the first allowances hold.
     for _ in 0..100 {
-        let give_up = deadline();
-        // A busy machine can fail the call to the leader, and the caller may then claim again.
-        let result = loop {
-            let response = until(node, &request(), |response| !response.offers.is_empty()).await;
-            let claim = v1::ClaimRequest { quotes: vec![response.offers[0].quote.clone()], ..Default::default() };
-            let result = node.router().claim(&claim, give_up).await.remove(0);
-            if result.status() != ClaimStatus::Unavailable || Instant::now() >= give_up {
-                break result;
-            }
-        };
+        let response = until(node, &request(), |response| !response.offers.is_empty()).await;
+        let claim = v1::ClaimRequest { quotes: vec![response.offers[0].quote.clone()], ..Default::default() };
+        let result = node.router().claim(&claim, deadline()).await.remove(0);
         assert_eq!(result.placement.map(|placement| placement.price_micros), Some(0), "{}", result.detail);
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins() {
     let served = Served::start().await;
     let node = &*served.node;

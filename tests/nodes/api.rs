@@ -7,17 +7,21 @@ mod told;
 
 use std::time::Duration;
 
+use andante_base::settings::Settings;
 use andante_api::{
     reason,
     v1::{self, CampaignState, OutcomeKind, OutcomeStatus, cluster_service_client::ClusterServiceClient},
 };
-use andante_base::settings::Settings;
-use andante_testkit::served::{Served, TIMEOUT, fields, patient_settings, score_request, spec, why};
+use andante_cluster::env::Network as _;
+use andante_testkit::{
+    served::{Served, TIMEOUT, fields, score_request, spec, why},
+    virtual_time::Pipes,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Request};
 use tonic_types::StatusExt as _;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
@@ -63,7 +67,7 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     let served = Served::start().await;
     let mut score = score_request("t", 5);
@@ -100,7 +104,7 @@ async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn writes_are_guarded_by_etags_masks_and_states() {
     let served = Served::start().await;
     let mut client = served.campaign();
@@ -143,7 +147,7 @@ fn without_plan(campaign: v1::Campaign) -> v1::Campaign {
     v1::Campaign { planned_micros: None, ..campaign }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_etag_of_a_deleted_campaign_fits_no_later_one_of_its_name() {
     let served = Served::start().await;
     let mut client = served.campaign();
@@ -177,7 +181,7 @@ async fn an_etag_of_a_deleted_campaign_fits_no_later_one_of_its_name() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_is_repeated_after_its_campaign_went_is_answered_as_gone() {
     let served = Served::start().await;
     let mut client = served.campaign();
@@ -213,7 +217,7 @@ async fn a_write_that_is_repeated_after_its_campaign_went_is_answered_as_gone() 
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
     let served = Served::start().await;
     // The campaign is removed when its last token is settled.
@@ -244,7 +248,7 @@ async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_budget_below_the_issued_tokens_is_refused_with_the_lowest_possible() {
     let served = Served::start().await;
     served.create(v1::CampaignSpec { hold_ms: 3_600_000, ..spec("c1") }).await;
@@ -266,7 +270,7 @@ async fn a_budget_below_the_issued_tokens_is_refused_with_the_lowest_possible() 
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_can_be_repeated_and_pages_lead_through_everything() {
     let served = Served::start().await;
     let mut specs: Vec<v1::CampaignSpec> = (0..25).map(|i| spec(&format!("c{i:02}"))).collect();
@@ -301,7 +305,7 @@ async fn an_import_can_be_repeated_and_pages_lead_through_everything() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_the_transport_refuses_has_an_error_info_too() {
     let served = Served::start().await;
     let mut large = score_request("t", 0);
@@ -322,9 +326,9 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
-    let settings = Settings { max_events_in_flight: 1_000, ..patient_settings() };
+    let settings = Settings { max_events_in_flight: 1_000, ..Settings::default() };
     let served = Served::start_with(settings).await;
     served.create(spec("c1")).await;
     // A valid token makes each report wait for the log, so reports overlap even if the node has only one thread.
@@ -349,7 +353,7 @@ async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_tells_spend_against_plan_and_ends_with_the_campaign() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
@@ -373,7 +377,7 @@ async fn a_watch_tells_spend_against_plan_and_ends_with_the_campaign() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_does_not_hold_up_a_server_that_stops() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
@@ -387,7 +391,7 @@ async fn a_watch_does_not_hold_up_a_server_that_stops() {
     stopping.await.expect("stops");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_server_tells_its_limits_and_keeps_its_clock() {
     let served = Served::start().await;
     let info = served.server().get_server_info(v1::GetServerInfoRequest {}).await.unwrap().into_inner();
@@ -402,7 +406,7 @@ async fn the_server_tells_its_limits_and_keeps_its_clock() {
 }
 
 async fn get(served: &Served, path: &str) -> String {
-    let mut stream = tokio::net::TcpStream::connect(served.http).await.expect("connects");
+    let mut stream = Pipes.connect(&served.http.to_string()).await.expect("connects");
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("writes");
     let mut answer = String::new();
@@ -410,7 +414,7 @@ async fn get(served: &Served, path: &str) -> String {
     answer
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn metrics_and_probes_answer_over_http() {
     let served = Served::start().await;
     let _ = served.score().score(v1::ScoreRequest::default()).await.unwrap_err();
@@ -422,7 +426,7 @@ async fn metrics_and_probes_answer_over_http() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn health_and_reflection_tell_what_is_served() {
     use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
     use tonic_reflection::pb::v1::{
@@ -451,12 +455,12 @@ async fn health_and_reflection_tell_what_is_served() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn connections_beyond_the_limit_wait_for_their_turn() {
     let served = Served::start().await;
     let mut idle = Vec::new();
     for _ in 0..16 {
-        idle.push(tokio::net::TcpStream::connect(served.grpc).await.expect("connects"));
+        idle.push(Pipes.connect(&served.grpc.to_string()).await.expect("connects"));
     }
     let waiting = tokio::spawn({
         let mut client = served.server();
@@ -477,7 +481,7 @@ async fn connections_beyond_the_limit_wait_for_their_turn() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_all() {
     let settings = Settings { retry_window_ms: 700_000, ..Settings::default() };
     let served = Served::start_with(settings).await;

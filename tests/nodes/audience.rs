@@ -14,10 +14,11 @@ use andante_campaign::{
     token::{TRACK_MASK, campaign_key, track_key},
 };
 use andante_client::{Client, ClientConfig, event};
-use andante_cluster::env::{Clock as _, SystemClock};
+use andante_cluster::env::Clock as _;
 use andante_testkit::{
     campaign,
     served::{Served, Setup, TIMEOUT, score_request, spec},
+    virtual_time::{VirtualClock, caller_env, wait_a_moment},
 };
 use prost::Message as _;
 use tokio::time::Instant;
@@ -27,7 +28,7 @@ const NOW: &str = "last-month..this-month";
 
 fn client(served: &Served, token: &str) -> Client {
     let config = ClientConfig::new([served.grpc.to_string()]);
-    Client::production(ClientConfig { token: Some(token.trim().to_owned()), ..config }).expect("a client")
+    Client::connect(caller_env(), ClientConfig { token: Some(token.trim().to_owned()), ..config }).expect("a client")
 }
 
 /// A listener streams a track. Those whose names begin with `new` are new, and those that end with `fan` save it.
@@ -39,7 +40,7 @@ async fn listen(served: &Served, operator: &Client, track: &str, listener: &str)
             break placement.token;
         }
         assert!(Instant::now() < deadline, "{track} is not placed");
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     };
     let played = event::played(&token, Duration::from_secs(187));
     let mut events = vec![if listener.starts_with("new") { event::by_new_listener(played) } else { played }];
@@ -78,7 +79,7 @@ async fn rows(client: &Client, request: v1::GetReportRequest) -> Vec<String> {
     delivered.chain([total]).map(line).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_own() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let token = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
@@ -195,11 +196,11 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
 }
 
 /// `ANDANTE_ARTISTS=30000` runs it with the largest opt-in.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() {
     let artists: usize = std::env::var("ANDANTE_ARTISTS").map_or(600, |count| count.parse().expect("a number"));
-    let (served, now_ms) = (Served::start().await, SystemClock::default().now_ms());
-    let client = Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client");
+    let (served, now_ms) = (Served::start().await, VirtualClock::default().now_ms());
+    let client = Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("a client");
     let (backup_id, campaigns, numbers) = (vec![1; 16], artists as u64, Vec::from_iter(0..artists));
     let begin = v1::BeginRestoreRequest {
         backup_id: backup_id.clone(),

@@ -29,7 +29,7 @@ async fn until_health(api: &ServedApi, wanted: ServingStatus) {
     tokio::time::timeout(andante_testkit::trio::PATIENCE, seen).await.expect("the health changes");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn with_one_link_cut_both_nodes_place_bill_and_lead_the_directory() {
     let trio = Trio::start(1).await;
     trio.node(0).campaigns().create("create", spec(CAMPAIGN), trio.deadline()).await.expect("creates");
@@ -64,7 +64,7 @@ async fn with_one_link_cut_both_nodes_place_bill_and_lead_the_directory() {
     trio.until("the nodes connect directly again", |trio| relayed(trio, 0)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_stops_serving_when_it_is_cut_off_but_not_when_the_others_are_down() {
     let mut trio = Trio::start(1).await;
     let api = trio.serve(0).await;
@@ -83,7 +83,7 @@ async fn a_node_stops_serving_when_it_is_cut_off_but_not_when_the_others_are_dow
     assert_eq!(health(&api, "andante.serving").await, ServingStatus::Serving);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_at_a_new_address_forms_no_majority_while_it_may_still_run_at_its_former_one() {
     let mut trio = Trio::start(1).await;
     trio.stop(2).await;

@@ -19,6 +19,7 @@ use andante_router::peer::v1::{ScoreRequest, router_service_client::RouterServic
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},
+    virtual_time::wait_a_moment,
     wires::Position,
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -59,7 +60,7 @@ async fn until_listed(trio: &Trio, campaigns: usize) {
     trio.until("every catalog has them all", all).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
     let trio = Trio::start(SHARDS).await;
     let names = names(&trio);
@@ -102,7 +103,7 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
     let trio = older(Settings::default()).await;
     let names = names(&trio);
@@ -135,12 +136,13 @@ async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
         if reply.coverage.expect("coverage").missing.is_empty() {
             break;
         }
+        wait_a_moment().await;
     }
     trio.place(asked, &names[0]).await;
     trio.wires.heal();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_died_is_missed_until_another_one_leads() {
     let mut trio = Trio::start(SHARDS).await;
     let names = names(&trio);
@@ -165,7 +167,7 @@ async fn a_leader_that_died_is_missed_until_another_one_leads() {
     trio.place(asked, &names[0]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_asked_for_what_it_does_not_lead_says_who_does() {
     let trio = Trio::start(SHARDS).await;
     let names = names(&trio);
@@ -208,7 +210,7 @@ fn missing(reply: &ScoreResponse, reason: MissingReason) -> BTreeSet<u32> {
     missing.iter().map(|missing| missing.shard).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named() {
     let trio = older(Settings::default()).await;
     let names = names(&trio);
@@ -258,10 +260,9 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
     assert!(missing(&reply, MissingReason::Overloaded).is_empty(), "there is room again");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_counts_them() {
-    // With this deadline a busy machine alone causes no refusal.
-    let trio = older(Settings { max_scores_in_flight: 1, score_deadline_ms: 60_000, ..Settings::default() }).await;
+    let trio = older(Settings { max_scores_in_flight: 1, ..Settings::default() }).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let (name, slow) = steady(&trio, &names).await;
@@ -296,7 +297,7 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
     score().await.expect("there is room again");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
     let trio = older(Settings::default()).await;
     let names = names(&trio);
@@ -327,7 +328,7 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
             if reply.silent.first().is_some_and(|silent| silent.leader == to_id) {
                 return;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(PATIENCE, told).await.expect("the old leader knows the new one");
@@ -378,7 +379,7 @@ fn lacks(trio: &Trio, i: Position, name: &str) -> bool {
     !trio.node(i).host().has_replica(shard_of(trio, name))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_catalog_that_can_not_follow_its_shards_shows_in_the_status_until_it_can_again() {
     let Spread { trio, fourth, .. } = Spread::start().await;
     let id = trio.node(fourth).info().node_id;
@@ -406,7 +407,7 @@ async fn a_catalog_that_can_not_follow_its_shards_shows_in_the_status_until_it_c
     becomes(ClusterHealth::Healthy, healthy, |behind| behind == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_follows_the_shards_that_it_has_no_replica_of() {
     let Spread { trio, names, fourth } = Spread::start().await;
     // The campaigns that were there before arrived as a whole.

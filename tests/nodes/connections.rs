@@ -13,19 +13,18 @@ use std::{
 use andante_api::{reason, v1};
 use andante_base::access::CertificateSource;
 use andante_client::{Client, ClientConfig, Deadlines};
-use andante_cluster::{
-    env::{CallerEnv, Env, Incoming, Io, Network, TcpNetwork},
-    storage::memory::MemoryStores,
-};
+use andante_cluster::env::{CallerEnv, Incoming, Io, Network};
 use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };
-use andante_testkit::served::{Served, Setup, TIMEOUT, score_request, spec, why};
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, score_request, spec, why},
+    virtual_time::{Pipes, caller_env, wait_a_moment},
+};
 use async_trait::async_trait;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
     sync::oneshot,
     time::timeout,
 };
@@ -42,17 +41,17 @@ struct Counted(AtomicUsize);
 impl Network for Counted {
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Io>> {
         self.0.fetch_add(1, Ordering::SeqCst);
-        TcpNetwork.connect(addr).await
+        Pipes.connect(addr).await
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>> {
-        TcpNetwork.listen(addr).await
+        Pipes.listen(addr).await
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn old_connections_are_replaced_and_no_call_is_lost() {
-    let env = Env { stores: Arc::new(MemoryStores::default()), ..Env::production() };
+    let env = Setup::default().env();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let listeners = Listeners::bind(&env, any, any).await.expect("listens");
     let addr = listeners.grpc_addr().to_string();
@@ -68,7 +67,7 @@ async fn old_connections_are_replaced_and_no_call_is_lost() {
     });
 
     let network = Arc::new(Counted::default());
-    let caller = CallerEnv { network: network.clone(), ..CallerEnv::production() };
+    let caller = CallerEnv { network: network.clone(), ..caller_env() };
     let client = Client::connect(caller, ClientConfig::new([addr])).expect("a valid configuration");
     let several = async {
         while network.0.load(Ordering::SeqCst) < 5 {
@@ -95,9 +94,9 @@ impl Network for Off {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_never_sent_is_never_of_unknown_fate() {
-    let caller = CallerEnv { network: Arc::new(Off), ..CallerEnv::production() };
+    let caller = CallerEnv { network: Arc::new(Off), ..caller_env() };
     let deadlines = Deadlines::each(TIMEOUT);
     let config = ClientConfig { deadlines, fail_fast: true, ..ClientConfig::new(["127.0.0.1:1"]) };
     let client = Client::connect(caller, config).expect("a valid configuration");
@@ -106,16 +105,16 @@ async fn what_was_never_sent_is_never_of_unknown_fate() {
     assert!(!error.maybe_done() && error.to_string().contains("no connection within"), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stop_does_not_wait_for_those_who_say_nothing() {
     let served = Served::start().await;
-    let silent = TcpStream::connect(served.grpc).await.expect("connects");
-    let mut hesitant = TcpStream::connect(served.grpc).await.expect("connects");
+    let silent = Pipes.connect(&served.grpc.to_string()).await.expect("connects");
+    let mut hesitant = Pipes.connect(&served.grpc.to_string()).await.expect("connects");
     hesitant.write_all(&HTTP2_PREFACE[..5]).await.expect("writes");
     let open = served.node.metrics().grpc_connections.clone();
     let accepted = async {
         while open.get() < 2 {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     timeout(TIMEOUT, accepted).await.expect("both are accepted");
@@ -124,10 +123,10 @@ async fn a_stop_does_not_wait_for_those_who_say_nothing() {
     drop((silent, hesitant));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_connection_for_monitoring_ends_with_its_answer() {
     let served = Served::start().await;
-    let mut scraper = TcpStream::connect(served.http).await.expect("connects");
+    let mut scraper = Pipes.connect(&served.http.to_string()).await.expect("connects");
     scraper.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("writes");
     let mut answer = String::new();
     timeout(TIMEOUT, scraper.read_to_string(&mut answer)).await.expect("ends").expect("reads");
@@ -141,7 +140,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn calls_that_were_given_up_while_the_node_stood_still_break_no_connection() {
     const HEADERS: u8 = 1;
     const RESET: u8 = 3;
@@ -161,7 +160,7 @@ async fn calls_that_were_given_up_while_the_node_stood_still_break_no_connection
         waiting.extend(frame(RESET, 0, stream, &CANCEL));
     }
     waiting.extend(frame(PING, 0, 0, b"go on?  "));
-    let mut client = TcpStream::connect(served.grpc).await.expect("connects");
+    let mut client = Pipes.connect(&served.grpc.to_string()).await.expect("connects");
     client.write_all(&waiting).await.expect("writes");
     let answered = async {
         loop {
@@ -182,7 +181,7 @@ async fn calls_that_were_given_up_while_the_node_stood_still_break_no_connection
 }
 
 fn with_tls() -> Setup {
-    Setup { certificate: Some(CertificateSource::Authority { names: vec![] }), ..Setup::default() }
+    Setup { certificate: Some(CertificateSource::Authority { names: vec![] }), ..Setup::on_real_time() }
 }
 
 /// What a campaign's creation fails with, long before its deadline.
@@ -197,7 +196,8 @@ async fn failure(served: &Served, ca_pem: Option<Vec<u8>>) -> String {
     error.to_string()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because it tests TLS on real sockets.
+#[tokio::test]
 async fn when_only_one_side_uses_tls_the_client_learns_it_at_once() {
     let served = Served::start_as(with_tls()).await;
     let (code, reason) = why(served.server().get_server_info(v1::GetServerInfoRequest {}).await);
@@ -209,13 +209,13 @@ async fn when_only_one_side_uses_tls_the_client_learns_it_at_once() {
     assert!(text.contains("certificate"), "{text}");
     served.stop().await;
 
-    let served = Served::start().await;
+    let served = Served::start_as(Setup::on_real_time()).await;
     let text = failure(&served, Some(stranger.into_bytes())).await;
     assert!(text.contains("does not use TLS") && text.contains("http://"), "{text}");
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn requests_may_be_compressed_and_are_answered_alike() {
     let served = Served::start().await;
     let request = || score_request("t", 0);
@@ -242,7 +242,7 @@ async fn requests_may_be_compressed_and_are_answered_alike() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn tools_that_know_only_the_first_version_of_reflection_get_the_services() {
     use tonic_reflection::pb::v1alpha::{
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,

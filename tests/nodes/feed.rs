@@ -16,10 +16,11 @@ use andante_api::v1::{
 };
 use andante_base::settings::Settings;
 use andante_client::{Client, ClientConfig};
-use andante_cluster::env::{Clock, SystemClock};
+use andante_cluster::env::Clock;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
+    served::{Served, Setup, TIMEOUT, channel_to, endpoint, fields, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},
+    virtual_time::{Pipes, VirtualClock, caller_env, wait_a_moment},
 };
 use tokio::time::{Instant, timeout};
 use tonic::{Code, transport::Channel};
@@ -30,25 +31,25 @@ const DAY_MS: u64 = 86_400_000;
 #[derive(Debug, Default)]
 struct Moved {
     ahead_ms: AtomicU64,
-    system: SystemClock,
+    base: VirtualClock,
 }
 
 impl Clock for Moved {
     fn now_ms(&self) -> u64 {
-        self.system.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
+        self.base.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.system.monotonic_micros() + self.ahead_ms.load(Ordering::Relaxed) * 1_000
+        self.base.monotonic_micros() + self.ahead_ms.load(Ordering::Relaxed) * 1_000
     }
 }
 
 fn client(address: std::net::SocketAddr) -> Client {
-    Client::production(ClientConfig::new([address.to_string()])).expect("a client")
+    Client::connect(caller_env(), ClientConfig::new([address.to_string()])).expect("a client")
 }
 
-async fn channel(served: &Served) -> Channel {
-    Channel::from_shared(format!("http://{}", served.grpc)).expect("an address").connect().await.expect("connects")
+fn channel(served: &Served) -> Channel {
+    channel_to(endpoint(served.grpc), Arc::new(Pipes))
 }
 
 async fn create_reader(client: &Client, name: &str) -> v1::CreateFeedReaderResponse {
@@ -80,7 +81,7 @@ async fn reverse(served: &Served, token: &[u8]) -> (ReversalStatus, u64) {
     (result.status(), result.credited_micros)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_statement_and_feed() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -101,6 +102,7 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
             break placement;
         }
         assert!(Instant::now() < deadline, "there was no placement");
+        wait_a_moment().await;
     };
     assert_eq!(report(&served, &early.token).await, (OutcomeStatus::Billed, false, 1_000));
     assert!(create_reader(&client, "r").await.created && !create_reader(&client, "r").await.created);
@@ -113,7 +115,7 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
         };
         while served.node.shards().any(|shard| shard.book().campaigns().any(is_due)) {
             assert!(Instant::now() < deadline + TIMEOUT, "the allowances stay");
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     }
     assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Billed, true, 1_000));
@@ -167,7 +169,7 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn rows_name_present_and_former_tracks_and_keep_nothing_of_the_row_before() {
     let served = Served::start().await;
     let client = client(served.grpc);
@@ -209,12 +211,12 @@ async fn rows_name_present_and_former_tracks_and_keep_nothing_of_the_row_before(
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn dropping_the_keys_makes_earlier_tokens_invalid_at_once() {
     let served = Served::start().await;
     served.create(spec("a")).await;
     let old = served.place("track-a").await;
-    let rotate = AccessServiceClient::new(channel(&served).await)
+    let rotate = AccessServiceClient::new(channel(&served))
         .rotate_token_keys(v1::RotateTokenKeysRequest { drop_old: true })
         .await;
     let rotated = rotate.expect("rotates").into_inner();
@@ -224,10 +226,10 @@ async fn dropping_the_keys_makes_earlier_tokens_invalid_at_once() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn mistakes_with_readers_and_cursors_are_named() {
     let served = Served::start().await;
-    let (client, mut feed) = (client(served.grpc), FeedServiceClient::new(channel(&served).await));
+    let (client, mut feed) = (client(served.grpc), FeedServiceClient::new(channel(&served)));
     let cursors = create_reader(&client, "r").await.reader.expect("a reader").cursors;
     let acknowledge =
         |reader: &str, cursors: Vec<v1::FeedCursor>| v1::AcknowledgeFeedRequest { reader: reader.into(), cursors };
@@ -258,9 +260,9 @@ async fn mistakes_with_readers_and_cursors_are_named() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stream_continues_when_the_leader_of_its_shard_crashes() {
-    let mut trio = Trio::start_alone(1).await;
+    let mut trio = Trio::start(1).await;
     let api = trio.serve(0).await;
     let create = v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(spec("a")) };
     client(api.addr).create_campaign(create).await.expect("creates");
@@ -288,7 +290,7 @@ async fn a_stream_continues_when_the_leader_of_its_shard_crashes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_count_for_lift() {
     let trio = Trio::with(1, Settings::default()).await;
     let api = trio.serve(0).await;
@@ -309,7 +311,7 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
         tokens.push(loop {
             assert!(Instant::now() < deadline, "there was no placement");
             let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
-                tokio::task::yield_now().await;
+                wait_a_moment().await;
                 continue;
             };
             let claim =
@@ -348,7 +350,7 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     assert!(client.lift(v1::GetLiftRequest { campaign: "b".into(), ..Default::default() }).await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
     let trio = Trio::with(1, Settings::default()).await;
     let api = trio.serve(0).await;
@@ -365,7 +367,7 @@ async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
         let token = loop {
             assert!(Instant::now() < deadline, "there was no placement");
             let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
-                tokio::task::yield_now().await;
+                wait_a_moment().await;
                 continue;
             };
             let claim =
@@ -381,7 +383,7 @@ async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
     assert_eq!(lift.estimate.map(|estimate| estimate.additional_streams), Some(75.0), "{lift:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
     let trio = Trio::with(1, Settings::default()).await;
     let api = trio.serve(0).await;
@@ -400,7 +402,7 @@ async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
     assert_eq!(BTreeSet::from_iter(&ids).len(), NODES, "{ids:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operator_gives_the_rest_up() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -422,7 +424,7 @@ async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operato
     clock.ahead_ms.store(4 * DAY_MS, Ordering::Relaxed);
     while client.get_campaign("a").await.expect("it remains").ledger.expect("a ledger").open_allowances > 0 {
         assert!(Instant::now() < deadline, "the allowances have not closed");
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
     assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Billed, true, 1_000));
 

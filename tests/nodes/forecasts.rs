@@ -12,6 +12,7 @@ use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, spec},
     trio::{NODES, Trio},
+    virtual_time::{caller_env, wait_a_moment},
 };
 use tokio::time::{Duration, Instant, sleep};
 
@@ -45,7 +46,8 @@ async fn send_traffic(node: &Node) {
 
 fn client(address: std::net::SocketAddr, token: Option<&str>) -> Client {
     let config = ClientConfig::new([address.to_string()]);
-    Client::production(ClientConfig { token: token.map(|token| token.trim().to_owned()), ..config }).expect("a client")
+    Client::connect(caller_env(), ClientConfig { token: token.map(|token| token.trim().to_owned()), ..config })
+        .expect("a client")
 }
 
 fn planned(name: &str, track: &str) -> v1::ForecastCampaignsRequest {
@@ -57,7 +59,7 @@ async fn forecast(client: &Client, campaigns: &[v1::ForecastCampaignsRequest]) -
     client.forecast_campaigns(campaigns.into()).await.expect("forecasts")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_they_are_missing() {
     let mut trio = Trio::start(1).await;
     let serve_only = trio.add_serve_only().await;
@@ -81,7 +83,7 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
         if let Some(basis) = answer.basis.filter(is_complete) {
             break (answer.forecasts, basis.sampled_requests);
         }
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     };
     let (all, sampled) = tokio::time::timeout(TIMEOUT, complete()).await.expect("all nodes answer");
     // A node counts a sample, which now and then lacks a request even when there are few.
@@ -110,7 +112,7 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
     assert_eq!(tokio::time::timeout(TIMEOUT, complete()).await.expect("the node is back").1, sampled);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nodes_of_an_earlier_release_are_named_as_missing() {
     let trio = Trio::of_level(4, 1, Settings::default()).await;
     let api = trio.serve(0).await;
@@ -118,7 +120,7 @@ async fn nodes_of_an_earlier_release_are_named_as_missing() {
     assert_eq!(answer.basis.expect("is set").missing_nodes.len(), NODES);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let secret = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
@@ -189,7 +191,7 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     assert_eq!((opt_in.track_count, opt_in.expected_plays), (1, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_forecast_of_an_opt_in_follows_the_guardrails_in_its_owners_terms() {
     let served = Served::start().await;
     let client = client(served.grpc, None);

@@ -27,7 +27,7 @@ async fn claim(served: &Served, quotes: Vec<Vec<u8>>, slate_size: u32) -> Vec<v1
     served.node.router().claim(&v1::ClaimRequest { quotes, slate_size, ..Default::default() }, deadline()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     let served = Served::start().await;
     served.create(eager("a", &["loved", "disliked"])).await;
@@ -73,7 +73,7 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_slate_gets_at_most_its_promoted_share() {
     use ClaimStatus::{InvalidQuote, NotRunning, Placed, PromotedShare};
     let served = Served::start_with(Settings { promoted_share: 0.25, ..Settings::default() }).await;
@@ -106,7 +106,7 @@ async fn a_slate_gets_at_most_its_promoted_share() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_nodes_use_the_promoted_share_of_the_cluster() {
     let settings = [0.2, 0.5, 1.0].map(|promoted_share| Settings { promoted_share, ..Settings::default() });
     let trio = Trio::each(1, settings.into()).await;

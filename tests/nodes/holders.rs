@@ -14,6 +14,7 @@ use andante_campaign::{
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
+    virtual_time::wait_a_moment,
     wires::Position,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -71,26 +72,28 @@ async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResp
 /// pacing threshold on the node is low enough to accept every request.
 async fn until_it_holds_some(trio: &Trio, node: Position) {
     let holds = async {
-        let (mut in_a_row, mut listeners) = (0, 0..);
+        let mut in_a_row = 0;
+        let mut listeners = 0..;
+        let mut placed = false;
         while in_a_row < 5 {
-            let before = asked(trio, node);
+            // Reading the metrics is expensive, so it begins only after a placement.
+            let before = placed.then(|| asked(trio, node));
             let listener_id = format!("listener {node} {:?}", listeners.next());
             let request = ScoreRequest { listener_id, explain: true, ..request(CAMPAIGN, 1) };
             let reply = score(trio, node, &request).await;
             let accepts_all = reply.decisions.iter().any(|decision| decision.relevance_needed < 1.0 - SCATTER / 2.0);
-            let placed = accepts_all && !reply.placements.is_empty();
-            in_a_row = if placed && asked(trio, node) == before { in_a_row + 1 } else { 0 };
+            placed = accepts_all && !reply.placements.is_empty();
+            in_a_row = if placed && before == Some(asked(trio, node)) { in_a_row + 1 } else { 0 };
             sleep(Duration::from_millis(5)).await;
         }
     };
     timeout(PATIENCE, holds).await.expect("it gets an allowance");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_answers_by_itself_and_every_token_bills_once() {
-    // With a short hold time, an allowance could expire before a slow machine has renewed it.
-    // The leader's cell suspends itself when a tick is two ticks late, so a busy machine needs long ticks.
-    let trio = Trio::with(SHARDS, Settings { tick_ms: 1_000, ..Settings::default() }).await;
+    // With a long hold time, no allowance expires during the test.
+    let trio = Trio::with(SHARDS, Settings::default()).await;
     let (trio, leader) = with_campaign(trio, |spec| (spec.hold_ms, spec.budget_micros) = (600_000, AMPLE_MICROS)).await;
     let other = (leader + 1) % NODES;
     for node in 0..NODES {
@@ -105,7 +108,7 @@ async fn a_node_answers_by_itself_and_every_token_bills_once() {
     assert_eq!(asked(&trio, other), before, "without a call");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_reports() {
     const PLAYS: u64 = 100;
     const MONTH_MS: u64 = 30 * 86_400_000;
@@ -131,14 +134,20 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
         }
         status == ClaimStatus::NoBudget && follower.metrics().reports_sent.get() >= reports + 6
     };
-    timeout(PATIENCE, async { while !round().await {} }).await.expect("the leader refuses claims that carry reports");
+    timeout(PATIENCE, async {
+        while !round().await {
+            wait_a_moment().await;
+        }
+    })
+    .await
+    .expect("the leader refuses claims that carry reports");
     // The plan allows a lead of four plays, and expects half of the tokens to bill.
     assert!((8..PLAYS / 4).contains(&placed), "{placed}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nothing_stops_when_a_leader_dies() {
-    let (mut trio, leader) = with_campaign(Trio::start_alone(SHARDS).await, |spec| spec.hold_ms = 300_000).await;
+    let (mut trio, leader) = with_campaign(Trio::start(SHARDS).await, |spec| spec.hold_ms = 300_000).await;
     let other = (leader + 1) % NODES;
     until_it_holds_some(&trio, other).await;
     // The next leader continues from what this one has learned.
@@ -163,7 +172,7 @@ async fn nothing_stops_when_a_leader_dies() {
     assert!(10 * placed >= 9 * asked, "{placed} of {asked}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() {
     // A long hold time gives long-lived allowances. The isolated node then stops issuing tokens because it cannot reach
     // the leader, and not because its allowance has expired.
@@ -197,7 +206,7 @@ async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() 
     trio.wires.heal();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
     let (trio, leader) = start(|spec| spec.hold_ms = 3_600_000).await;
     until_it_holds_some(&trio, leader).await;
@@ -216,7 +225,7 @@ async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
     trio.wires.heal();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
     const CAP: usize = 100;
     let (trio, leader) = start(|spec| {
@@ -247,11 +256,15 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
     // What was not used counts nowhere.
     let released = trio.node(other).router().report(&not_used(&tokens[0]), trio.deadline()).await;
     assert_eq!(released[0].status(), OutcomeStatus::Released);
-    let placed = async { while place(&trio, other).await.is_none() {} };
+    let placed = async {
+        while place(&trio, other).await.is_none() {
+            wait_a_moment().await;
+        }
+    };
     timeout(PATIENCE, placed).await.expect("one more placement");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_gives_back_what_it_holds() {
     let (mut trio, leader) = start(|_| {}).await;
     let other = (leader + 1) % NODES;
@@ -278,8 +291,8 @@ fn open_micros(trio: &Trio, node: Position) -> u64 {
 
 /// Three nodes that all hold allowances, with the campaign's settings and the leader of its shard.
 async fn all_holding(settings: Settings) -> (Trio, Spec, Position) {
-    let spec = Spec { hold_ms: 3_600_000, ..spec(CAMPAIGN) };
     let trio = Trio::with(SHARDS, settings).await;
+    let spec = Spec { hold_ms: 3_600_000, ..spec(CAMPAIGN) };
     let (trio, leader) = with_campaign(trio, |created| *created = spec.clone()).await;
     for node in 0..NODES {
         until_it_holds_some(&trio, node).await;
@@ -293,7 +306,7 @@ fn placed_micros(trio: &Trio) -> u64 {
     placed.sum::<u64>() * spec(CAMPAIGN).price_micros
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_price_recalls_the_unissued_tokens_of_all_nodes() {
     let (trio, spec, leader) = all_holding(Settings::default()).await;
     let cheaper = Spec { price_micros: 7, ..spec };
@@ -310,19 +323,17 @@ async fn a_new_price_recalls_the_unissued_tokens_of_all_nodes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_budget_can_be_cut_to_the_issued_tokens_without_a_pause() {
     let (trio, spec, leader) = all_holding(Settings::default()).await;
     let cut = Spec { budget_micros: placed_micros(&trio), ..spec };
     assert!(open_micros(&trio, leader) > 10 * cut.budget_micros);
     let campaigns = trio.node((leader + 1) % NODES).campaigns();
-    // On a very slow machine, the tokens may return only after the first cut has given up.
-    let cuts = async { while campaigns.update("cut", cut.clone(), Version::ANY, trio.deadline()).await.is_err() {} };
-    timeout(PATIENCE, cuts).await.expect("the cut is applied");
+    campaigns.update("cut", cut.clone(), Version::ANY, trio.deadline()).await.expect("the cut is applied");
     assert_eq!(open_micros(&trio, leader), cut.budget_micros);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
     let settings = Settings { tick_ms: 20, close_grace_ms: 0, ..Settings::default() };
     let (mut trio, leader) = with_campaign(Trio::with(SHARDS, settings.clone()).await, |_| {}).await;
@@ -354,12 +365,12 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
     for allowance in lost {
         let due_ms = allowance.issue_until_ms + allowance.hold_ms + settings.skew_margin_ms;
         let closed_ms = book.campaign(key).expect("it is there").closed[&allowance.number].closed_ms;
-        // A tick, on a machine that has other tests to run.
+        // The allowance closes at one of the next ticks.
         assert!(closed_ms <= due_ms + 3_000, "{} ms late", closed_ms - due_ms);
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_serve_only_node_issues_tokens_and_leaves_nothing_behind_when_it_stops() {
     let trio = Trio::with(SHARDS, Settings { tick_ms: 1_000, ..Settings::default() }).await;
     let (mut trio, leader) =

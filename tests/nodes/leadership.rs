@@ -6,6 +6,7 @@ use andante_campaign::{proto::State, token::campaign_key, version::Version};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, request, streamed},
+    virtual_time::wait_a_moment,
     wires::Position,
 };
 
@@ -50,7 +51,7 @@ async fn until_equal(trio: &Trio) {
             if digests.windows(2).all(|pair| pair[0] == pair[1]) {
                 return;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
@@ -71,7 +72,7 @@ async fn until_set_aside(trio: &Trio, i: Position, tokens: u64) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn when_a_leader_is_lost_another_hands_out_and_bills_its_tokens() {
     let (mut trio, first) = started().await;
     let old = trio.place(first, CAMPAIGN).await.token;
@@ -86,7 +87,7 @@ async fn when_a_leader_is_lost_another_hands_out_and_bills_its_tokens() {
     until_equal(&trio).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_hands_out_until_it_hears_of_another_and_then_gives_its_money_back() {
     let (trio, first) = started().await;
     let mut tokens = vec![trio.place(first, CAMPAIGN).await.token];
@@ -109,7 +110,7 @@ async fn a_leader_that_is_cut_off_hands_out_until_it_hears_of_another_and_then_g
     until_equal(&trio).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_hands_its_shards_over_and_strands_nothing() {
     let (mut trio, first) = started().await;
     let token = trio.place(first, CAMPAIGN).await.token;

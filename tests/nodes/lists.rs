@@ -56,7 +56,7 @@ fn behind() -> ListCampaignsRequest {
     ListCampaignsRequest { order: CampaignOrder::Behind.into(), ..Default::default() }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
     let mut trio = Trio::start(SHARDS).await;
     let api = trio.serve(0).await;
@@ -143,7 +143,7 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
     assert!(trio.node(0).campaigns().list(&whole, soon).await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_may_have_older_nodes_lists_by_name_and_refuses_a_search() {
     let trio = Trio::of_level(HISTORY - 1, SHARDS, Settings::default()).await;
     let api = trio.serve(0).await;

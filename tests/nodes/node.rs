@@ -5,16 +5,17 @@ mod fixture;
 mod market_weeks;
 mod tasks;
 
+use andante_management::WriteError;
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{
     explain::LostReason,
     proto::{self, State},
     version::Version,
 };
-use andante_management::WriteError;
+use andante_testkit::virtual_time::wait_a_moment;
 use fixture::{Fixture, events, request, spec};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_placement_bills_once() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -38,7 +39,7 @@ async fn a_placement_bills_once() {
     assert_eq!(campaign.counters.map(|c| (c.billed, c.saves, c.short_streams)), Some((1, 1, 0)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_bit_of_a_token_counts() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -51,7 +52,7 @@ async fn every_bit_of_a_token_counts() {
     assert_eq!(fixture.report(&token, OutcomeKind::Stream, 60_000).await, OutcomeStatus::Billed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_paused_campaign_places_nothing_from_the_answer_on() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -65,7 +66,7 @@ async fn a_paused_campaign_places_nothing_from_the_answer_on() {
     fixture.place(&request("track-c1", 1)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn previews_hand_out_nothing_and_reserve_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -82,7 +83,7 @@ async fn previews_hand_out_nothing_and_reserve_nothing() {
     assert_eq!(fixture.open_micros("c2"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crashed_actor_comes_back_with_a_new_allowance() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -96,7 +97,7 @@ async fn a_crashed_actor_comes_back_with_a_new_allowance() {
     assert_eq!(fixture.node.metrics().actor_restarts.get(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_whose_actor_fails_again_and_again_is_quarantined_and_its_sibling_is_not() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -104,7 +105,7 @@ async fn a_campaign_whose_actor_fails_again_and_again_is_quarantined_and_its_sib
     while fixture.node.metrics().actors_quarantined.get() == 0 {
         fixture.score(&request("track-c1", 1)).await;
         fixture.node.crash_actor("c1").await;
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
     assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
     let explanation = fixture.node.campaigns().campaign_here("c1").expect("it is there").explanation;
@@ -116,7 +117,7 @@ async fn a_campaign_whose_actor_fails_again_and_again_is_quarantined_and_its_sib
     fixture.place(&request("track-c1", 1)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_graceful_restart_changes_nothing_and_strands_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -129,7 +130,7 @@ async fn a_graceful_restart_changes_nothing_and_strands_nothing() {
     assert_eq!(fixture.report(&next.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_loses_no_acknowledged_outcome_and_bills_none_twice() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -147,7 +148,7 @@ async fn a_crash_loses_no_acknowledged_outcome_and_bills_none_twice() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_budget_is_never_exceeded_however_many_ask() {
     let fixture = Fixture::start().await;
     fixture.create(proto::Spec { budget_micros: 10_000, ..spec("c1") }).await;
@@ -169,7 +170,7 @@ async fn the_budget_is_never_exceeded_however_many_ask() {
     assert!(billed <= 10, "{billed}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_frequency_cap_holds_per_listener() {
     let fixture = Fixture::start().await;
     fixture.create(proto::Spec { frequency_cap: 2, frequency_window_ms: 3_600_000, ..spec("c1") }).await;
@@ -184,7 +185,7 @@ async fn a_frequency_cap_holds_per_listener() {
     fixture.place(&other).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_frequency_cap_counts_what_was_heard_also_after_a_crash() {
     let fixture = Fixture::start().await;
     fixture.create(proto::Spec { frequency_cap: 1, frequency_window_ms: 3_600_000, ..spec("c1") }).await;
@@ -204,7 +205,7 @@ async fn a_frequency_cap_counts_what_was_heard_also_after_a_crash() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn targeting_is_respected() {
     let fixture = Fixture::start().await;
     let targeted = proto::Spec { surfaces: vec!["radio".into()], markets: vec!["DE".into()], ..spec("c1") };
@@ -219,7 +220,7 @@ async fn targeting_is_respected() {
     assert_eq!(fixture.score(&request("another track", 0)).await.scores[0].score, 0.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_are_idempotent_by_request_id_and_refused_with_reasons() {
     let fixture = Fixture::start().await;
     let campaigns = fixture.node.campaigns().clone();
@@ -235,7 +236,7 @@ async fn writes_are_idempotent_by_request_id_and_refused_with_reasons() {
     assert!(matches!(missing, Err(WriteError::Refused { refusal: proto::Refusal::NotFound, .. })), "{missing:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_are_in_name_order_filtered_and_paged() {
     let fixture = Fixture::start().await;
     for i in [3, 1, 2, 5, 4] {
@@ -261,7 +262,7 @@ async fn lists_are_in_name_order_filtered_and_paged() {
     assert_eq!(names(&page), ["c1", "c3", "c5"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deleted_campaign_is_gone_and_its_tokens_bill_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -272,7 +273,7 @@ async fn a_deleted_campaign_is_gone_and_its_tokens_bill_nothing() {
     assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_events_are_answered_in_order() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -289,7 +290,7 @@ async fn many_events_are_answered_in_order() {
     assert_eq!(statuses, [Recorded, InvalidToken, Billed, Duplicate]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
     const CALLERS: usize = 4;
     const PLACEMENTS: usize = 150;
@@ -304,6 +305,8 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
                 let status = fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await;
                 assert_eq!(status, OutcomeStatus::Billed);
                 tokens.push(placement.token);
+                // Time must pass, so that the crashes fall between the placements.
+                wait_a_moment().await;
             }
             tokens
         })
@@ -314,7 +317,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
         let billed =
             || fixture.node.campaigns().campaign_here("c1").map_or(0, |view| view.campaign.settled_micros / 1_000);
         while billed() < (CALLERS * PLACEMENTS * share / 5) as u64 {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
         fixture.node.crash_actor("c1").await;
     }
@@ -328,6 +331,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
     assert_eq!(campaign.settled_micros, (CALLERS * PLACEMENTS) as u64 * 1_000);
 }
 
+/// This test runs on real time, because the real stores have threads of their own.
 #[tokio::test]
 async fn on_real_stores_a_restart_finds_the_state_it_left() {
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -342,7 +346,7 @@ async fn on_real_stores_a_restart_finds_the_state_it_left() {
     };
     let node = start().await;
     for i in 0..20 {
-        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(10);
+        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
         node.campaigns().create(&format!("r{i}"), spec(&format!("c{i}")), deadline).await.expect("creates");
     }
     node.drain().await;
@@ -359,7 +363,7 @@ async fn on_real_stores_a_restart_finds_the_state_it_left() {
     assert_eq!(node.info().boot_id, 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -374,7 +378,7 @@ async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
     fixture.clock.pass(700_000);
     let forgotten = async {
         while fixture.report(&token, OutcomeKind::Stream, 30_000).await != OutcomeStatus::ClosedUnknown {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(30), forgotten).await.expect("it is forgotten");
@@ -382,7 +386,7 @@ async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
     assert_eq!((campaign.settled_micros, campaign.open_micros), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wall_clock_that_steps_closes_nothing_until_an_operator_confirms_it() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -405,7 +409,7 @@ async fn a_wall_clock_that_steps_closes_nothing_until_an_operator_confirms_it() 
     fixture.until("what is due closes", |_| closed() > 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deleted_campaign_goes_when_its_last_allowance_closes_and_purges_take_ended_ones() {
     let fixture = Fixture::start().await;
     for name in ["c1", "c2"] {
@@ -420,7 +424,7 @@ async fn a_deleted_campaign_goes_when_its_last_allowance_closes_and_purges_take_
     fixture.until("the ended one is purged", |node| node.campaigns().campaign_here("c2").is_none()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_fails_during_the_start_ends_it_with_the_reason() {
     let patience = std::time::Duration::from_secs(10);
     let mut failed = 0;
@@ -438,7 +442,7 @@ async fn a_log_that_fails_during_the_start_ends_it_with_the_reason() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tight_budget_survives_crashes_without_overspend() {
     const BUDGET: u64 = 12_000;
     let mut fixture = Fixture::start().await;
@@ -471,7 +475,7 @@ async fn a_tight_budget_survives_crashes_without_overspend() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_clock_behind_shard_time_serves_on_closes_nothing_and_says_so() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -492,7 +496,7 @@ async fn a_clock_behind_shard_time_serves_on_closes_nothing_and_says_so() {
     assert_eq!(fixture.report(&token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_without_traffic_falls_asleep_until_it_is_scored_again() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
@@ -511,7 +515,7 @@ async fn a_campaign_without_traffic_falls_asleep_until_it_is_scored_again() {
     fixture.place(&request("track-c1", 1)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_pause_gives_back_what_was_not_handed_out() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;

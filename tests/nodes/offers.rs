@@ -12,13 +12,14 @@ use andante_campaign::{
     explain::LostReason,
     token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES, TRACK_MASK, campaign_key},
 };
-use andante_cluster::env::{Clock, SystemClock};
+use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},
+    virtual_time::{VirtualClock, wait_a_moment},
 };
 use prost::Message as _;
-use tonic::{Code, Request};
+use tonic::Code;
 
 /// A request for offers with packed lists.
 fn for_offers(candidates: &[(&str, f64)]) -> v1::ScoreRequest {
@@ -27,14 +28,8 @@ fn for_offers(candidates: &[(&str, f64)]) -> v1::ScoreRequest {
     v1::ScoreRequest { offers: true, track_ids, relevances, candidates: Vec::new(), ..score_request("", 0) }
 }
 
-fn patient<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(TIMEOUT);
-    request
-}
-
 async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse {
-    served.score().score(patient(request)).await.expect("scores").into_inner()
+    served.score().score(request).await.expect("scores").into_inner()
 }
 
 /// The only offer of the campaign with this name.
@@ -50,7 +45,7 @@ async fn claim_as(served: &Served, quotes: &[&[u8]], hold_out: bool) -> Vec<v1::
         hold_out,
         ..Default::default()
     };
-    served.score().claim(patient(request)).await.expect("claims").into_inner().results
+    served.score().claim(request).await.expect("claims").into_inner().results
 }
 
 async fn claim(served: &Served, quotes: &[&[u8]]) -> Vec<ClaimStatus> {
@@ -67,7 +62,7 @@ async fn finish(served: &Served, token: &[u8], kind: OutcomeKind, stream_ms: u64
         vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true, new_listener: false }];
     let result = served
         .outcome()
-        .report(patient(v1::ReportRequest { events, ..Default::default() }))
+        .report(v1::ReportRequest { events, ..Default::default() })
         .await
         .expect("reports")
         .into_inner()
@@ -78,11 +73,15 @@ async fn finish(served: &Served, token: &[u8], kind: OutcomeKind, stream_ms: u64
 
 async fn campaign(served: &Served, name: &str) -> v1::Campaign {
     let request = v1::GetCampaignRequest { name: name.into(), ..Default::default() };
-    served.campaign().get_campaign(patient(request)).await.expect("reads").into_inner().campaign.expect("a campaign")
+    served.campaign().get_campaign(request).await.expect("reads").into_inner().campaign.expect("a campaign")
 }
 
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let waited = tokio::time::timeout(TIMEOUT, async { while !holds().await {} });
+    let waited = tokio::time::timeout(TIMEOUT, async {
+        while !holds().await {
+            wait_a_moment().await;
+        }
+    });
     waited.await.unwrap_or_else(|_| panic!("waited {TIMEOUT:?} until {what}"));
 }
 
@@ -91,7 +90,7 @@ async fn reasons(served: &Served, request: v1::ScoreRequest) -> Vec<(String, Dec
     decisions.into_iter().map(|decision| (decision.campaign.clone(), decision.reason())).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_first_request_gets_an_offer_whose_claim_bills_its_price() {
     let served = Served::start().await;
     served.create(spec("a")).await;
@@ -118,7 +117,7 @@ async fn the_first_request_gets_an_offer_whose_claim_bills_its_price() {
 
 /// The system's clock, with a wall time that a test can move ahead.
 #[derive(Debug, Default)]
-struct Ahead(SystemClock, AtomicU64);
+struct Ahead(VirtualClock, AtomicU64);
 
 impl Clock for Ahead {
     fn now_ms(&self) -> u64 {
@@ -130,7 +129,7 @@ impl Clock for Ahead {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_quote_that_cannot_be_claimed_says_why_and_takes_no_token() {
     let clock = Arc::new(Ahead::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -178,7 +177,7 @@ async fn a_quote_that_cannot_be_claimed_says_why_and_takes_no_token() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_lifts_nothing_while_its_money_is_reserved_or_billed() {
     let served = Served::start().await;
     served.create(v1::CampaignSpec { budget_micros: 1_000, ..spec("a") }).await;
@@ -196,7 +195,7 @@ async fn a_campaign_lifts_nothing_while_its_money_is_reserved_or_billed() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hold_outs_and_finished_plays_free_their_money_and_count_for_the_frequency_cap() {
     let served = Served::start().await;
     served.create(v1::CampaignSpec { frequency_cap: 2, ..spec("a") }).await;
@@ -215,11 +214,11 @@ async fn hold_outs_and_finished_plays_free_their_money_and_count_for_the_frequen
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn explain_names_the_decision_of_every_campaign() {
     let served = Served::start().await;
     let base = |name| v1::CampaignSpec { track_ids: vec!["t".into()], ..spec(name) };
-    let now_ms = SystemClock::default().now_ms();
+    let now_ms = VirtualClock::default().now_ms();
     let mut expected = Vec::new();
     for (spec, reason) in [
         (v1::CampaignSpec { price_micros: 2_000, ..base("winner") }, DecisionReason::Promoted),
@@ -242,7 +241,7 @@ async fn explain_names_the_decision_of_every_campaign() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_that_sees_only_previews_says_so_and_reserves_nothing() {
     let served = Served::start().await;
     served.create(spec("a")).await;
@@ -256,7 +255,7 @@ async fn a_campaign_that_sees_only_previews_says_so_and_reserves_nothing() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn twenty_offers_for_five_hundred_candidates_take_three_kilobytes_and_respect_the_promoted_share() {
     let served = Served::start_with(Settings { promoted_share: 0.04, ..Settings::default() }).await;
     // The ids have the usual 22 characters.
@@ -276,7 +275,7 @@ fn origin(token: &[u8]) -> (u64, &[u8], u64, u64) {
     (number(32, 34), &token[34..36], number(36, 38), number(38, 43))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_surfaces() {
     let trio = Trio::start(1).await;
     let spec = andante_testkit::campaign::spec("a");
@@ -293,7 +292,7 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
         for node in 0..NODES {
             let request = v1::ScoreRequest { offers: true, arm: 513, surface: surface.into(), ..request("a", 0) };
             let mut token = Vec::new();
-            // On a slow machine, the first tokens may be issued before the surface has its number.
+            // The first tokens may be issued before the surface has its number.
             until("a token has the surface's number", async || {
                 let offers = trio.node(node).router().score(&request, trio.deadline()).await.offers;
                 let Some(offer) = offers.into_iter().next() else { return false };
@@ -312,7 +311,7 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
     assert_eq!(origin(&trio.place(0, "a").await.token).3, track_key("track-a") & TRACK_MASK, "slots record it too");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_level_3_refuses_offers_and_mints_tokens_that_its_nodes_can_read() {
     let trio = Trio::of_level(3, 1, Settings::default()).await;
     trio.node(0)
@@ -324,7 +323,7 @@ async fn a_cluster_of_level_3_refuses_offers_and_mints_tokens_that_its_nodes_can
     let api = trio.serve(0).await;
     let mut client = v1::score_service_client::ScoreServiceClient::new(api.channel.clone());
     let unsupported = (Code::FailedPrecondition, "UNSUPPORTED".to_owned());
-    assert_eq!(why(client.score(patient(for_offers(&[("track-a", 0.5)]))).await), unsupported);
+    assert_eq!(why(client.score(for_offers(&[("track-a", 0.5)])).await), unsupported);
     let claim = v1::ClaimRequest { quotes: vec![vec![1]], ..Default::default() };
-    assert_eq!(why(client.claim(patient(claim)).await), unsupported);
+    assert_eq!(why(client.claim(claim).await), unsupported);
 }

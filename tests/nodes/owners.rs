@@ -15,6 +15,7 @@ use andante_base::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::streamed,
+    virtual_time::wait_a_moment,
 };
 use prost::Message;
 use tokio::time::Instant;
@@ -359,13 +360,13 @@ async fn with_rival() -> Served {
         if let Some(placement) = router.score(&score_request(SECRET, 1), deadline).await.placements.pop() {
             break placement;
         }
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     };
     router.report(&streamed(&placement.token), deadline).await;
     served
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_rpc_shows_a_bound_token_more_of_another_owner_than_that_a_name_is_taken() {
     let served = with_rival().await;
     let operator = Caller::operator(&served);
@@ -417,7 +418,7 @@ async fn no_rpc_shows_a_bound_token_more_of_another_owner_than_that_a_name_is_ta
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_reader_sees_campaigns_and_can_change_nothing() {
     let served = with_rival().await;
     let operator = Caller::operator(&served);
@@ -443,7 +444,7 @@ async fn a_reader_sees_campaigns_and_can_change_nothing() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_operators_see_the_backups_in_a_shared_status() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let operator = Caller::operator(&served);

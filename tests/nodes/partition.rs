@@ -10,10 +10,11 @@ use andante_management::CampaignView;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, streamed},
+    virtual_time::wait_a_moment,
 };
 use tokio::time::Instant;
 
-/// Longest time without a leader: the lease expires and an election runs, on a busy machine.
+/// Longest time without a leader: the lease expires and an election runs.
 const ELECTION_BOUND: Duration = Duration::from_secs(5);
 /// Time in which the isolated side has to answer a report.
 const SHORT: Duration = Duration::from_millis(1_500);
@@ -30,7 +31,7 @@ struct Cut {
 
 /// A cluster with a campaign that is placing, and its leader.
 async fn placing() -> Cut {
-    let trio = Trio::start_alone(2).await;
+    let trio = Trio::start(2).await;
     // With this hold time, neither a token nor an allowance expires during a test.
     let lasting = proto::Spec { hold_ms: 1_800_000, ..spec(CAMPAIGN) };
     trio.node(0).campaigns().create("create", lasting, trio.deadline()).await.expect("creates");
@@ -89,7 +90,7 @@ async fn whole_again(cut: Cut, settled: &[Placement]) {
             if digests.len() == 1 {
                 return;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
@@ -101,7 +102,7 @@ async fn whole_again(cut: Cut, settled: &[Placement]) {
     assert!(campaign.settled_micros + campaign.open_micros <= budget_micros);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_cut_off_settles_nothing_and_another_takes_over() {
     let mut cut = placing().await;
     let (first, rest) = cut.before.split_first().expect("some");
@@ -133,7 +134,7 @@ async fn a_leader_cut_off_settles_nothing_and_another_takes_over() {
     whole_again(cut, &settled).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_heard_but_hears_nobody_is_replaced() {
     let cut = placing().await;
     // The leader's heartbeats arrive, the answers don't.
@@ -153,7 +154,7 @@ async fn a_leader_that_is_heard_but_hears_nobody_is_replaced() {
     whole_again(cut, &all).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_hears_but_is_not_heard_is_replaced() {
     let cut = placing().await;
     others(cut.old).for_each(|other| cut.trio.wires.cut(cut.old, other));

@@ -8,6 +8,7 @@ use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},
+    virtual_time::wait_a_moment,
     wires::Position,
 };
 use futures::{FutureExt as _, future::join_all, poll};
@@ -58,7 +59,7 @@ async fn hold_out(trio: &Trio, node: Position) {
             if router.claim(&claim, trio.deadline()).await.iter().any(|result| result.placement.is_some()) {
                 return;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     timeout(PATIENCE, placed).await.expect("a placement");
@@ -69,9 +70,9 @@ fn held_out(trio: &Trio, node: Position) -> u64 {
     book.stored(campaign_key(CAMPAIGN)).map_or(0, |campaign| campaign.state().counters.held_out)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_patient_outcomes_of_all_nodes_take_one_entry_in_each_period() {
-    let trio = Trio::start_alone(1).await;
+    let trio = Trio::start(1).await;
     let leader = with_campaign(&trio).await;
     let mut requests = Vec::new();
     for _ in 0..PLAYS {
@@ -99,7 +100,7 @@ async fn the_patient_outcomes_of_all_nodes_take_one_entry_in_each_period() {
     assert!(of_posts <= periods_since(begun), "{of_posts} entries in {:?}", begun.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_held_report_bills_once_although_its_leader_is_lost_and_a_stopping_node_sends_its_posts() {
     let mut trio = Trio::start(1).await;
     let leader = with_campaign(&trio).await;
@@ -121,7 +122,7 @@ async fn a_held_report_bills_once_although_its_leader_is_lost_and_a_stopping_nod
     trio.until("the hold-out is counted", |trio| held_out(trio, other) > 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_report_is_not_held_if_it_flushes_has_little_time_or_a_leader_may_be_older() {
     for level in [5, 6] {
         let trio = Trio::of_level(level, 1, Settings { tick_ms: 20, ..Settings::default() }).await;

@@ -9,6 +9,7 @@ use andante_rules::register::{Allowed, TrackFilter};
 use andante_testkit::{
     campaign::spec,
     trio::{Trio, request},
+    virtual_time::{caller_env, wait_a_moment},
 };
 
 fn track(id: &str, owner: &str) -> TrackUpdate {
@@ -29,13 +30,13 @@ async fn until_barred(trio: &Trio, name: &str, reasons: &[&str]) {
     trio.until(&format!("{name} has the bars {reasons:?}"), has_them).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a_leader() {
     let mut trio = Trio::start(3).await;
     // This node has no replica, so it reads the register from other nodes and learns of bars through its catalog.
     let outside = trio.add_serve_only().await;
     let api = trio.serve(outside).await;
-    let client = Client::production(ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
     let (node, owner) = (Arc::clone(trio.node(outside)), spec("a").owner);
     let restrict = async |own_tracks_only| {
         let terms = Some(OwnerTerms { own_tracks_only, ..OwnerTerms::default() });
@@ -67,7 +68,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     until_barred(&trio, "a", &["not eligible: explicit"]).await;
     let explained = v1::ScoreRequest { explain: true, ..request("a", 1) };
     while !node.router().score(&explained, trio.deadline()).await.decisions.is_empty() {
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
 
     // The leader dies before it can have noticed this change.
@@ -83,11 +84,11 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     until_barred(&trio, "b", &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_level_4_has_no_register_and_stores_no_track() {
     let trio = Trio::of_level(4, 1, Settings::default()).await;
     let api = trio.serve(0).await;
-    let client = Client::production(ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
     let put = client.put_tracks(v1::PutTracksRequest { tracks: vec![track("t", "north")], dry_run: false }).await;
     assert!(put.expect_err("is refused").to_string().contains("need feature level 5"));
     let found = client.get_tracks(v1::GetTracksRequest { names: vec!["t".into()] }).await.expect("answers");

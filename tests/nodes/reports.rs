@@ -7,10 +7,11 @@ use std::sync::{
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeStatus, ReportDimension as By};
 use andante_client::{Client, ClientConfig};
-use andante_cluster::env::{Clock, SystemClock};
+use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::{NODES, Trio, request, streamed},
+    virtual_time::{VirtualClock, caller_env, wait_a_moment},
 };
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ const HOUR_MS: u64 = 3_600_000;
 #[derive(Debug, Default)]
 pub(crate) struct Moved {
     pub(crate) ahead_ms: AtomicU64,
-    system: SystemClock,
+    base: VirtualClock,
 }
 
 impl Clock for Moved {
@@ -31,12 +32,12 @@ impl Clock for Moved {
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.system.monotonic_micros() + self.ahead_ms.load(Ordering::Relaxed) * 1_000
+        self.base.monotonic_micros() + self.ahead_ms.load(Ordering::Relaxed) * 1_000
     }
 }
 
 fn client(served: &Served) -> Client {
-    Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client")
+    Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("a client")
 }
 
 async fn bill(served: &Served, track: &str) -> v1::Placement {
@@ -59,7 +60,7 @@ async fn rows(served: &Served, by: &[By], period: &str) -> Vec<(String, u64, u64
     report.rows.into_iter().map(row).filter(|(_, micros, plays)| micros + plays > 0).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reports_keep_money_with_the_owner_who_spent_it_and_plays_out_of_it() {
     let served = Served::start().await;
     let (client, row) = (client(&served), |groups: &str, micros, plays| (groups.to_owned(), micros, plays));
@@ -99,7 +100,7 @@ async fn reports_keep_money_with_the_owner_who_spent_it_and_plays_out_of_it() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_stops_at_its_daily_cap_and_continues_after_its_own_midnight() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -126,11 +127,11 @@ async fn a_campaign_stops_at_its_daily_cap_and_continues_after_its_own_midnight(
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
     let trio = Trio::start(1).await;
     let api = trio.serve(0).await;
-    let client = Client::production(ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
     let create = async |name: &str| {
         let eager = v1::CampaignSpec { track_ids: vec!["track-a".into()], budget_micros: 1 << 40, ..spec(name) };
         client
@@ -148,7 +149,7 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
                 return reply;
             }
             assert!(Instant::now() < deadline, "{reply:?}");
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     create("a").await;

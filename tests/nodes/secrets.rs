@@ -7,14 +7,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceClient};
 use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
-use andante_cluster::{
-    env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
-    host::Join,
-    security::JoinToken,
-    storage::memory::MemoryStores,
-};
+use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceClient};
+use andante_cluster::{host::Join, security::JoinToken};
 use andante_server::node::{Node, NodeConfig, PeerConfig};
 use andante_testkit::served;
 use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
@@ -129,13 +124,7 @@ fn a_secret_in_a_log_would_be_found() {
 
 /// One more node of a cluster, over TLS.
 async fn join(dir: &Path, seed: &Node, token: &JoinToken) -> anyhow::Result<Node> {
-    let env = Env {
-        clock: Arc::new(SystemClock::default()),
-        network: Arc::new(TcpNetwork),
-        rng: Arc::new(SystemRng),
-        blocking: Arc::new(OsThreads),
-        stores: Arc::new(MemoryStores::default()),
-    };
+    let env = Setup::default().env();
     let join = Join { addresses: vec![seed.peer_addr().to_string()], token: token.encode() };
     let peers = PeerConfig { join: Some(join), ..PeerConfig::default() };
     Node::start(env, NodeConfig { peers, ..NodeConfig::new(dir) }).await
@@ -149,7 +138,7 @@ async fn spread(node: &Node, nodes: usize) {
     tokio::time::timeout(TIMEOUT, spread).await.expect("spreads").expect("runs");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_secret_appears_in_a_log() {
     let log = Log::default();
     // The libraries' debug lines, and every line of our own.
@@ -157,7 +146,7 @@ async fn no_secret_appears_in_a_log() {
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log.clone()).with_ansi(false).finish();
     tracing::subscriber::set_global_default(lines).expect("the only one of this process");
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
-    let env = Env::production();
+    let env = Setup::default().env();
     let tls =
         served.node.server_tls(CertificateSource::Authority { names: vec![] }, &env).await.expect("a certificate");
     let operator = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");

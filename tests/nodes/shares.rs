@@ -9,6 +9,7 @@ use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio},
+    virtual_time::wait_a_moment,
 };
 use futures::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
@@ -52,11 +53,11 @@ async fn until_metric(served: &Served, name: &str, expected: f64) {
     let deadline = Instant::now() + TIMEOUT;
     while (metric(&served.node, name) - expected).abs() > 0.5 {
         assert!(Instant::now() < deadline, "{name} is {}", metric(&served.node, name));
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_label_gets_only_its_share_of_the_imports_with_all_its_tokens_and_learns_when_to_retry() {
     let (served, tokens) = labels().await;
     let [operator, north, north_again, south] = &tokens[..] else { panic!("there are four tokens") };
@@ -87,7 +88,7 @@ async fn a_label_gets_only_its_share_of_the_imports_with_all_its_tokens_and_lear
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
     let (served, tokens) = labels().await;
     let names: Vec<String> = (0..600).map(|number| format!("c{number:03}")).collect();
@@ -111,6 +112,7 @@ async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
     let deadline = Instant::now() + TIMEOUT;
     while report().await != names {
         assert!(Instant::now() < deadline, "rows are missing");
+        wait_a_moment().await;
     }
     assert!(join_all((0..12).map(|_| report())).await.iter().all(|rows| *rows == names));
     until_metric(&served, r#"andante_work_taken_places{class="bulk",pool="reports"}"#, 0.0).await;
@@ -118,7 +120,7 @@ async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
 }
 
 /// On one thread, each request of a burst waits for the earlier ones.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
     let (served, begun) = (Served::start().await, Instant::now());
     let score = async || served.score().score(score_request("t", 0)).await.map(drop);
@@ -132,7 +134,7 @@ async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_report_is_bulk_work_on_the_other_nodes_too() {
     let trio = Trio::start(1).await;
     trio.until("a leader", |trio| trio.lasting_leader(ShardId(0)).is_some()).await;

@@ -3,7 +3,10 @@
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::protection::FREE_SPARES_PER_DAY;
-use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
+use andante_testkit::{
+    served::{Served, TIMEOUT, score_request, spec},
+    virtual_time::wait_a_moment,
+};
 use tokio::time::Instant;
 
 /// A slate of three has the tracks a, b and c without promotion.
@@ -46,7 +49,7 @@ fn reason(response: &v1::ScoreResponse, track: &str) -> DecisionReason {
     response.decisions.iter().find(|decision| decision.track_id == track).expect("has a campaign").reason()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_tracks_that_enter_the_slate_get_paid_offers_and_running_campaigns_keep_their_tracks() {
     let served = with_campaigns(&["c", "def"]).await;
     let response = score(&served, request()).await;
@@ -73,7 +76,7 @@ async fn only_tracks_that_enter_the_slate_get_paid_offers_and_running_campaigns_
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_it_books() {
     let served = with_campaigns(&["d"]).await;
     let mut kept = 0;
@@ -89,7 +92,7 @@ async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_i
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_candidate_out_of_reach_is_promoted_as_soon_as_the_boost_cap_allows_it() {
     let served = with_campaigns(&["f"]).await;
     let unexplained = v1::ScoreRequest { explain: false, ..request() };
@@ -105,14 +108,14 @@ async fn a_candidate_out_of_reach_is_promoted_as_soon_as_the_boost_cap_allows_it
     served.campaign().update_campaign(update).await.expect("updates");
     let is_offered = async {
         while offers(&score(&served, unexplained.clone()).await) != "f" {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(TIMEOUT, is_offered).await.expect("the higher cap counts");
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_track_that_may_not_be_promoted_is_not_protected() {
     let served = with_campaigns(&["c", "d"]).await;
     assert_eq!(offers(&score(&served, request()).await), "Cd");
@@ -121,7 +124,7 @@ async fn a_track_that_may_not_be_promoted_is_not_protected() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_request_without_a_slate_length_gets_the_ceiling_of_its_surface() {
     let served = with_campaigns(&["d"]).await;
     set(&served, |settings| settings.listener_cost_limit = 0.0001).await;
@@ -137,7 +140,7 @@ async fn a_request_without_a_slate_length_gets_the_ceiling_of_its_surface() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks() {
     let served = with_campaigns(&["ab", "cd"]).await;
     assert_eq!(offers(&score(&served, request()).await), "");
@@ -146,7 +149,7 @@ async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks(
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_request_with_slots_gets_the_finished_slate() {
     let served = with_campaigns(&["c", "d"]).await;
     let until = deadline();
@@ -156,7 +159,7 @@ async fn a_request_with_slots_gets_the_finished_slate() {
         let placed: Vec<_> = response.placements.iter().map(|placement| &*placement.track_id).collect();
         if placed.is_empty() {
             assert!(response.slate == ["a", "b", "c"] && Instant::now() < until, "{response:?}");
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         } else {
             assert_eq!((placed, &*response.slate.concat()), (vec!["d"], "adc"));
             break;
@@ -165,7 +168,7 @@ async fn a_request_with_slots_gets_the_finished_slate() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_listener_gets_at_most_the_cap_from_all_campaigns_and_hold_outs_count_alike() {
     let served = with_campaigns(&["d", "e"]).await;
     set(&served, |settings| settings.listener_cap = 5).await;
@@ -182,7 +185,7 @@ async fn one_listener_gets_at_most_the_cap_from_all_campaigns_and_hold_outs_coun
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_surface_holds_its_own_limit_and_explain_names_it() {
     let served = with_campaigns(&["d"]).await;
     set(&served, |settings| settings.surface_cost_limits = [("radio".into(), 0.005)].into()).await;
@@ -202,12 +205,13 @@ async fn a_surface_holds_its_own_limit_and_explain_names_it() {
             break;
         }
         assert!(Instant::now() < until, "{explained:?}");
+        wait_a_moment().await;
     }
     assert_eq!(offers(&score(&served, v1::ScoreRequest { surface: "mix".into(), ..request() }).await), "d");
     served.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_explanation_that_would_not_fit_into_a_message_is_cut_evenly_and_keeps_the_promotions() {
     const CAMPAIGNS: usize = 40;
     let served = Served::start().await;

@@ -14,17 +14,17 @@ use andante_status::why_not_stop;
 use andante_testkit::{
     served::{Served, score_request},
     trio::{PATIENCE, Trio},
+    virtual_time::wait_a_moment,
 };
 use prost::Message as _;
 use tonic::transport::Channel;
 
 async fn status(channel: &Channel, max_age_ms: u32) -> v1::GetClusterStatusResponse {
-    let mut request = tonic::Request::new(v1::GetClusterStatusRequest { max_age_ms });
-    request.set_timeout(std::time::Duration::from_secs(60));
+    let request = v1::GetClusterStatusRequest { max_age_ms };
     ClusterServiceClient::new(channel.clone()).get_cluster_status(request).await.expect("answers").into_inner()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_node_that_answers_reports_its_own_recent_calls() {
     let mut trio = Trio::start(1).await;
     let (asked, scoring) = (trio.serve(0).await, trio.serve(1).await);
@@ -47,7 +47,7 @@ async fn every_node_that_answers_reports_its_own_recent_calls() {
     assert!(busy[0].window_ms > 0 && (1..=busy[0].p99_micros).contains(&busy[0].p50_micros), "{busy:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one_share_it() {
     let served = Served::start().await;
     let (first, second) = tokio::join!(status(&served.channel, u32::MAX), status(&served.channel, u32::MAX));
@@ -72,7 +72,7 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_does_not_lead() {
     let trio = Trio::start(1).await;
     let (mut other, odd) = (Book::new(), trio.node(2));
@@ -96,7 +96,11 @@ async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_doe
             && status.troubles[0].text.starts_with(&expected)
     };
     // The third digest may still be missing.
-    let named = async { while !is_named(status(&served.channel, 0).await) {} };
+    let named = async {
+        while !is_named(status(&served.channel, 0).await) {
+            wait_a_moment().await;
+        }
+    };
     tokio::time::timeout(PATIENCE, named).await.expect("the status names the node");
 
     let is_known = |trio: &Trio| trio.node(2).host().unfit() == Some(Unfit::OtherData);

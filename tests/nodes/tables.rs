@@ -16,7 +16,7 @@ fn new_token(role: Role, ttl_ms: u64) -> NewToken {
     NewToken { name: "visit".into(), roles: Roles::from_iter([role]), owners: Vec::new(), ttl_ms }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_node_accepts_more_tokens_than_one_setting_holds_until_they_are_revoked() {
     let trio = Trio::start(1).await;
     let (access, now_ms) = (trio.node(0).access(), trio.node(0).now_ms());
@@ -44,7 +44,7 @@ async fn every_node_accepts_more_tokens_than_one_setting_holds_until_they_are_re
     access.create(large, now_ms, trio.deadline()).await.expect("its room is free again");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn before_level_5_all_tokens_are_in_the_setting_that_older_nodes_read() {
     let trio = Trio::of_level(4, 1, Settings::default()).await;
     let node = trio.node(0);
@@ -54,7 +54,7 @@ async fn before_level_5_all_tokens_are_in_the_setting_that_older_nodes_read() {
     assert_eq!(settings, ["access_tokens"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_a_request_with_a_promoted_track_gives_its_surface_a_number() {
     let served = Served::start().await;
     served.create(spec("a")).await;
@@ -72,7 +72,7 @@ async fn only_a_request_with_a_promoted_track_gives_its_surface_a_number() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_table_shows_how_full_it_is_and_has_a_remedy_in_the_manual() {
     let trio = Trio::start(1).await;
     let shown = |trio: &Trio| trio.node(0).metrics().encode();

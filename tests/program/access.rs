@@ -14,19 +14,18 @@ use andante_api::{
     reason,
     v1::{self, OutcomeKind, OutcomeStatus, access_service_client::AccessServiceClient},
 };
-use andante_base::{
-    access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles},
-    rpc::Method,
-    settings::Settings,
-};
+use andante_base::{access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles}, rpc::Method, settings::Settings};
 use andante_campaign::proto;
 use andante_cluster::{
     directory::Directory,
     env::{Clock, Env, SystemClock, SystemRng},
 };
-use andante_testkit::served;
-use andante_testkit::served::{Served, Setup, TIMEOUT, patient_settings, spec, why};
+use andante_testkit::served::{Served, Setup, TIMEOUT, spec, why};
 use andante_testkit::trio::{self, NODES, Trio, streamed};
+use andante_testkit::{
+    served,
+    virtual_time::{VirtualClock, wait_a_moment},
+};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde_json::Value;
@@ -40,31 +39,31 @@ use tonic::{
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Real time, moved by tests.
+/// A clock that tests move ahead.
 #[derive(Default)]
-struct MovedClock {
-    real: SystemClock,
+struct MovedClock<C> {
+    base: C,
     passed_ms: AtomicU64,
 }
 
-impl MovedClock {
+impl<C> MovedClock<C> {
     fn pass(&self, ms: u64) {
         self.passed_ms.fetch_add(ms, Ordering::SeqCst);
     }
 }
 
-impl Clock for MovedClock {
+impl<C: Clock> Clock for MovedClock<C> {
     fn now_ms(&self) -> u64 {
-        self.real.now_ms() + self.passed_ms.load(Ordering::SeqCst)
+        self.base.now_ms() + self.passed_ms.load(Ordering::SeqCst)
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.real.monotonic_micros() + self.passed_ms.load(Ordering::SeqCst) * 1_000
+        self.base.monotonic_micros() + self.passed_ms.load(Ordering::SeqCst) * 1_000
     }
 }
 
-async fn guarded() -> (Served, Arc<MovedClock>) {
-    let clock = Arc::new(MovedClock::default());
+async fn guarded() -> (Served, Arc<MovedClock<VirtualClock>>) {
+    let clock = Arc::new(MovedClock::<VirtualClock>::default());
     let setup = Setup { auth: true, clock: clock.clone(), ..Setup::default() };
     (Served::start_as(setup).await, clock)
 }
@@ -141,7 +140,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_call_needs_its_role_and_operators_may_do_everything() {
     let (served, _) = guarded().await;
     let mut tokens = Vec::new();
@@ -174,7 +173,7 @@ async fn each_call_needs_its_role_and_operators_may_do_everything() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn health_is_open_and_what_shows_the_contract_is_not() {
     let (served, _) = guarded().await;
     call(&served.channel, "/grpc.health.v1.Health/Check", None).await.expect("is healthy");
@@ -193,7 +192,7 @@ async fn health_is_open_and_what_shows_the_contract_is_not() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_token_that_is_wrong_over_or_revoked_opens_nothing() {
     let (served, clock) = guarded().await;
     let score = "/andante.v1.ScoreService/Score";
@@ -234,7 +233,7 @@ async fn a_token_that_is_wrong_over_or_revoked_opens_nothing() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stream_ends_when_its_token_is_revoked_or_expires() {
     let (served, clock) = guarded().await;
     let operator = operator(served.dir.path());
@@ -262,7 +261,7 @@ async fn a_stream_ends_when_its_token_is_revoked_or_expires() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_authentication_nobody_is_asked() {
     let served = Served::start().await;
     served.server().get_server_info(v1::GetServerInfoRequest {}).await.expect("is answered");
@@ -273,7 +272,7 @@ async fn without_authentication_nobody_is_asked() {
 }
 
 #[cfg(unix)]
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_first_operators_token_is_its_owners_alone() {
     use std::os::unix::fs::PermissionsExt as _;
     let (served, _) = guarded().await;
@@ -311,7 +310,8 @@ fn tls_channel(served: &Served, name: &'static str, authorities_pem: &str) -> Ch
     ))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because it tests TLS on real sockets.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_from_files_is_shown_to_clients() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let made = rcgen::generate_simple_self_signed(["scores.example".to_owned()]).expect("a certificate");
@@ -319,15 +319,16 @@ async fn a_certificate_from_files_is_shown_to_clients() {
     std::fs::write(&certificate, made.cert.pem()).expect("writes");
     std::fs::write(&key, made.signing_key.serialize_pem()).expect("writes");
     let source = CertificateSource::Files { certificate, key };
-    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::default() }).await;
+    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::on_real_time() }).await;
     works_over_tls(&served, "scores.example", &made.cert.pem()).await;
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because it tests TLS on real sockets.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_clusters_own_authority_vouches_for_its_nodes() {
     let source = CertificateSource::Authority { names: vec!["scores.example".to_owned()] };
-    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::default() }).await;
+    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::on_real_time() }).await;
     let authority = served.node.access().authority_pem().expect("an authority");
     for name in ["scores.example", "localhost", "127.0.0.1", "andante"] {
         works_over_tls(&served, name, &authority).await;
@@ -365,7 +366,8 @@ async fn works_over_tls(served: &Served, name: &'static str, authority_pem: &str
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because it tests TLS on real sockets.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn those_who_never_finish_a_handshake_hold_up_nobody() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
@@ -373,7 +375,7 @@ async fn those_who_never_finish_a_handshake_hold_up_nobody() {
     std::fs::write(&certificate, made.cert.pem()).expect("writes");
     std::fs::write(&key, made.signing_key.serialize_pem()).expect("writes");
     let source = CertificateSource::Files { certificate, key };
-    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::default() }).await;
+    let served = Served::start_as(Setup { auth: true, certificate: Some(source), ..Setup::on_real_time() }).await;
     let mut silent = Vec::new();
     for _ in 0..8 {
         silent.push(TcpStream::connect(served.grpc).await.expect("connects"));
@@ -408,10 +410,10 @@ fn key_of(token: &[u8]) -> u8 {
     token[1]
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
-    let clock = Arc::new(MovedClock::default());
-    let settings = Settings { tick_ms: 20, ..patient_settings() };
+    let clock = Arc::new(MovedClock::<VirtualClock>::default());
+    let settings = Settings { tick_ms: 20, ..Settings::default() };
     let overlap_ms = settings.cluster().token_key_overlap_ms();
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let flight = v1::CampaignSpec { end_ms: clock.now_ms() + 24 * HOUR_MS, ..spec("c1") };
@@ -443,7 +445,7 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     clock.pass(overlap_ms);
     let dropped = async {
         while report(&served, &repeated.token).await != OutcomeStatus::InvalidToken {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(TIMEOUT, dropped).await.expect("the old key is dropped");
@@ -458,15 +460,15 @@ async fn place_with(trio: &Trio, i: usize, key: u8) -> v1::Placement {
             if key_of(&placement.token) == key {
                 return placement;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(trio::PATIENCE, placed).await.expect("the key mints")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token() {
-    let clock = Arc::new(MovedClock::default());
+    let clock = Arc::new(MovedClock::<VirtualClock>::default());
     let settings = Settings { tick_ms: 20, ..Settings::default() };
     let mut trio = Trio::with_clock(2, settings, clock.clone()).await;
     // Their allowances outlive the rotation.
@@ -478,7 +480,7 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
             loop {
                 // The event is certainly not applied: on a busy machine a shard has no leader for a moment.
                 match trio.node(i).router().report(&streamed(token), trio.deadline()).await[0].status() {
-                    OutcomeStatus::Unavailable => tokio::task::yield_now().await,
+                    OutcomeStatus::Unavailable => wait_a_moment().await,
                     status => return status,
                 }
             }
@@ -508,10 +510,10 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn token_keys_rotate_by_themselves_when_they_are_due() {
-    let clock = Arc::new(MovedClock::default());
-    let settings = Settings { tick_ms: 20, ..patient_settings() };
+    let clock = Arc::new(MovedClock::<VirtualClock>::default());
+    let settings = Settings { tick_ms: 20, ..Settings::default() };
     let rotation_ms = settings.token_key_rotation_ms;
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let mut directory = served.node.host().directory();
@@ -525,14 +527,14 @@ async fn token_keys_rotate_by_themselves_when_they_are_due() {
     served.create(v1::CampaignSpec { end_ms: clock.now_ms() + HOUR_MS, ..spec("c1") }).await;
     let minted = async {
         while key_of(&served.place("track-c1").await.token) != 2 {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(TIMEOUT, minted).await.expect("the new key mints");
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_is_asked_of_access_tokens_is_checked_by_field() {
     let (served, _) = guarded().await;
     let operator = operator(served.dir.path());
@@ -554,7 +556,7 @@ async fn what_is_asked_of_access_tokens_is_checked_by_field() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn tokens_made_at_the_same_time_are_all_kept() {
     let (served, _) = guarded().await;
     let deadline = tokio::time::Instant::now() + TIMEOUT;
@@ -603,9 +605,10 @@ fn access(addr: &str, token: Option<&str>, args: &[&str]) -> Said {
     Said { exit, result: text(output.stdout), failure: text(output.stderr) }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because the real program calls the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn access_is_administered_from_a_shell() {
-    let (served, _) = guarded().await;
+    let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
     let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
     let run = |args: &[&str]| {
         let said = access(&addr, Some(&operator), args);
@@ -641,10 +644,11 @@ async fn access_is_administered_from_a_shell() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because the real program calls the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shell_gets_the_authority_before_it_trusts_it_but_only_if_the_fingerprint_is_right() {
     let source = CertificateSource::Authority { names: vec![] };
-    let setup = Setup { auth: true, certificate: Some(source.clone()), ..Setup::default() };
+    let setup = Setup { auth: true, certificate: Some(source.clone()), ..Setup::on_real_time() };
     let served = Served::start_as(setup).await;
     let addr = served.grpc.to_string();
     let logged = served.node.server_tls(source, &Env::production()).await.expect("a certificate").fingerprint();
@@ -669,9 +673,10 @@ async fn a_shell_gets_the_authority_before_it_trusts_it_but_only_if_the_fingerpr
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because the real program calls the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flag_wins_over_a_variable_also_if_it_is_another_one() {
-    let (served, _) = guarded().await;
+    let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
     let (addr, file) = (served.grpc.to_string(), served.dir.path().join(OPERATOR_TOKEN_FILE));
     let file = file.to_str().expect("text");
     let said = access(&addr, Some("of-nobody"), &["token", "list", "--token-file", file]);
@@ -681,9 +686,10 @@ async fn a_flag_wins_over_a_variable_also_if_it_is_another_one() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because the real program calls the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
-    let (served, _) = guarded().await;
+    let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
     let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
     let made = access(&addr, Some(&operator), &["token", "create", "audit", "--role", "reader,feed,reversal"]);
     let mut pause = Command::new(env!("CARGO_BIN_EXE_andante"));
@@ -694,9 +700,11 @@ async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// This test runs on real time, because the real program calls the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code() {
-    let (served, clock) = guarded().await;
+    let clock = Arc::new(MovedClock::<SystemClock>::default());
+    let served = Served::start_as(Setup { auth: true, clock: clock.clone(), ..Setup::on_real_time() }).await;
     let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
     let score = make(&served, "score", &[Role::Score], 0).await.token;
     let expired = make(&served, "expired", &[Role::Operator], 60_000).await.token;

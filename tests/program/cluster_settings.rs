@@ -9,7 +9,7 @@ fn margins(trio: &Trio) -> Vec<u64> {
     trio.running().into_iter().map(|i| trio.node(i).cluster_settings().skew_margin_ms).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_change_reaches_the_nodes_that_were_away_as_soon_as_they_are_back() {
     let settings =
         [6_000, 7_000, 8_000].map(|skew_margin_ms| Settings { tick_ms: 20, skew_margin_ms, ..Settings::default() });

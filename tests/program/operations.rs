@@ -48,7 +48,7 @@ async fn until_levelled(trio: &Trio, newest: u64) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_answers_what_the_operation_does() {
     use OperationKind::{Cordon, Decommission, Drain, Rebalance, Replace, Transfer, Uncordon};
     let mut trio = Trio::start(2).await;
@@ -87,7 +87,7 @@ async fn a_dry_run_answers_what_the_operation_does() {
     assert_eq!(tried(&trio, of(Decommission, 4), None).await, forgotten, "an empty node can go, too");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_that_can_t_be_read_is_explained_by_its_shard() {
     let mut trio = Trio::start(1).await;
     until_levelled(&trio, 3).await;

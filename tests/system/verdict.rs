@@ -13,13 +13,14 @@ use std::{
 
 use andante_api::v1::{ClusterHealth, CreateCampaignRequest, GetClusterStatusResponse};
 use andante_client::{Client, ClientConfig, Deadlines};
-use andante_cluster::env::{Clock, SystemClock};
+use andante_cluster::env::Clock;
 use andante_server::node::BackupReport;
 use andante_testkit::{
     cluster::{Cluster, Setup, until},
     inject,
     served::{self, Served, spec},
     skip::skip,
+    virtual_time::{VirtualClock, wait_a_moment},
 };
 use serde_json::Value;
 
@@ -100,17 +101,17 @@ fn two_nodes_are_told_what_they_are_worth() {
 /// Real time, with steps of the wall clock.
 #[derive(Default)]
 struct Stepping {
-    real: SystemClock,
+    base: VirtualClock,
     stepped_ms: AtomicU64,
 }
 
 impl Clock for Stepping {
     fn now_ms(&self) -> u64 {
-        self.real.now_ms() + self.stepped_ms.load(Ordering::SeqCst)
+        self.base.now_ms() + self.stepped_ms.load(Ordering::SeqCst)
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.real.monotonic_micros()
+        self.base.monotonic_micros()
     }
 }
 
@@ -122,7 +123,7 @@ async fn next_after(served: &Served, text: &str) -> String {
             if let Some(trouble) = status.troubles.into_iter().find(|trouble| trouble.text.starts_with(text)) {
                 return trouble.command;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     tokio::time::timeout(NAMED_WITHIN, named).await.unwrap_or_else(|_| panic!("nobody says {text:?}"))
@@ -132,7 +133,7 @@ async fn status(served: &Served) -> GetClusterStatusResponse {
     served.node.cluster_status(tokio::time::Instant::now() + NAMED_WITHIN).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_stepped_and_a_backup_that_is_missing_are_named() {
     let clock = Arc::new(Stepping::default());
     let served = Served::start_as(served::Setup { clock: clock.clone(), ..Default::default() }).await;

@@ -11,8 +11,8 @@ use andante_backup::{
     self as backup, LaterSpend,
     recover::{Options, Recovery},
 };
-use andante_client::{Client, ClientConfig};
-use andante_testkit::served::{Served, Setup};
+use andante_client::{Client, ClientConfig, Deadlines};
+use andante_testkit::served::{Served, Setup, TIMEOUT};
 
 use super::{Accountant, OWNERS, UNIT};
 use crate::reports::Moved;
@@ -33,12 +33,14 @@ impl Disaster {
 }
 
 fn setup(clock: &Arc<Moved>, data_dir: PathBuf) -> Setup {
-    Setup { clock: clock.clone(), data_dir: Some(data_dir), ..Setup::default() }
+    Setup { clock: clock.clone(), data_dir: Some(data_dir), ..Setup::on_real_time() }
 }
 
 pub(super) async fn start(clock: &Arc<Moved>, data_dir: PathBuf) -> (Served, Client) {
     let served = Served::start_as(setup(clock, data_dir)).await;
-    let client = Client::production(ClientConfig::new([served.grpc.to_string()])).expect("a client");
+    let config =
+        ClientConfig { deadlines: Deadlines::each(2 * TIMEOUT), ..ClientConfig::new([served.grpc.to_string()]) };
+    let client = Client::production(config).expect("a client");
     // The test's clock jumps by months, but a node saves its time only every ten real minutes. A restarted node therefore
     // believes that it was down for months, and waits for this confirmation.
     client.confirm_clock(served.node.now_ms()).await.expect("confirms");

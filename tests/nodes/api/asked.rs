@@ -15,7 +15,7 @@ fn update(request_id: &str, path: &str, new: v1::CampaignSpec) -> v1::UpdateCamp
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn another_request_with_a_used_id_is_refused_and_a_repeated_one_is_not() {
     let served = Served::start().await;
     let mut client = served.campaign();
@@ -52,7 +52,7 @@ async fn another_request_with_a_used_id_is_refused_and_a_repeated_one_is_not() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn pages_of_large_campaigns_are_small_enough_for_every_client() {
     const CAMPAIGNS: usize = 130;
     let served = Served::start().await;

@@ -43,7 +43,7 @@ async fn create(served: &Served, name: &str, price_micros: u64) {
     served.create(v1::CampaignSpec { track_ids, budget_micros, price_micros, ..spec(name) }).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn equal_campaigns_for_one_track_get_equal_shares() {
     let served = Served::start().await;
     create(&served, "a", 1_000).await;
@@ -54,7 +54,7 @@ async fn equal_campaigns_for_one_track_get_equal_shares() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dearer_campaign_is_not_behind_a_cheaper_one() {
     let served = Served::start().await;
     create(&served, "cheap", 1_000).await;

@@ -30,7 +30,7 @@ async fn get(served: &Served, name: &str) -> v1::Campaign {
     served.campaign().get_campaign(request).await.expect("is there").into_inner().campaign.expect("a campaign")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_changes_what_it_gives_if_asked_to_and_names_what_differs_otherwise() {
     let served = Served::start().await;
     served.create(spec("there")).await;
@@ -59,7 +59,7 @@ async fn an_import_changes_what_it_gives_if_asked_to_and_names_what_differs_othe
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_revives_nothing_and_says_what_is_over() {
     let served = Served::start().await;
     for name in ["ended", "paused"] {
@@ -80,7 +80,7 @@ async fn an_import_revives_nothing_and_says_what_is_over() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn of_several_records_of_one_campaign_the_first_counts() {
     let served = Served::start().await;
     let first = spec("c1");
@@ -100,7 +100,7 @@ async fn of_several_records_of_one_campaign_the_first_counts() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_long_import_creates_what_is_missing_whatever_else_it_contains() {
     let served = Served::start().await;
     let mut records: Vec<_> = (0..1_200).map(|number| record(spec(&format!("c{number}")), &[], false)).collect();

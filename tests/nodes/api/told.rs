@@ -3,7 +3,10 @@
 use andante_api::v1::{self, BillableKind, CampaignPhase, CampaignState, OutcomeKind};
 use tonic::{Status, Streaming};
 
-use andante_testkit::served::{Served, TIMEOUT, fields, score_request, spec};
+use andante_testkit::{
+    served::{Served, TIMEOUT, fields, score_request, spec},
+    virtual_time::wait_a_moment,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -27,7 +30,7 @@ async fn pause(served: &Served) -> v1::Campaign {
     served.campaign().pause_campaign(request).await.expect("pauses").into_inner().campaign.expect("a campaign")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_track_from_two_generators_is_scored_twice_and_placed_once() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
@@ -42,7 +45,7 @@ async fn a_track_from_two_generators_is_scored_twice_and_placed_once() {
             if !answer.placements.is_empty() {
                 return answer;
             }
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     let answer = tokio::time::timeout(TIMEOUT, placed).await.expect("a placement");
@@ -53,7 +56,7 @@ async fn a_track_from_two_generators_is_scored_twice_and_placed_once() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hold_times_that_are_too_short_are_warned_of_with_one_that_works() {
     let served = Served::start().await;
     let create = |hold_ms| v1::CreateCampaignRequest {
@@ -71,7 +74,7 @@ async fn hold_times_that_are_too_short_are_warned_of_with_one_that_works() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn phase_and_explanation_change_with_the_campaign() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
@@ -101,7 +104,7 @@ async fn phase_and_explanation_change_with_the_campaign() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_update_says_what_changed_and_takes_what_a_read_printed() {
     let served = Served::start().await;
     let created = served.create(v1::CampaignSpec { markets: vec!["SE".into()], ..spec("c1") }).await;
@@ -123,7 +126,7 @@ async fn an_update_says_what_changed_and_takes_what_a_read_printed() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_can_never_match_is_refused_with_what_to_write() {
     let served = Served::start().await;
     let create = |change: fn(&mut v1::CampaignSpec)| {
@@ -141,7 +144,7 @@ async fn what_can_never_match_is_refused_with_what_to_write() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_final_ledger_of_a_deleted_campaign_can_be_read() {
     let served = Served::start().await;
     // It is removed when its last token is settled.
@@ -192,7 +195,7 @@ async fn until(
     tokio::time::timeout(TIMEOUT, told).await.expect("it becomes so")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_plan_goes_on_from_what_was_billed_at_a_change() {
     let served = Served::start().await;
     let spec = spec("c1");

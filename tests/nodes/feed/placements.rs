@@ -2,6 +2,7 @@
 
 use andante_campaign::token::listener_hash;
 use andante_client::placement_id;
+use andante_testkit::virtual_time::wait_a_moment;
 
 use super::*;
 
@@ -16,7 +17,7 @@ async fn a_day_later(served: &Served, clock: &Moved) {
         };
         while served.node.shards().any(|shard| shard.book().campaigns().any(is_due)) {
             assert!(Instant::now() < deadline, "the allowances stay");
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     }
 }
@@ -34,7 +35,7 @@ async fn claim(served: &Served, campaign: &str, listener: &str, claim: v1::Claim
                 return (quote, placement);
             }
         }
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     }
 }
 
@@ -47,7 +48,7 @@ fn eager(name: &str, late_window_ms: u64) -> v1::CampaignSpec {
     v1::CampaignSpec { budget_micros: 1 << 40, late_window_ms: Some(late_window_ms), ..spec(name) }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_its_own_terms() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -122,7 +123,7 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn older_tokens_have_ids_that_join_with_the_feed_and_reverse_nothing() {
     let trio = Trio::of_level(4, 1, Settings::default()).await;
     let api = trio.serve(0).await;
@@ -144,7 +145,7 @@ async fn older_tokens_have_ids_that_join_with_the_feed_and_reverse_nothing() {
     assert_eq!(why(AccessServiceClient::new(api.channel.clone()).create_token(token).await).1, "UNSUPPORTED");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without() {
     let served = Served::start().await;
     let client = client(served.grpc);
@@ -160,7 +161,7 @@ async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without()
     let found = client.look_up_listeners(&["anna".into(), "ben".into()]).await.expect("looks up");
     let (row, hashes) = (read(&client, "all").await.0.remove(0), [&found[0].hashes, &found[1].hashes]);
     assert!(*hashes[0] == [row.listener.clone()] && hashes[1] != hashes[0], "{found:?}");
-    let mut feed = FeedServiceClient::new(channel(&served).await);
+    let mut feed = FeedServiceClient::new(channel(&served));
     let empty = v1::LookUpListenersRequest { listener_ids: vec!["anna".into(), String::new()] };
     assert_eq!(fields(feed.look_up_listeners(empty).await), ["listener_ids[1]"]);
 
@@ -173,7 +174,7 @@ async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without()
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_window() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
@@ -204,7 +205,13 @@ async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_windo
             let v1::GetLiftResponse { promoted, held_out, .. } = lift(name).await;
             [promoted, held_out].map(|group| group.unwrap_or_default().placements) == [100; 2]
         };
-        timeout(TIMEOUT, async { while !counted().await {} }).await.expect("the claims are counted");
+        timeout(TIMEOUT, async {
+            while !counted().await {
+                wait_a_moment().await;
+            }
+        })
+        .await
+        .expect("the claims are counted");
     }
     a_day_later(&served, &clock).await;
     for _ in 0..2 {
@@ -221,7 +228,7 @@ async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_windo
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_decision_log_says_what_each_bid_needed_and_how_likely_it_was_to_win() {
     let served = Served::start().await;
     for (name, tracks) in [("a", ["near", "far"]), ("b", ["near", "top"])] {
@@ -246,7 +253,7 @@ async fn the_decision_log_says_what_each_bid_needed_and_how_likely_it_was_to_win
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_bid_that_would_displace_its_own_track_is_no_rival_in_the_decision_log() {
     let served = Served::start().await;
     for (name, tracks) in [("a", ["last", "near"]), ("b", ["further", "absent"])] {

@@ -8,7 +8,7 @@ use andante_testkit::trio::{NODES, Trio};
 
 use super::fixture::{Fixture, MovedClock};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nodes_that_join_do_not_count_a_jump_of_all_clocks_until_an_operator_confirms_it() {
     let clock = Arc::new(MovedClock::default());
     let mut trio = Trio::with_clock(1, Settings::default(), clock.clone()).await;
@@ -25,7 +25,7 @@ async fn nodes_that_join_do_not_count_a_jump_of_all_clocks_until_an_operator_con
     trio.until("the jump counts", |trio| new.iter().all(|i| verified_ms(trio, *i) > Some(tomorrow_ms))).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_status_asks_to_confirm_the_time_after_an_outage_of_the_whole_cluster() {
     async fn notes(fixture: &Fixture) -> Vec<String> {
         let status = fixture.node.cluster_status(fixture.deadline()).await;

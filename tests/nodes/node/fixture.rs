@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use andante_management::{CampaignView, WriteError};
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_base::settings::Settings;
 use andante_campaign::{
@@ -16,12 +17,14 @@ use andante_campaign::{
     version::Version,
 };
 use andante_cluster::{
-    env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
+    env::{Clock, Env},
     storage::memory::MemoryStores,
 };
-use andante_management::{CampaignView, WriteError};
 use andante_server::node::{Node, NodeConfig};
-use andante_testkit::campaign;
+use andante_testkit::{
+    campaign,
+    virtual_time::{Inline, Pipes, SeededRng, VirtualClock},
+};
 use tokio::time::Instant;
 
 pub(crate) use campaign::spec;
@@ -29,10 +32,10 @@ pub(crate) use campaign::spec;
 /// Interval of checks of a condition.
 const CHECK_EVERY: Duration = Duration::from_millis(1);
 
-/// Real time, moved by tests.
+/// Virtual time, moved by tests.
 #[derive(Default)]
 pub(crate) struct MovedClock {
-    real: SystemClock,
+    base: VirtualClock,
     /// Passed on both clocks.
     passed_ms: AtomicU64,
     /// Stepped on the wall clock only.
@@ -45,7 +48,7 @@ impl MovedClock {
         self.passed_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Back to real time, as after a restart of the machine with its clock corrected.
+    /// Back to the true time, as after a restart of the machine with its clock corrected.
     pub(crate) fn correct(&self) {
         self.passed_ms.store(0, Ordering::SeqCst);
     }
@@ -58,11 +61,11 @@ impl MovedClock {
 
 impl Clock for MovedClock {
     fn now_ms(&self) -> u64 {
-        self.real.now_ms() + self.passed_ms.load(Ordering::SeqCst) + self.stepped_ms.load(Ordering::SeqCst)
+        self.base.now_ms() + self.passed_ms.load(Ordering::SeqCst) + self.stepped_ms.load(Ordering::SeqCst)
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.real.monotonic_micros() + self.passed_ms.load(Ordering::SeqCst) * 1_000
+        self.base.monotonic_micros() + self.passed_ms.load(Ordering::SeqCst) * 1_000
     }
 }
 
@@ -195,7 +198,7 @@ async fn start(stores: Arc<MemoryStores>, clock: Arc<MovedClock>, data_dir: Path
 pub(crate) async fn start_with_failing_log(syncs: u64) -> anyhow::Result<Node> {
     let (dir, stores) = (tempfile::tempdir().expect("a temporary folder"), Arc::new(MemoryStores::default()));
     // Long enough for a check in between.
-    stores.set_sync_time(4 * CHECK_EVERY, 4 * CHECK_EVERY, Arc::new(SystemRng));
+    stores.set_sync_time(4 * CHECK_EVERY, 4 * CHECK_EVERY, Arc::new(SeededRng));
     let fail = async {
         while stores.log.syncs() < syncs {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -211,8 +214,7 @@ pub(crate) async fn start_with_failing_log(syncs: u64) -> anyhow::Result<Node> {
 
 /// Starts a node alone, with two shards.
 async fn try_start(stores: Arc<MemoryStores>, clock: Arc<MovedClock>, data_dir: PathBuf) -> anyhow::Result<Node> {
-    let env =
-        Env { clock, network: Arc::new(TcpNetwork), rng: Arc::new(SystemRng), blocking: Arc::new(OsThreads), stores };
+    let env = Env { clock, network: Arc::new(Pipes), rng: Arc::new(SeededRng), blocking: Arc::new(Inline), stores };
     let settings = Settings { tick_ms: 10, ..Settings::default() };
     Node::start(env, NodeConfig { shards: Some(2), settings, ..NodeConfig::new(data_dir) }).await
 }

@@ -12,7 +12,7 @@ fn known(fixture: &Fixture) -> Vec<String> {
     directory.settings.keys().filter_map(|name| name.strip_prefix("market_week.")).map(str::to_owned).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_for_placements_are_remembered_by_market_when_their_node_is_gone() {
     let fixture = Fixture::start().await;
     // The next start is at the begin of an hour.

@@ -17,7 +17,7 @@ const ADVISORY: [&str; 10] = [
     "store_counts",
 ];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_any_vital_task_stops_the_node_and_is_named() {
     let names = Fixture::start().await.node.host().tasks().names();
     for name in
@@ -34,7 +34,7 @@ async fn the_end_of_any_vital_task_stops_the_node_and_is_named() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_an_advisory_task_is_counted_and_the_node_goes_on() {
     let fixture = Fixture::start().await;
     ADVISORY.iter().for_each(|name| fixture.node.host().tasks().crash(name));

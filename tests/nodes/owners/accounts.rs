@@ -6,13 +6,14 @@ use andante_client::{Client, ClientConfig};
 use andante_testkit::{
     served::{Served, spec},
     trio::Trio,
+    virtual_time::caller_env,
 };
 use futures::future::join_all;
 
 use super::{Caller, terms::guarded};
 
 fn connect(address: impl ToString) -> Client {
-    Client::production(ClientConfig::new([address.to_string()])).expect("a client")
+    Client::connect(caller_env(), ClientConfig::new([address.to_string()])).expect("a client")
 }
 
 fn limit(owner: &str, micros: i64) -> v1::SetTermsRequest {
@@ -29,7 +30,7 @@ fn payment(owner: &str, reference: usize) -> v1::RecordPaymentRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_label_reads_its_journal_in_pages_without_the_reasons_of_the_seller() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -58,7 +59,7 @@ async fn a_label_reads_its_journal_in_pages_without_the_reasons_of_the_seller() 
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_does_not_know_the_credit_term_cannot_remove_it() {
     let served = Served::start().await;
     let client = connect(served.grpc);
@@ -75,7 +76,7 @@ async fn a_caller_that_does_not_know_the_credit_term_cannot_remove_it() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_feed_has_entries_rights_and_blocks_and_none_of_them_bills() {
     let served = Served::start().await;
     let client = connect(served.grpc);
@@ -113,7 +114,7 @@ async fn the_feed_has_entries_rights_and_blocks_and_none_of_them_bills() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at_once() {
     let trio = Trio::start(3).await;
     let apis = join_all((0..3).map(|node| trio.serve(node))).await;
@@ -146,7 +147,7 @@ async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at
     assert_eq!(page_token, "");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_checklist_shows_a_label_the_traffic_of_its_own_tracks_only() {
     let served = guarded().await;
     let operator = Caller::operator(&served);

@@ -57,7 +57,7 @@ async fn verdicts(label: &Caller<'_>, spec: CampaignSpec, given: Option<FieldMas
     [told(written), imported(import), imported(review.result.expect("has one")), told(forecast)]
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_four_paths_give_the_same_verdict_on_new_and_on_changed_campaigns() {
     use Verdict::*;
     let served = guarded().await;

@@ -1,11 +1,14 @@
 //! Selections through the API, as a label and its operator see them.
 
+use andante_base::rpc::Method;
 use andante_api::{
     reason,
     v1::{self, CampaignSpec, OwnerTerms, Role, SelectionAction, SelectionChange, SelectionDifference},
 };
-use andante_base::rpc::Method;
-use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, fields, spec, why},
+    virtual_time::wait_a_moment,
+};
 use prost_types::FieldMask;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -69,7 +72,7 @@ impl Caller<'_> {
         // No record of the past ends at the time of the export.
         let now_ms = self.served.node.agreed_ms();
         while self.served.node.agreed_ms() <= now_ms + 1 {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
         let request = v1::ExportOptInsRequest { period: "yesterday..today".into(), ..Default::default() };
         let export: v1::ExportOptInsResponse = self.call(Method::ExportOptIns, request).await.expect("exports");
@@ -87,7 +90,7 @@ impl Caller<'_> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_label_has_one_selection_within_its_terms() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let operator = Caller::operator(&served);
@@ -160,11 +163,12 @@ async fn a_label_has_one_selection_within_its_terms() {
     let deadline = Instant::now() + TIMEOUT;
     while label.exported().await != (String::new(), 4) {
         assert!(Instant::now() < deadline, "the suspension did not end the last row");
+        wait_a_moment().await;
     }
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let (operator, deadline) = (Caller::operator(&served), Instant::now() + TIMEOUT);
@@ -189,6 +193,7 @@ async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
             break;
         }
         assert!(Instant::now() < deadline, "{expected:?} were not stopped");
+        wait_a_moment().await;
     };
     put(&[("a", "X", "label"), ("b", "X", "label"), ("c", "Y", "label"), ("r", "X", "rival")]).await;
     let add = change(SelectionAction::Add, "");
@@ -211,7 +216,7 @@ async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_themselves() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let (operator, deadline) = (Caller::operator(&served), Instant::now() + TIMEOUT);
@@ -224,6 +229,7 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
     operator.set_terms("", OwnerTerms { max_boost_cap: Some(0.25), billable, ..OwnerTerms::default() }).await;
     while operator.carrier(&name).await.spec.map(|spec| (spec.boost_cap, spec.billable)) != Some((0.25, billable)) {
         assert!(Instant::now() < deadline, "the default terms did not arrive");
+        wait_a_moment().await;
     }
     served
         .node
@@ -232,6 +238,7 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
         .expect("sets");
     while operator.carrier(&name).await.spec.expect("is always set").late_window_ms() != 86_400_000 {
         assert!(Instant::now() < deadline, "the late window did not arrive");
+        wait_a_moment().await;
     }
 
     let foreign = |id: &str| v1::TrackUpdate { track_id: id.into(), owner: Some("rival".into()), ..Default::default() };
@@ -240,6 +247,7 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
     assert_eq!(operator.select(&add, "c").await.expect("changes nothing").refused_total, 1);
     while operator.selected().await.iter().map(|track| track.stopped.is_empty()).ne([true, false]) {
         assert!(Instant::now() < deadline, "the rival's track was not barred");
+        wait_a_moment().await;
     }
     served.stop().await;
 }

@@ -10,6 +10,7 @@ use andante_rules::review::stored_settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{Trio, streamed},
+    virtual_time::{caller_env, wait_a_moment},
 };
 use futures::future::join_all;
 use prost_types::FieldMask;
@@ -73,7 +74,7 @@ impl Caller<'_> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_defaults() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -127,7 +128,7 @@ async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_def
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     let served = guarded().await;
     let (operator, router, deadline) = (Caller::operator(&served), served.node.router(), Instant::now() + TIMEOUT);
@@ -141,7 +142,7 @@ async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
         if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
             break placement;
         }
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     };
     router.report(&streamed(&placement.token), deadline).await;
     operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
@@ -170,11 +171,11 @@ async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_on_all_nodes_stay_within_the_credit_limit() {
     let trio = Trio::start(3).await;
     let apis = join_all((0..3).map(|node| trio.serve(node))).await;
-    let connect = |address: String| Client::production(ClientConfig::new([address])).expect("a client");
+    let connect = |address: String| Client::connect(caller_env(), ClientConfig::new([address])).expect("a client");
     let clients: Vec<Client> = apis.iter().map(|api| connect(api.addr.to_string())).collect();
     let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(5 * UNIT) };
     clients[0].set_credit_limit(limit).await.expect("sets");
@@ -196,7 +197,7 @@ async fn concurrent_writes_on_all_nodes_stay_within_the_credit_limit() {
     assert_eq!(usage(&clients[1]).await, 5 * UNIT);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other_reasons_stay_hidden() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -251,7 +252,7 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -278,7 +279,7 @@ async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused(
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn both_spellings_of_a_name_are_one_owner() {
     let (served, composed, decomposed) = (guarded().await, "Caf\u{e9}", "Cafe\u{301}");
     let operator = Caller::operator(&served);
@@ -294,7 +295,7 @@ async fn both_spellings_of_a_name_are_one_owner() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_an_operator_can_give_up_late_plays() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -315,7 +316,7 @@ async fn only_an_operator_can_give_up_late_plays() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_charge_uses_credit_at_once() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -332,7 +333,7 @@ async fn a_charge_uses_credit_at_once() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit() {
     let (served, deadline) = (guarded().await, Instant::now() + TIMEOUT);
     let (operator, router) = (Caller::operator(&served), served.node.router());
@@ -348,7 +349,7 @@ async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit
         if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
             break placement;
         }
-        tokio::task::yield_now().await;
+        wait_a_moment().await;
     };
     router.report(&streamed(&placement.token), deadline).await;
     operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
@@ -357,7 +358,7 @@ async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_warns_if_it_postpones_a_running_campaign() {
     let served = guarded().await;
     let operator = Caller::operator(&served);

@@ -23,6 +23,7 @@ use andante_testkit::{
     campaign::spec,
     served::{self, Served},
     trio::{NODES, Trio, request, streamed},
+    virtual_time::{caller_env, with_file_threads},
 };
 use tonic_types::StatusExt as _;
 
@@ -31,7 +32,8 @@ const SHARDS: u32 = 5;
 const QUIET: usize = 12;
 
 fn client(addresses: impl IntoIterator<Item = std::net::SocketAddr>) -> Client {
-    Client::production(ClientConfig::new(addresses.into_iter().map(|addr| addr.to_string()))).expect("a client")
+    Client::connect(caller_env(), ClientConfig::new(addresses.into_iter().map(|addr| addr.to_string())))
+        .expect("a client")
 }
 
 fn quiet(i: usize) -> String {
@@ -51,7 +53,7 @@ fn reason_of(error: BackupError) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_tokens_bill_nothing() {
     let trio = Trio::start(SHARDS).await;
     for i in 0..QUIET {
@@ -81,7 +83,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let backed_up = async {
         // The backup starts under load.
         trio.until("campaigns are created", |_| busy.load(Ordering::Relaxed) > 2).await;
-        let created = backup::create(&old, dir.path(), &|_| {}).await;
+        let created = with_file_threads(backup::create(&old, dir.path(), &|_| {})).await;
         done.store(true, Ordering::Relaxed);
         created.expect("backs up")
     };
@@ -90,18 +92,32 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
     assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
     assert_eq!(
-        reason_of(backup::restore(&old, dir.path(), LaterSpend::Ignored, true, |_| {}).await.unwrap_err()),
+        reason_of(
+            with_file_threads(backup::restore(&old, dir.path(), LaterSpend::Ignored, true, |_| {})).await.unwrap_err()
+        ),
         reason::NOT_RESTORABLE
     );
 
     let new = Served::start().await;
     let to = client([new.grpc]);
-    assert!(!backup::restore(&to, dir.path(), LaterSpend::Ignored, true, |_| {}).await.expect("fits").repeated);
+    assert!(
+        !with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, true, |_| {}))
+            .await
+            .expect("fits")
+            .repeated
+    );
     assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
     begin_and_abandon_restore(&to, &new, &manifest).await;
-    let restored = backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    let restored = with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}))
+        .await
+        .expect("restores");
     assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
-    assert!(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("is done").repeated);
+    assert!(
+        with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}))
+            .await
+            .expect("is done")
+            .repeated
+    );
 
     for (i, token) in out.iter().enumerate() {
         let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
@@ -119,9 +135,13 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
 
     // A second restore is refused: the cluster already has campaigns.
     let later = tempfile::tempdir().expect("a folder");
-    backup::create(&old, later.path(), &|_| {}).await.expect("backs up");
+    with_file_threads(backup::create(&old, later.path(), &|_| {})).await.expect("backs up");
     assert_eq!(
-        reason_of(backup::restore(&to, later.path(), LaterSpend::Ignored, false, |_| {}).await.unwrap_err()),
+        reason_of(
+            with_file_threads(backup::restore(&to, later.path(), LaterSpend::Ignored, false, |_| {}))
+                .await
+                .unwrap_err()
+        ),
         reason::NOT_RESTORABLE
     );
     new.stop().await;
@@ -155,7 +175,7 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
     assert_eq!(answer.placements, []);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_their_money_again() {
     let old = Served::start().await;
     let from = client([old.grpc]);
@@ -171,7 +191,10 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
     let final_ledger = from.get_deleted_campaign("deleted").await.expect("is kept");
     let dir = tempfile::tempdir().expect("a folder");
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("the folder is ours");
-    assert_eq!(backup::create(&from, dir.path(), &|_| {}).await.expect("backs up").final_ledgers(), 1);
+    assert_eq!(
+        with_file_threads(backup::create(&from, dir.path(), &|_| {})).await.expect("backs up").final_ledgers(),
+        1
+    );
     old.stop().await;
     let files = fs::read_dir(dir.path()).expect("lists").map(|entry| entry.expect("an entry").path());
     for path in files.chain([dir.path().to_owned()]) {
@@ -186,7 +209,8 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
     ] {
         let new = Served::start().await;
         let to = client([new.grpc]);
-        let restored = backup::restore(&to, dir.path(), later_spend, false, |_| {}).await.expect("restores");
+        let restored =
+            with_file_threads(backup::restore(&to, dir.path(), later_spend, false, |_| {})).await.expect("restores");
         assert_eq!(restored.held_back_micros, open_micros + if open_micros > 0 { 1_000 } else { 0 });
         let campaign = to.get_campaign("running").await.expect("is there");
         assert_eq!((campaign.state(), campaign.ledger.expect("a ledger").open_micros), (state, open_micros));
@@ -198,7 +222,7 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn verify_names_everything_that_is_wrong_with_a_backup() {
     let node = Served::start().await;
     for i in 0..8 {
@@ -206,11 +230,13 @@ async fn verify_names_everything_that_is_wrong_with_a_backup() {
     }
     let whole = tempfile::tempdir().expect("a folder");
     let client = client([node.grpc]);
-    backup::create(&client, whole.path(), &|_| {}).await.expect("backs up");
-    let again = backup::create(&client, whole.path(), &|_| {}).await.unwrap_err().to_string();
+    with_file_threads(backup::create(&client, whole.path(), &|_| {})).await.expect("backs up");
+    let again = with_file_threads(backup::create(&client, whole.path(), &|_| {})).await.unwrap_err().to_string();
     assert!(again.contains("already contains a backup"), "{again}");
     fs::remove_file(whole.path().join(MANIFEST)).expect("is there");
-    backup::create(&client, whole.path(), &|_| {}).await.expect("takes the place of one that was interrupted");
+    with_file_threads(backup::create(&client, whole.path(), &|_| {}))
+        .await
+        .expect("takes the place of one that was interrupted");
     node.stop().await;
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stories/damage.txt");
@@ -263,17 +289,20 @@ fn play(block: &str, whole: &Path) -> String {
     format!("{damages}----\n{}\n\n", masked.collect::<Vec<_>>().join(" "))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
     let hashes = async |node: &Served| {
         client([node.grpc]).look_up_listeners(&["anna".into()]).await.expect("looks up").remove(0).hashes
     };
     let restore = async |from: Served, to: &Served| {
         let dir = tempfile::tempdir().expect("a folder");
-        let manifest = backup::create(&client([from.grpc]), dir.path(), &|_| {}).await.expect("backs up");
+        let manifest =
+            with_file_threads(backup::create(&client([from.grpc]), dir.path(), &|_| {})).await.expect("backs up");
         assert_eq!(manifest.final_ledgers(), 0);
         from.stop().await;
-        backup::restore(&client([to.grpc]), dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+        with_file_threads(backup::restore(&client([to.grpc]), dir.path(), LaterSpend::Ignored, false, |_| {}))
+            .await
+            .expect("restores");
     };
     // The second cluster has made its own key before its restore, and the third one has not.
     let (first, second, third) = (Served::start().await, Served::start().await, Served::start().await);
@@ -285,23 +314,25 @@ async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
     third.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_scheduler_makes_no_backup_while_its_directory_is_gone() {
     let (node, dir) = (Served::start().await, tempfile::tempdir().expect("a folder"));
     let [root, volume] = ["backups", "volume"].map(|name| dir.path().join(name));
     let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
     let open = || Scheduler::new(client([node.grpc]), Target::Directory(root.clone()), None, schedule);
     let scheduler = open().expect("locks");
-    scheduler.once(&|_| {}).await.expect("backs up");
+    with_file_threads(scheduler.once(&|_| {})).await.expect("backs up");
 
     fs::rename(&root, &volume).expect("renames");
-    assert!(matches!(scheduler.once(&|_| {}).await, Err(TargetError::Gone(_))));
+    assert!(matches!(with_file_threads(scheduler.once(&|_| {})).await, Err(TargetError::Gone(_))));
     fs::create_dir(&root).expect("the scheduler has not created it anew");
-    assert!(matches!(scheduler.once(&|_| {}).await, Err(gone @ TargetError::Gone(_)) if !gone.is_final()));
+    assert!(
+        matches!(with_file_threads(scheduler.once(&|_| {})).await, Err(gone @ TargetError::Gone(_)) if !gone.is_final())
+    );
 
     // A volume that is mounted again has the same files, but no longer the lock.
     andante_testkit::cluster::copy_dir(&volume, &root);
-    scheduler.once(&|_| {}).await.expect("backs up");
+    with_file_threads(scheduler.once(&|_| {})).await.expect("backs up");
     assert!(matches!(open(), Err(TargetError::Busy(_))));
     assert_eq!(backup::list(&Target::Directory(root.clone())).await.expect("lists").len(), 2);
     node.stop().await;

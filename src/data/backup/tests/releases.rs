@@ -17,14 +17,17 @@ use andante_api::{
 use andante_backup::{self as backup, BackupError, LaterSpend};
 use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
-use andante_testkit::served::{Served, why};
+use andante_testkit::{
+    served::{Served, channel_to, endpoint, why},
+    virtual_time::{PipeListener, Pipes, with_file_threads},
+};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{
     Request, Response, Status,
     body::Body,
     codegen::{Service, http},
     server::NamedService,
-    transport::{Channel, Server, server::TcpIncoming},
+    transport::Server,
 };
 
 use super::client;
@@ -115,22 +118,25 @@ impl Service<http::Request<Body>> for NoBlocks {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_data_of_a_newer_cluster_passes_through_create_verify_and_restore_unchanged() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listens");
-    let (client, next) = (client([listener.local_addr().expect("an address")]), Next::default());
+    let listener = PipeListener::on_new_port();
+    let client = client([listener.addr]);
+    let next = Next::default();
     let service = BackupServiceServer::new(next.clone());
     let server = Server::builder().add_service(NoBlocks(service.clone())).add_service(service);
-    let serving = tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+    let serving = tokio::spawn(server.serve_with_incoming(listener));
 
     let dir = tempfile::tempdir().expect("a folder");
-    let manifest = backup::create(&client, dir.path(), &|_| {}).await.expect("backs up");
+    let manifest = with_file_threads(backup::create(&client, dir.path(), &|_| {})).await.expect("backs up");
     assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
     for changing in [LaterSpend::Paused, LaterSpend::HeldBack] {
-        let refused = backup::restore(&client, dir.path(), changing, false, |_| {}).await;
+        let refused = with_file_threads(backup::restore(&client, dir.path(), changing, false, |_| {})).await;
         assert!(matches!(refused, Err(BackupError::Newer(_))), "{refused:?}");
     }
-    backup::restore(&client, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    with_file_threads(backup::restore(&client, dir.path(), LaterSpend::Ignored, false, |_| {}))
+        .await
+        .expect("restores");
     let restored = next.0.lock().expect("no panic").clone();
     assert_eq!((restored.campaigns, restored.final_ledgers), (vec![CAMPAIGN.to_vec()], vec![RECORD.to_vec()]));
 
@@ -140,12 +146,12 @@ async fn the_data_of_a_newer_cluster_passes_through_create_verify_and_restore_un
     serving.abort();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_older_program_is_refused_where_it_would_lose_data() {
     let node = Served::start().await;
     let mut level_3 = BackupServiceClient::new(node.channel.clone());
-    let endpoint = Channel::from_shared(format!("http://{}", node.grpc)).expect("an address");
-    let mut level_4 = BackupServiceClient::new(endpoint.user_agent("andante-client").expect("a name").connect_lazy());
+    let endpoint = endpoint(node.grpc).user_agent("andante-client").expect("a name");
+    let mut level_4 = BackupServiceClient::new(channel_to(endpoint, Arc::new(Pipes)));
 
     assert_eq!(why(level_3.describe_cluster(v1::DescribeClusterRequest {}).await).1, reason::IMPOSSIBLE);
     let settings =
@@ -163,7 +169,7 @@ async fn an_older_program_is_refused_where_it_would_lose_data() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_records_of_a_backup_apply_only_during_its_restore() {
     let [old, new] = [Served::start().await, Served::start().await];
     let (from, to) = (client([old.grpc]), client([new.grpc]));
@@ -176,7 +182,7 @@ async fn the_records_of_a_backup_apply_only_during_its_restore() {
     };
     set_cap(&old, 3).await;
     let dir = tempfile::tempdir().expect("a folder");
-    let manifest = backup::create(&from, dir.path(), &|_| {}).await.expect("backs up");
+    let manifest = with_file_threads(backup::create(&from, dir.path(), &|_| {})).await.expect("backs up");
     assert_eq!(manifest.final_ledgers(), 0);
     let first = from.read_shard(0).await.expect("reads").message().await.expect("answers").expect("has records");
     let records = v1::RestoreCampaignsRequest {
@@ -187,7 +193,7 @@ async fn the_records_of_a_backup_apply_only_during_its_restore() {
 
     assert!(to.restore_campaigns(&records).await.is_err());
     assert_eq!(new.node.cluster_settings().listener_cap, 0);
-    backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {})).await.expect("restores");
     assert_eq!(new.node.cluster_settings().listener_cap, 3);
     set_cap(&new, 9).await;
     to.restore_campaigns(&records).await.expect("is a harmless repetition");
