@@ -43,7 +43,7 @@ fn a_share_of_zero_measures_nothing_and_a_share_out_of_range_is_named() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_groups_make_the_same_claim_and_only_one_gets_the_lift() {
     let hold_out = HoldOut::new(0.5, "").unwrap();
     for (is_held_out, expected_order, expected_hold_outs) in [(false, "dabc", ""), (true, "abcd", "d")] {

@@ -5,6 +5,9 @@ mod offers;
 mod reversals;
 mod scripted;
 mod slates;
+#[allow(dead_code, unreachable_pub, reason = "the tests of nodes use more of this file")]
+#[path = "../../../cluster/tests/virtual_time.rs"]
+mod virtual_time;
 
 use std::{
     collections::HashMap,
@@ -33,23 +36,23 @@ use tonic::{Code, Status};
 use tonic_health::ServingStatus;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// A timeout that a busy machine keeps.
+use crate::virtual_time::{PipeListener, caller_env};
+
+/// A time that is longer than the default deadline of each call in these tests.
 const AMPLE: Duration = Duration::from_secs(20);
 
 fn config(nodes: &[&Scripted]) -> ClientConfig {
     let addresses = nodes.iter().map(|node| node.addr.to_string());
-    ClientConfig { deadlines: Deadlines::each(AMPLE), ..ClientConfig::new(addresses) }
+    ClientConfig::new(addresses)
 }
 
 fn client(nodes: &[&Scripted]) -> Client {
-    Client::production(config(nodes)).unwrap()
+    Client::connect(caller_env(), config(nodes)).unwrap()
 }
 
-/// An address that refuses connections. Its port stays bound, so that the node of another test cannot get it.
+/// An address that refuses connections.
 fn closed_address() -> String {
-    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    socket.local_addr().unwrap().to_string()
+    PipeListener::on_new_port().addr.to_string()
 }
 
 fn request(slots: u32) -> ScoreRequest {
@@ -98,12 +101,11 @@ fn reply(mark: u8, placements: u8, missing: Option<MissingReason>) -> ScoreRespo
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     let node = Scripted::start().await;
     let addresses = [closed_address(), closed_address(), node.addr.to_string()];
-    let client = Client::production(ClientConfig { deadlines: Deadlines::each(AMPLE), ..ClientConfig::new(addresses) });
-    let client = client.unwrap();
+    let client = Client::connect(caller_env(), ClientConfig::new(addresses)).unwrap();
     for _ in 0..20 {
         client.score(request(1)).await.unwrap();
         client.claim(claim()).await.unwrap();
@@ -113,7 +115,7 @@ async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     assert_eq!(node.seen(|seen| (seen.scores, seen.claims.len(), seen.infos)), (20, 20, 20));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn which_answer_is_retried_for_which_call() {
     let unavailable = || refusal(Code::Unavailable, reason::UNAVAILABLE);
     // Answer, whether it is tried again: a call that issues tokens, a score that does not, a read, a report.
@@ -148,7 +150,7 @@ async fn which_answer_is_retried_for_which_call() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_that_is_lost_is_unknown_for_a_score_that_places_unless_the_caller_allows_it() {
     let node = Scripted::start().await;
     node.score(Err(Status::unavailable("the connection broke")));
@@ -157,7 +159,7 @@ async fn an_answer_that_is_lost_is_unknown_for_a_score_that_places_unless_the_ca
 
     node.score(Err(Status::unavailable("the connection broke")));
     let score_retries = ScoreRetries { lost_placements: true, ..ScoreRetries::default() };
-    let client = Client::production(ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
+    let client = Client::connect(caller_env(), ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
     client.score(request(1)).await.unwrap();
 }
 
@@ -174,11 +176,11 @@ impl Clock for StoppedClock {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_says_it_stops_gets_no_new_calls() {
     let (staying, leaving) = (Scripted::start().await, Scripted::start().await);
-    // With a real clock, one slow answer could keep the calls away from its node for longer than the test waits.
-    let env = CallerEnv { clock: Arc::new(StoppedClock), ..CallerEnv::production() };
+    // With a running clock, one slow answer could keep the calls away from its node for longer than the test waits.
+    let env = CallerEnv { clock: Arc::new(StoppedClock), ..caller_env() };
     let client = Client::connect(env, config(&[&staying, &leaving])).unwrap();
     let both = async {
         while staying.seen(|seen| seen.infos) == 0 || leaving.seen(|seen| seen.infos) == 0 {
@@ -210,7 +212,7 @@ async fn a_node_that_says_it_stops_gets_no_new_calls() {
     tokio::time::timeout(AMPLE, back).await.expect("it gets calls again once it serves");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
     for _ in 0..5 {
         let (staying, mut leaving) = (Scripted::start().await, Scripted::start().await);
@@ -232,20 +234,14 @@ async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     let node = Scripted::start().await;
     node.ignore_scores();
     let deadlines = Deadlines { score: Duration::from_millis(80), ..Deadlines::default() };
-    let client = Client::production(ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
-    // The deadline must not pass before the call has reached the node.
-    tokio::time::pause();
+    let client = Client::connect(caller_env(), ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
     let begun = Instant::now();
-    let (answer, ()) = tokio::join!(client.score(request(1)), async {
-        node.until(|seen| seen.scores > 0).await;
-        tokio::time::resume();
-    });
-    let error = answer.unwrap_err();
+    let error = client.score(request(1)).await.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(80) && begun.elapsed() < AMPLE);
     assert!(matches!(error, CallError::Unknown { .. }), "{error}");
     assert!(error.to_string().contains("80ms"), "{error}");
@@ -254,11 +250,12 @@ async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     assert!((1_000_000..=80_000_000).contains(&nanos), "{timeout}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
     let address = closed_address();
     let deadlines = Deadlines::each(Duration::from_millis(100));
-    let client = Client::production(ClientConfig { deadlines, ..ClientConfig::new([address.clone()]) }).unwrap();
+    let client =
+        Client::connect(caller_env(), ClientConfig { deadlines, ..ClientConfig::new([address.clone()]) }).unwrap();
     let begun = Instant::now();
     let error = client.server_info().await.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(20), "several tries were made");
@@ -266,11 +263,11 @@ async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
     let deadlines = Deadlines::each(AMPLE);
     let config = ClientConfig { deadlines, fail_fast: true, ..ClientConfig::new([address, closed_address()]) };
     let begun = Instant::now();
-    let error = Client::production(config).unwrap().server_info().await.unwrap_err();
+    let error = Client::connect(caller_env(), config).unwrap().server_info().await.unwrap_err();
     assert!(matches!(error, CallError::Unreachable(_)) && begun.elapsed() < AMPLE / 2, "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_incomplete_reply_is_completed_and_the_unused_placements_are_released() {
     let node = Scripted::start().await;
     node.score(Ok(reply(1, 2, Some(MissingReason::NoLeader))));
@@ -284,7 +281,7 @@ async fn an_incomplete_reply_is_completed_and_the_unused_placements_are_released
     assert!(released.iter().all(|event| event.kind() == OutcomeKind::NotUsed));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_incomplete_reply_is_better_than_an_error() {
     let node = Scripted::start().await;
     node.score(Ok(reply(1, 1, Some(MissingReason::Catalog))));
@@ -294,7 +291,7 @@ async fn an_incomplete_reply_is_better_than_an_error() {
     assert_eq!(node.seen(|seen| (seen.scores, seen.reports.len())), (2, 0), "what is used is not released");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_may_take_incomplete_replies_as_they_are() {
     let table = [
         (Incomplete::Accept, 0, 1),
@@ -307,13 +304,13 @@ async fn a_caller_may_take_incomplete_replies_as_they_are() {
         let node = Scripted::start().await;
         node.score(Ok(reply(1, placements, Some(MissingReason::NoLeader))));
         let score_retries = ScoreRetries { incomplete, ..ScoreRetries::default() };
-        let client = Client::production(ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
+        let client = Client::connect(caller_env(), ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
         client.score(request(1)).await.unwrap();
         assert_eq!(node.seen(|seen| seen.scores), calls, "{incomplete:?} {placements}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_events_without_a_final_result_are_reported_again() {
     use OutcomeStatus as S;
     let node = Scripted::start().await;
@@ -327,7 +324,7 @@ async fn only_events_without_a_final_result_are_reported_again() {
     assert!(reported.iter().take(3).all(|r| r.acknowledged()) && !reported[3].acknowledged());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_doubt_the_server_had_is_passed_on() {
     let node = Scripted::start().await;
     let mut retried = result(OutcomeStatus::Duplicate);
@@ -337,7 +334,7 @@ async fn a_doubt_the_server_had_is_passed_on() {
     assert_eq!(reported.iter().map(|r| r.maybe_applied).collect::<Vec<_>>(), [true, false]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn when_the_time_is_up_each_event_says_whether_it_may_count() {
     let node = Scripted::start().await;
     node.report(Err(refusal(Code::Unavailable, reason::UNAVAILABLE)));
@@ -348,18 +345,19 @@ async fn when_the_time_is_up_each_event_says_whether_it_may_count() {
     let Reported { status, maybe_applied, tries, .. } = reported[0];
     assert_eq!((status, maybe_applied, tries), (OutcomeStatus::Unavailable, false, 2));
 
-    let deadlines = Deadlines { report: Duration::from_millis(60), ..Deadlines::each(AMPLE) };
+    let deadlines = Deadlines { report: Duration::from_millis(60), ..Deadlines::default() };
     let node = Scripted::start().await;
     node.hold_reports(true);
-    let hasty = Client::production(ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
+    let hasty = Client::connect(caller_env(), ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
     let reported = hasty.report(vec![event(1)]).await.unwrap();
     assert_eq!((reported[0].status, reported[0].maybe_applied), (OutcomeStatus::Unknown, true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
     let node = Scripted::start().await;
-    let client = Client::production(ClientConfig { token: Some("s3cret".into()), ..config(&[&node]) }).unwrap();
+    let client =
+        Client::connect(caller_env(), ClientConfig { token: Some("s3cret".into()), ..config(&[&node]) }).unwrap();
     client.score(request(1)).await.unwrap();
     client.report(vec![event(1)]).await.unwrap();
     assert_eq!(node.seen(|seen| seen.authorizations.clone()), ["Bearer s3cret", "Bearer s3cret"]);
@@ -368,7 +366,7 @@ async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
     assert!(!format!("{error:?} {error} {client:?}").contains("s3cret"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
     for (reread, sent) in [
         (Some("new\n"), &["Bearer old", "Bearer new"][..]),
@@ -379,7 +377,7 @@ async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
         let node = Scripted::start().await;
         let reread_token: Reread = Arc::new(move || reread.map(str::to_owned));
         let config = ClientConfig { token: Some("old".into()), reread_token: Some(reread_token), ..config(&[&node]) };
-        let client = Client::production(config).unwrap();
+        let client = Client::connect(caller_env(), config).unwrap();
         node.score(Err(Status::unauthenticated("revoked")));
         assert_eq!(client.score(request(1)).await.is_ok(), sent.len() == 2, "{reread:?}");
         assert_eq!(node.seen(|seen| seen.authorizations.clone()), sent);
@@ -391,10 +389,10 @@ async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
 
 /// Batches that are sent only when they are full or flushed.
 fn batches(events: usize) -> BatcherConfig {
-    BatcherConfig { batch_events: events, max_age: AMPLE, deadline: AMPLE, ..BatcherConfig::default() }
+    BatcherConfig { batch_events: events, max_age: AMPLE, ..BatcherConfig::default() }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_batch_is_sent_at_once_and_each_event_gets_its_result() {
     let node = Scripted::start().await;
     node.report(Ok(vec![result(OutcomeStatus::Billed), result(OutcomeStatus::InvalidToken)]));
@@ -406,7 +404,7 @@ async fn a_full_batch_is_sent_at_once_and_each_event_gets_its_result() {
     assert_eq!(batcher.pending_events(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lonely_event_goes_when_it_is_old_enough() {
     let node = Scripted::start().await;
     let config = BatcherConfig { max_age: Duration::from_millis(5), ..batches(1_000) };
@@ -414,7 +412,7 @@ async fn a_lonely_event_goes_when_it_is_old_enough() {
     assert!(batcher.send(event(1)).await.unwrap().await.unwrap().acknowledged());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_bounds_hold_and_a_waiting_sender_goes_on_when_there_is_room() {
     let node = Scripted::start().await;
     node.hold_reports(true);
@@ -441,7 +439,7 @@ async fn the_bounds_hold_and_a_waiting_sender_goes_on_when_there_is_room() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flush_sends_what_waits_and_returns_when_it_is_settled() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), batches(1_000));
@@ -452,7 +450,7 @@ async fn a_flush_sends_what_waits_and_returns_when_it_is_settled() {
     assert!(receipt.await.unwrap().acknowledged());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_is_patient_only_once_and_only_while_nobody_waits_for_it() {
     let node = Scripted::start().await;
     let config = BatcherConfig { max_age: Duration::ZERO, ..batches(3) };
@@ -469,25 +467,22 @@ async fn a_batch_is_patient_only_once_and_only_while_nobody_waits_for_it() {
     assert_eq!(node.seen(|seen| (seen.patience.clone(), seen.flushes)), (vec![true, false, false, false, false], 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flush_ends_the_wait_of_a_patient_batch_and_survives_an_older_node() {
     let node = Scripted::start().await;
     node.hold_reports(true);
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { max_age: Duration::ZERO, ..batches(3) });
     let receipt = batcher.send(event(1)).await.unwrap();
     node.until(|seen| seen.patience == [true]).await;
-    // The flush is sent only once, and must not time out on its way.
-    tokio::time::pause();
     tokio::join!(batcher.flush(), async {
         node.until(|seen| seen.flushes == 1).await;
-        tokio::time::resume();
         node.hold_reports(false);
     });
     let reported = receipt.await.unwrap();
     assert_eq!((reported.status, reported.tries), (OutcomeStatus::Billed, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_reports_everything_even_without_receipts() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { batches_in_flight: 2, ..batches(10) });
@@ -499,7 +494,7 @@ async fn closing_reports_everything_even_without_receipts() {
     assert_eq!(events, 95);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_batch_is_told_to_each_of_its_events() {
     let node = Scripted::start().await;
     node.report(Err(Status::permission_denied("not for you")));

@@ -18,6 +18,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 use crate::{
     AMPLE, claim, client, config, refusal, reply, request,
     scripted::{Scripted, result},
+    virtual_time::caller_env,
 };
 
 pub(crate) fn candidates() -> RankRequest {
@@ -33,7 +34,7 @@ pub(crate) fn order(ranking: &Ranking) -> String {
     ranking.tracks().iter().map(|track| track.track_id.as_str()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_ranker_scores_claims_and_reports() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
@@ -61,7 +62,7 @@ async fn a_ranker_scores_claims_and_reports() {
     assert!(node.seen(|seen| seen.reports[0][0].last));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_call_is_made_without_candidates_or_offers() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
@@ -70,7 +71,7 @@ async fn no_call_is_made_without_candidates_or_offers() {
     assert_eq!(node.seen(|seen| (seen.scores, seen.claims.len())), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_claim_carries_its_options_and_its_own_deadline() {
     let node = Scripted::start().await;
     let client = client(&[&node]).with_deadlines(Deadlines { claim: 3 * AMPLE, ..Deadlines::each(AMPLE) });
@@ -83,20 +84,20 @@ async fn a_claim_carries_its_options_and_its_own_deadline() {
     assert!(Duration::from_micros(micros) > AMPLE, "{timeout}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_claim_without_a_usable_answer_is_unknown_and_never_repeated() {
     for answer in [Err(Status::unavailable("the connection broke")), Ok(Vec::new())] {
         let node = Scripted::start().await;
         node.claim(answer);
         let score_retries = ScoreRetries { lost_placements: true, ..ScoreRetries::default() };
-        let client = Client::production(ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
+        let client = Client::connect(caller_env(), ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
         let error = client.claim(claim()).await.unwrap_err();
         assert!(error.maybe_done(), "{error}");
         assert_eq!(node.seen(|seen| seen.claims.len()), 1);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retry_asks_for_offers_again_and_keeps_the_reply_with_the_most() {
     let node = Scripted::start().await;
     let incomplete = |offers| Ok(ScoreResponse { offers, ..reply(0, 0, Some(MissingReason::Catalog)) });
@@ -108,7 +109,7 @@ async fn a_retry_asks_for_offers_again_and_keeps_the_reply_with_the_most() {
     assert_eq!(node.seen(|seen| (seen.scores, seen.last_score.offers, seen.reports.len())), (4, true, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_old_node_is_named_instead_of_lifting_tracks_that_nobody_pays_for() {
     let node = Scripted::start().await;
     let client = client(&[&node]);

@@ -19,7 +19,7 @@ fn tokens(count: u16) -> Vec<Vec<u8>> {
     (0..count).map(|number| number.to_be_bytes().to_vec()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_tokens_without_a_final_result_are_reversed_again() {
     use ReversalStatus as S;
     let node = Scripted::start().await;
@@ -34,7 +34,7 @@ async fn only_tokens_without_a_final_result_are_reversed_again() {
     assert_eq!((again.tokens, again.reason), (tokens(3)[1..].to_vec(), "stream farm".into()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_long_list_is_split_and_an_empty_one_makes_no_call() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
@@ -45,7 +45,7 @@ async fn a_long_list_is_split_and_an_empty_one_makes_no_call() {
     assert_eq!(sent.concat(), tokens(2_001));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reversal_is_unavailable_only_if_no_attempt_can_have_been_applied() {
     let mut later = ErrorDetails::with_error_info(reason::UNAVAILABLE, DOMAIN, HashMap::<String, String>::new());
     later.set_retry_info(Some(10 * AMPLE));
@@ -62,7 +62,7 @@ async fn a_reversal_is_unavailable_only_if_no_attempt_can_have_been_applied() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_without_reversals_is_named_as_too_old() {
     let node = Scripted::start().await;
     node.reverse(Err(refusal(Code::Unimplemented, reason::NO_SUCH_METHOD)));
@@ -72,7 +72,7 @@ async fn a_node_without_reversals_is_named_as_too_old() {
     assert!(error.to_string().contains("does not support reversals"), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_receipt_says_that_its_outcome_was_late() {
     let node = Scripted::start().await;
     node.report(Ok(vec![OutcomeResult { late: true, ..result(OutcomeStatus::RefusedClosed) }]));

@@ -4,17 +4,19 @@ use std::{
     collections::VecDeque,
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use andante_api::v1::{
     self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, score_service_server as score,
     server_service_server as server,
 };
-use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, transport::server::TcpIncoming};
+use tonic::{Request, Response, Status};
 use tonic_health::{ServingStatus, server::HealthReporter};
+
+use crate::virtual_time::{PipeListener, wait_a_moment};
 
 /// One answer.
 pub(crate) type Answer<T> = Result<T, Status>;
@@ -70,8 +72,8 @@ impl Drop for Scripted {
 impl Scripted {
     /// Listens on a free port.
     pub(crate) async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
+        let listener = PipeListener::on_new_port();
+        let addr = listener.addr;
         let health = HealthReporter::new();
         health.set_service_status("", ServingStatus::Serving).await;
         let handlers = Handlers { state: Arc::default(), held: watch::Sender::new(false), silent: Arc::default() };
@@ -84,10 +86,7 @@ impl Scripted {
             .add_service(tonic_health::pb::health_server::HealthServer::new(
                 tonic_health::server::HealthService::from_health_reporter(health.clone()),
             ))
-            .serve_with_incoming_shutdown(
-                TcpIncoming::from(listener).with_nodelay(Some(true)),
-                stop.clone().cancelled_owned(),
-            );
+            .serve_with_incoming_shutdown(listener, stop.clone().cancelled_owned());
         let serving = tokio::spawn(async { serving.await.unwrap() });
         Self { state, held, silent, health, addr, stop, serving }
     }
@@ -138,13 +137,12 @@ impl Scripted {
         (&mut self.serving).await.unwrap();
     }
 
-    /// Waits until the calls that the node received satisfy `what`. The runtime is never idle meanwhile, so a paused
-    /// clock does not advance.
+    /// Waits until the calls that the node received satisfy `what`.
     pub(crate) async fn until(&self, what: impl Fn(&Seen) -> bool) {
         let begun = Instant::now();
         while !self.seen(&what) {
             assert!(begun.elapsed() < Duration::from_secs(60), "the node has not received the expected calls");
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     }
 }

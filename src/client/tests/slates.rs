@@ -11,6 +11,7 @@ use crate::{
     AMPLE, client,
     offers::{candidates, offer},
     scripted::Scripted,
+    virtual_time::wait_a_moment,
 };
 
 /// The Python and Java tests read the same file.
@@ -89,7 +90,7 @@ fn a_history_counts_hold_outs_alike_forgets_and_is_bounded() {
     assert_eq!((history.skipped_ms.len(), history.skipped_ms.values().min()), (500, Some(&200)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slate_is_named_to_the_node_and_its_limits_hold_even_if_the_node_ignores_them() {
     let node = Scripted::start().await;
     node.score(Ok(ScoreResponse {
@@ -111,7 +112,7 @@ async fn a_slate_is_named_to_the_node_and_its_limits_hold_even_if_the_node_ignor
     assert!(slate.error.is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn too_many_and_faulty_candidates_are_ranked_and_the_node_gets_a_valid_list() {
     let node = Scripted::start().await;
     let long = "é".repeat(33);
@@ -131,7 +132,7 @@ async fn too_many_and_faulty_candidates_are_ranked_and_the_node_gets_a_valid_lis
     assert_eq!((sent.track_ids.len(), sent.track_ids[499].as_str()), (500, "t103"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_or_a_lost_claim_gives_the_plain_slate_and_does_not_stop_the_next_call() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
@@ -148,7 +149,7 @@ async fn a_refusal_or_a_lost_claim_gives_the_plain_slate_and_does_not_stop_the_n
     assert_eq!(node.seen(|seen| seen.scores), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn during_an_outage_no_call_waits_and_a_probe_ends_it() {
     let node = Scripted::start().await;
     let (client, request, nobody) = (client(&[&node]), candidates(), HoldOut::default());
@@ -162,13 +163,13 @@ async fn during_an_outage_no_call_waits_and_a_probe_ends_it() {
     node.answer_scores();
     let recovery = async {
         while client.promote(&request, 2, &nobody).await.is_err() {
-            tokio::task::yield_now().await;
+            wait_a_moment().await;
         }
     };
     timeout(AMPLE, recovery).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_slate_of_slots_comes_from_the_node_or_is_finished_for_an_old_one() {
     let node = Scripted::start().await;
     let request = ScoreRequest { offers: false, slots: 1, slate_length: 3, ..(&candidates()).into() };
