@@ -12,13 +12,15 @@ use tonic::service::Routes;
 
 use andante_cluster::{
     Host, HostConfig, Machine, MachineError, Record, RecordChange, ShardId,
-    env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
+    env::Env,
     host::{Applied, Leadership, MachineFactory, ProposeError, StartError},
     storage::Stores,
 };
 use bytes::Bytes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 
 /// A command that makes the machine panic, as for a broken invariant.
 pub(crate) const PANIC: &[u8] = b"panic!";
@@ -88,10 +90,10 @@ pub(crate) fn value(reply: &Bytes) -> u64 {
 
 pub(crate) fn env(stores: impl Stores) -> Env {
     Env {
-        clock: Arc::new(SystemClock::default()),
-        network: Arc::new(TcpNetwork),
-        rng: Arc::new(SystemRng),
-        blocking: Arc::new(OsThreads),
+        clock: Arc::new(VirtualClock::default()),
+        network: Arc::new(Pipes),
+        rng: Arc::new(SeededRng),
+        blocking: Arc::new(Inline),
         stores: Arc::new(stores),
     }
 }
