@@ -120,9 +120,11 @@ async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
 }
 
 /// On one thread, each request of a burst waits for the earlier ones.
-#[tokio::test(start_paused = true)]
+/// This test runs on real time, because computing takes no virtual time.
+#[tokio::test]
 async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
-    let (served, begun) = (Served::start().await, Instant::now());
+    let served = Served::start_as(Setup::on_real_time()).await;
+    let begun = Instant::now();
     let score = async || served.score().score(score_request("t", 0)).await.map(drop);
     join_all((0..100).map(|_| score())).await.into_iter().for_each(|scored| scored.expect("scores"));
     let waits = || metric(&served.node, r#"andante_work_wait_seconds_sum{class="scores",pool="scores"}"#);
