@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use andante_api::v1::CampaignSpec;
 use andante_campaign::proto;
-use andante_cluster::{
-    env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
-    storage::memory::MemoryStores,
-};
+use andante_cluster::{env::Env, storage::memory::MemoryStores};
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::campaign;
 use andante_tools::{bench::Mix, load::Flow};
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use dhat::HeapStats;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
@@ -51,13 +49,13 @@ async fn each_keeps_at_most(bytes: usize, when: &str) {
     until(&format!("a campaign keeps {} bytes {when}, but the limit is {bytes}", each()), || each() <= bytes).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let env = Env {
-        clock: Arc::new(SystemClock::default()),
-        network: Arc::new(TcpNetwork),
-        rng: Arc::new(SystemRng),
-        blocking: Arc::new(OsThreads),
+        clock: Arc::new(VirtualClock::default()),
+        network: Arc::new(Pipes),
+        rng: Arc::new(SeededRng),
+        blocking: Arc::new(Inline),
         stores: Arc::new(MemoryStores::default()),
     };
     let end_ms = env.clock.now_ms() + 7 * DAY_MS;

@@ -19,7 +19,5 @@ mod snapshot_room;
 mod toy;
 mod trio;
 #[allow(dead_code, unreachable_pub, reason = "andante-testkit includes this file and uses more of it")]
-mod virtual_time;
-#[allow(dead_code, unreachable_pub, reason = "andante-testkit includes this file and uses more of it")]
 mod wires;
 mod zones;

@@ -8,6 +8,7 @@ use andante_cluster::{
     host::{Join, Leadership, StartError},
     storage::memory::MemoryStores,
 };
+use andante_virtual_time::{SeededRng, wait_a_moment};
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -15,10 +16,7 @@ use tokio::{
 };
 use tonic::service::Routes;
 
-use crate::{
-    toy::{add, env, factory, knows_preferred_leaders, shards, soon, value},
-    virtual_time::{SeededRng, wait_a_moment},
-};
+use crate::toy::{add, env, factory, knows_preferred_leaders, shards, soon, value};
 
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{peers, virtual_time::Pipes};
+use crate::peers;
 use andante_cluster::{
     GroupId, NodeId, Record,
     env::{Incoming, Io, Network, OsThreads},
@@ -28,6 +28,7 @@ use andante_cluster::{
     security::{JoinToken, PeerSecurity},
     storage::{SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore, memory::MemoryStores},
 };
+use andante_virtual_time::Pipes;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream::FuturesOrdered};

@@ -26,6 +26,7 @@ use andante_cluster::{
     security::{Authority, MutualTls, NodeCertificate, PeerSecurity},
     storage::{SnapshotInstall, memory::MemoryStores},
 };
+use andante_virtual_time::{Inline, SeededRng, VirtualClock, wait_a_moment};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -44,7 +45,6 @@ use tonic::{Status, service::Routes};
 
 use crate::{
     toy::{add, storage::Storage, until},
-    virtual_time::{Inline, SeededRng, VirtualClock, wait_a_moment},
     wires::{Position, Wires},
 };
 

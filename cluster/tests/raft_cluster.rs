@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{toy, virtual_time::wait_a_moment};
+use crate::toy;
 use andante_cluster::{
     NodeId,
     raft::{
@@ -16,6 +16,7 @@ use andante_cluster::{
     },
     storage::memory::MemoryStores,
 };
+use andante_virtual_time::wait_a_moment;
 use async_trait::async_trait;
 use openraft::{
     AnyError, ChangeMembers, EntryPayload,

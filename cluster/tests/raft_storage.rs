@@ -21,6 +21,7 @@ use andante_cluster::{
         memory::{DiskObserver, MemoryStores, Store, Unsynced},
     },
 };
+use andante_virtual_time::wait_a_moment;
 use bytes::Bytes;
 use futures::{FutureExt, stream};
 use openraft::{
@@ -32,13 +33,10 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::{
-    toy::{
-        Counters, add,
-        storage::{GROUP, Storage},
-        until,
-    },
-    virtual_time::wait_a_moment,
+use crate::toy::{
+    Counters, add,
+    storage::{GROUP, Storage},
+    until,
 };
 
 /// The suite applies entries that no log holds, so its gate is open.

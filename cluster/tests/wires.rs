@@ -11,12 +11,11 @@ use std::{
 };
 
 use andante_cluster::env::{Incoming, Io, Network};
+use andante_virtual_time::Pipes;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-
-use crate::virtual_time::Pipes;
 
 /// A node, by its position.
 pub type Position = usize;

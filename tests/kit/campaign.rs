@@ -1,8 +1,7 @@
 //! A campaign that pacing does not slow down.
 
 use andante_campaign::proto::{self, Kind};
-
-use crate::virtual_time::now_ms;
+use andante_virtual_time::now_ms;
 
 const HOUR_MS: u64 = 3_600_000;
 

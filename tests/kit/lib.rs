@@ -11,9 +11,7 @@ pub mod skip;
 pub mod texts;
 pub mod trio;
 pub mod until;
-// The tests of andante-cluster use these two files directly, so that they need not wait for the server to compile.
-#[path = "../../cluster/tests/virtual_time.rs"]
-pub mod virtual_time;
+// The tests of andante-cluster use this file directly, so that they need not wait for the server to compile.
 #[path = "../../cluster/tests/wires.rs"]
 pub mod wires;
 

@@ -15,6 +15,7 @@ use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock, now_ms, wait_a_moment};
 use hyper_util::rt::TokioIo;
 use tokio::{sync::oneshot, task::JoinHandle};
 use tonic::{
@@ -22,8 +23,6 @@ use tonic::{
     transport::{Channel, Endpoint, Uri},
 };
 use tonic_types::StatusExt as _;
-
-use crate::virtual_time::{Inline, Pipes, SeededRng, VirtualClock, now_ms, wait_a_moment};
 
 /// Longest wait for a condition; each takes milliseconds.
 pub const TIMEOUT: Duration = Duration::from_secs(30);

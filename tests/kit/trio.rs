@@ -15,12 +15,12 @@ use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
 };
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock, wait_a_moment};
 use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;
 
 use super::{
     served::{channel_to, endpoint},
-    virtual_time::{Inline, Pipes, SeededRng, VirtualClock, wait_a_moment},
     wires::{Position, Wires},
 };
 

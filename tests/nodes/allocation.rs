@@ -11,8 +11,8 @@ use andante_testkit::{
     campaign,
     served::{Served, TIMEOUT, score_request, spec},
     trio::Trio,
-    virtual_time::wait_a_moment,
 };
+use andante_virtual_time::wait_a_moment;
 use tokio::time::Instant;
 
 fn deadline() -> Instant {

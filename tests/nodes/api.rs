@@ -7,16 +7,14 @@ mod told;
 
 use std::time::Duration;
 
-use andante_base::settings::Settings;
 use andante_api::{
     reason,
     v1::{self, CampaignState, OutcomeKind, OutcomeStatus, cluster_service_client::ClusterServiceClient},
 };
+use andante_base::settings::Settings;
 use andante_cluster::env::Network as _;
-use andante_testkit::{
-    served::{Served, TIMEOUT, fields, score_request, spec, why},
-    virtual_time::Pipes,
-};
+use andante_testkit::served::{Served, TIMEOUT, fields, score_request, spec, why};
+use andante_virtual_time::Pipes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Request};
 use tonic_types::StatusExt as _;

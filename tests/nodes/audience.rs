@@ -18,8 +18,8 @@ use andante_cluster::env::Clock as _;
 use andante_testkit::{
     campaign,
     served::{Served, Setup, TIMEOUT, score_request, spec},
-    virtual_time::{VirtualClock, caller_env, wait_a_moment},
 };
+use andante_virtual_time::{VirtualClock, caller_env, wait_a_moment};
 use prost::Message as _;
 use tokio::time::Instant;
 

@@ -19,9 +19,9 @@ use andante_router::peer::v1::{ScoreRequest, router_service_client::RouterServic
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},
-    virtual_time::wait_a_moment,
     wires::Position,
 };
+use andante_virtual_time::wait_a_moment;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::Instant;
 use tonic::{Code, Request};

@@ -18,10 +18,8 @@ use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };
-use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, score_request, spec, why},
-    virtual_time::{Pipes, caller_env, wait_a_moment},
-};
+use andante_testkit::served::{Served, Setup, TIMEOUT, score_request, spec, why};
+use andante_virtual_time::{Pipes, caller_env, wait_a_moment};
 use async_trait::async_trait;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

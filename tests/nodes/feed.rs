@@ -20,8 +20,8 @@ use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, channel_to, endpoint, fields, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},
-    virtual_time::{Pipes, VirtualClock, caller_env, wait_a_moment},
 };
+use andante_virtual_time::{Pipes, VirtualClock, caller_env, wait_a_moment};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, transport::Channel};
 

@@ -12,8 +12,8 @@ use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, spec},
     trio::{NODES, Trio},
-    virtual_time::{caller_env, wait_a_moment},
 };
+use andante_virtual_time::{caller_env, wait_a_moment};
 use tokio::time::{Duration, Instant, sleep};
 
 const REQUESTS: u64 = 30;

@@ -14,9 +14,9 @@ use andante_campaign::{
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
-    virtual_time::wait_a_moment,
     wires::Position,
 };
+use andante_virtual_time::wait_a_moment;
 use tokio::time::{Instant, sleep, timeout};
 
 const SHARDS: u32 = 3;

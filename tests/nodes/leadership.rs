@@ -6,9 +6,9 @@ use andante_campaign::{proto::State, token::campaign_key, version::Version};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, request, streamed},
-    virtual_time::wait_a_moment,
     wires::Position,
 };
+use andante_virtual_time::wait_a_moment;
 
 const CAMPAIGN: &str = "c1";
 const PRICE_MICROS: u64 = 1_000;

@@ -5,14 +5,14 @@ mod fixture;
 mod market_weeks;
 mod tasks;
 
-use andante_management::WriteError;
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{
     explain::LostReason,
     proto::{self, State},
     version::Version,
 };
-use andante_testkit::virtual_time::wait_a_moment;
+use andante_management::WriteError;
+use andante_virtual_time::wait_a_moment;
 use fixture::{Fixture, events, request, spec};
 
 #[tokio::test(start_paused = true)]

@@ -16,8 +16,8 @@ use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio, request, streamed},
-    virtual_time::{VirtualClock, wait_a_moment},
 };
+use andante_virtual_time::{VirtualClock, wait_a_moment};
 use prost::Message as _;
 use tonic::Code;
 

@@ -15,8 +15,8 @@ use andante_base::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::streamed,
-    virtual_time::wait_a_moment,
 };
+use andante_virtual_time::wait_a_moment;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, client::Grpc};

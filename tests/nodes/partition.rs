@@ -10,8 +10,8 @@ use andante_management::CampaignView;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, streamed},
-    virtual_time::wait_a_moment,
 };
+use andante_virtual_time::wait_a_moment;
 use tokio::time::Instant;
 
 /// Longest time without a leader: the lease expires and an election runs.

@@ -8,9 +8,9 @@ use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, request, streamed},
-    virtual_time::wait_a_moment,
     wires::Position,
 };
+use andante_virtual_time::wait_a_moment;
 use futures::{FutureExt as _, future::join_all, poll};
 use tokio::time::{Instant, timeout};
 

@@ -9,8 +9,8 @@ use andante_rules::register::{Allowed, TrackFilter};
 use andante_testkit::{
     campaign::spec,
     trio::{Trio, request},
-    virtual_time::{caller_env, wait_a_moment},
 };
+use andante_virtual_time::{caller_env, wait_a_moment};
 
 fn track(id: &str, owner: &str) -> TrackUpdate {
     TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..TrackUpdate::default() }

@@ -11,8 +11,8 @@ use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::{NODES, Trio, request, streamed},
-    virtual_time::{VirtualClock, caller_env, wait_a_moment},
 };
+use andante_virtual_time::{VirtualClock, caller_env, wait_a_moment};
 use tokio::time::Instant;
 
 /// The end of 28 March 2027 in Stockholm, which is a day of 23 hours.

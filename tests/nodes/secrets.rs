@@ -7,8 +7,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
 use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceClient};
+use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
 use andante_cluster::{host::Join, security::JoinToken};
 use andante_server::node::{Node, NodeConfig, PeerConfig};
 use andante_testkit::served;

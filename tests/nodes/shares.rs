@@ -9,8 +9,8 @@ use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec, why},
     trio::{NODES, Trio},
-    virtual_time::wait_a_moment,
 };
+use andante_virtual_time::wait_a_moment;
 use futures::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;

@@ -3,10 +3,8 @@
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::protection::FREE_SPARES_PER_DAY;
-use andante_testkit::{
-    served::{Served, TIMEOUT, score_request, spec},
-    virtual_time::wait_a_moment,
-};
+use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
+use andante_virtual_time::wait_a_moment;
 use tokio::time::Instant;
 
 /// A slate of three has the tracks a, b and c without promotion.

@@ -14,8 +14,8 @@ use andante_status::why_not_stop;
 use andante_testkit::{
     served::{Served, score_request},
     trio::{PATIENCE, Trio},
-    virtual_time::wait_a_moment,
 };
+use andante_virtual_time::wait_a_moment;
 use prost::Message as _;
 use tonic::transport::Channel;
 

@@ -14,18 +14,20 @@ use andante_api::{
     reason,
     v1::{self, OutcomeKind, OutcomeStatus, access_service_client::AccessServiceClient},
 };
-use andante_base::{access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles}, rpc::Method, settings::Settings};
+use andante_base::{
+    access::{AccessToken, CertificateSource, NewToken, OPERATOR_TOKEN_FILE, Role, Roles},
+    rpc::Method,
+    settings::Settings,
+};
 use andante_campaign::proto;
 use andante_cluster::{
     directory::Directory,
     env::{Clock, Env, SystemClock, SystemRng},
 };
+use andante_testkit::served;
 use andante_testkit::served::{Served, Setup, TIMEOUT, spec, why};
 use andante_testkit::trio::{self, NODES, Trio, streamed};
-use andante_testkit::{
-    served,
-    virtual_time::{VirtualClock, wait_a_moment},
-};
+use andante_virtual_time::{VirtualClock, wait_a_moment};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde_json::Value;

@@ -20,8 +20,8 @@ use andante_testkit::{
     inject,
     served::{self, Served, spec},
     skip::skip,
-    virtual_time::{VirtualClock, wait_a_moment},
 };
+use andante_virtual_time::{VirtualClock, wait_a_moment};
 use serde_json::Value;
 
 use crate::common::{ANDANTE, Killed};

@@ -2,6 +2,7 @@
 
 pub(crate) mod storage;
 
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
@@ -19,8 +20,6 @@ use andante_cluster::{
 use bytes::Bytes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 
 /// A command that makes the machine panic, as for a broken invariant.
 pub(crate) const PANIC: &[u8] = b"panic!";

@@ -11,10 +11,11 @@ use andante_campaign::{
 };
 use andante_cluster::{
     Machine, ShardId,
-    env::{Clock, Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
+    env::{Clock, Env},
     host::HostConfig,
     storage::memory::MemoryStores,
 };
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use prost::Message;
 use tokio::time::Instant;
 use tonic::service::Routes;
@@ -61,12 +62,12 @@ impl Stage {
 
     async fn start_with(cluster_settings: SettingsInForce) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+        let clock: Arc<dyn Clock> = Arc::new(VirtualClock::default());
         let env = Env {
             clock: clock.clone(),
-            network: Arc::new(TcpNetwork),
-            rng: Arc::new(SystemRng),
-            blocking: Arc::new(OsThreads),
+            network: Arc::new(Pipes),
+            rng: Arc::new(SeededRng),
+            blocking: Arc::new(Inline),
             stores: Arc::new(MemoryStores::default()),
         };
         let shard = Shard::new(SHARD, 100, Arc::new(NoCatalog));
@@ -212,7 +213,7 @@ impl Stage {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start() {
     let stage = Stage::start().await;
     let active = [stage.campaign("a1", true).await, stage.campaign("a2", true).await];
@@ -231,7 +232,7 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
     assert_eq!(stage.take(dormant), Err(TakeRefused::NotServing), "it has no traffic");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed() {
     let versioned = |revision, skew_margin_ms, close_grace_ms| VersionedSettings {
         settings: ClusterSettings { skew_margin_ms, close_grace_ms, ..ClusterSettings::default() },
@@ -274,7 +275,7 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
     assert!(lag_ms >= crate::shard::patience::WAIT_MAX_MS, "a waiting report must not become late: {lag_ms} ms");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_supervisor_that_ends_seals_the_cells_it_holds() {
     let stage = Stage::start().await;
     let key = stage.campaign("a1", true).await;
@@ -285,7 +286,7 @@ async fn a_supervisor_that_ends_seals_the_cells_it_holds() {
     assert_eq!(stage.cell(key).tokens().take_shrinks().len(), 1, "for its successor to give back");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     let stage = Stage::start().await;
     let with_actor = stage.campaign("a1", true).await;
@@ -314,7 +315,7 @@ async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_hands_out_what_it_has_and_proposes_nothing() {
     let stage = Stage::start().await;
     let key = stage.campaign("a1", true).await;
@@ -343,7 +344,7 @@ async fn a_leader_without_a_quorum_hands_out_what_it_has_and_proposes_nothing() 
     assert_eq!((after.number, after.sequence), (before.number, before.sequence + 1), "its allowance is still its own");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leading_again_and_again_leaves_nothing_behind_and_repeats_no_token() {
     let stage = Stage::start().await;
     let keys = [stage.campaign("a1", true).await, stage.campaign("a2", true).await];
@@ -379,7 +380,7 @@ async fn leading_again_and_again_leaves_nothing_behind_and_repeats_no_token() {
     assert!(taken.len() > 20, "{}", taken.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drained_follower_has_nothing_to_give_back() {
     let stage = Stage::start().await;
     let key = stage.campaign("a1", true).await;
@@ -392,7 +393,7 @@ async fn a_drained_follower_has_nothing_to_give_back() {
     assert!(stage.cell(key).tokens().block().is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn outcomes_that_share_a_command_are_as_many_writes() {
     let stage = Stage::start().await;
     let before = stage.shard.writes();
@@ -402,7 +403,7 @@ async fn outcomes_that_share_a_command_are_as_many_writes() {
     assert_eq!(stage.shard.writes(), before + 4);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_takeover_grants_nothing_to_a_campaign_in_quarantine() {
     let stage = Stage::start().await;
     let good = stage.campaign("a1", true).await;
@@ -427,7 +428,7 @@ async fn a_takeover_grants_nothing_to_a_campaign_in_quarantine() {
     stage.until("it is restarted", || stage.take(bad).is_ok()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
     let stage = Stage::start().await;
     let key = stage.campaign("a1", false).await;
@@ -461,7 +462,7 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
     assert!(stage.shard.book().campaign(key).expect("it is there").next_allowance > 1, "some were granted");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_has_tokens_when_its_flight_begins_and_not_before() {
     let stage = Stage::start().await;
     let start_ms = stage.clock.now_ms() + 50_000;
@@ -475,7 +476,7 @@ async fn a_campaign_has_tokens_when_its_flight_begins_and_not_before() {
     assert!(!stage.cell(later).was_used());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_that_is_asked_for_now_wakes_before_a_crowd_that_waits() {
     let stage = Stage::start().await;
     let mut keys = BTreeSet::new();
@@ -494,7 +495,7 @@ async fn a_campaign_that_is_asked_for_now_wakes_before_a_crowd_that_waits() {
     stage.until_parked(1_000).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
     let stage = Stage::start().await;
     let mut keys = Vec::new();
@@ -528,7 +529,7 @@ async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
     stage.until("all step", all_step).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
     let stage = Stage::start().await;
     let good = stage.campaign("long1", true).await;
@@ -554,7 +555,7 @@ async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
     assert_eq!((stage.open_micros(good), stage.shard.stranded.total_micros()), (others + 2 * PRICE_MICROS, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_supervisor_that_ends_seals_the_cells_of_parked_actors() {
     let stage = Stage::start().await;
     let key = stage.campaign("long", true).await;
@@ -565,7 +566,7 @@ async fn a_supervisor_that_ends_seals_the_cells_of_parked_actors() {
     stage.until("it is sealed", || stage.cell(key).tokens().block().is_none()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_guardrails_hold_at_once_with_and_without_an_actor() {
     let stage = Stage::start().await;
     let keys = [stage.campaign("a1", true).await, stage.campaign("d1", false).await];

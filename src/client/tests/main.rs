@@ -5,9 +5,6 @@ mod offers;
 mod reversals;
 mod scripted;
 mod slates;
-#[allow(dead_code, unreachable_pub, reason = "the tests of nodes use more of this file")]
-#[path = "../../../cluster/tests/virtual_time.rs"]
-mod virtual_time;
 
 use std::{
     collections::HashMap,
@@ -30,13 +27,12 @@ use andante_client::{
     ScoreRetries, TrySendError,
 };
 use andante_env::{CallerEnv, Clock};
+use andante_virtual_time::{PipeListener, caller_env};
 use scripted::{Scripted, result};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_health::ServingStatus;
 use tonic_types::{ErrorDetails, StatusExt as _};
-
-use crate::virtual_time::{PipeListener, caller_env};
 
 /// A time that is longer than the default deadline of each call in these tests.
 const AMPLE: Duration = Duration::from_secs(20);

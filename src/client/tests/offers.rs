@@ -12,13 +12,13 @@ use andante_api::{
 use andante_client::{
     CallError, ClaimOptions, Client, ClientConfig, Deadlines, RankRequest, Ranking, ScoreRetries, event,
 };
+use andante_virtual_time::caller_env;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::{
     AMPLE, claim, client, config, refusal, reply, request,
     scripted::{Scripted, result},
-    virtual_time::caller_env,
 };
 
 pub(crate) fn candidates() -> RankRequest {

@@ -11,12 +11,11 @@ use andante_api::v1::{
     self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, score_service_server as score,
     server_service_server as server,
 };
+use andante_virtual_time::{PipeListener, wait_a_moment};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tonic_health::{ServingStatus, server::HealthReporter};
-
-use crate::virtual_time::{PipeListener, wait_a_moment};
 
 /// One answer.
 pub(crate) type Answer<T> = Result<T, Status>;

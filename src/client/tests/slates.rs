@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use andante_api::v1::{ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse};
 use andante_client::{CallError, Deadlines, HoldOut, ListenerHistory, RankRequest, RankedTrack, Ranking, Slate};
+use andante_virtual_time::wait_a_moment;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -11,7 +12,6 @@ use crate::{
     AMPLE, client,
     offers::{candidates, offer},
     scripted::Scripted,
-    virtual_time::wait_a_moment,
 };
 
 /// The Python and Java tests read the same file.

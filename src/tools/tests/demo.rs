@@ -1,4 +1,5 @@
-//! The demo, on stores in memory: short days with crashes.
+//! The demo, on stores in memory: short days with crashes. These tests run on real time, because the demo measures the
+//! machine and connects over TCP.
 
 use std::sync::Arc;
 

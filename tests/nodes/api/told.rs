@@ -1,12 +1,10 @@
 //! What callers and owners are told is right at every moment.
 
 use andante_api::v1::{self, BillableKind, CampaignPhase, CampaignState, OutcomeKind};
+use andante_virtual_time::wait_a_moment;
 use tonic::{Status, Streaming};
 
-use andante_testkit::{
-    served::{Served, TIMEOUT, fields, score_request, spec},
-    virtual_time::wait_a_moment,
-};
+use andante_testkit::served::{Served, TIMEOUT, fields, score_request, spec};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -2,7 +2,7 @@
 
 use andante_campaign::token::listener_hash;
 use andante_client::placement_id;
-use andante_testkit::virtual_time::wait_a_moment;
+use andante_virtual_time::wait_a_moment;
 
 use super::*;
 

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use andante_management::{CampaignView, WriteError};
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_base::settings::Settings;
 use andante_campaign::{
@@ -20,11 +19,10 @@ use andante_cluster::{
     env::{Clock, Env},
     storage::memory::MemoryStores,
 };
+use andante_management::{CampaignView, WriteError};
 use andante_server::node::{Node, NodeConfig};
-use andante_testkit::{
-    campaign,
-    virtual_time::{Inline, Pipes, SeededRng, VirtualClock},
-};
+use andante_testkit::campaign;
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use tokio::time::Instant;
 
 pub(crate) use campaign::spec;

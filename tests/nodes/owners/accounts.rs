@@ -6,8 +6,8 @@ use andante_client::{Client, ClientConfig};
 use andante_testkit::{
     served::{Served, spec},
     trio::Trio,
-    virtual_time::caller_env,
 };
+use andante_virtual_time::caller_env;
 use futures::future::join_all;
 
 use super::{Caller, terms::guarded};

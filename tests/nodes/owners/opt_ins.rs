@@ -1,14 +1,12 @@
 //! Selections through the API, as a label and its operator see them.
 
-use andante_base::rpc::Method;
 use andante_api::{
     reason,
     v1::{self, CampaignSpec, OwnerTerms, Role, SelectionAction, SelectionChange, SelectionDifference},
 };
-use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, fields, spec, why},
-    virtual_time::wait_a_moment,
-};
+use andante_base::rpc::Method;
+use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
+use andante_virtual_time::wait_a_moment;
 use prost_types::FieldMask;
 use tokio::time::Instant;
 use tonic::{Code, Status};

@@ -10,8 +10,8 @@ use andante_rules::review::stored_settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{Trio, streamed},
-    virtual_time::{caller_env, wait_a_moment},
 };
+use andante_virtual_time::{caller_env, wait_a_moment};
 use futures::future::join_all;
 use prost_types::FieldMask;
 use tokio::time::Instant;

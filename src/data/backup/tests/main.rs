@@ -23,8 +23,8 @@ use andante_testkit::{
     campaign::spec,
     served::{self, Served},
     trio::{NODES, Trio, request, streamed},
-    virtual_time::{caller_env, with_file_threads},
 };
+use andante_virtual_time::{caller_env, with_file_threads};
 use tonic_types::StatusExt as _;
 
 const SHARDS: u32 = 5;

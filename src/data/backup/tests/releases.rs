@@ -17,10 +17,8 @@ use andante_api::{
 use andante_backup::{self as backup, BackupError, LaterSpend};
 use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
-use andante_testkit::{
-    served::{Served, channel_to, endpoint, why},
-    virtual_time::{PipeListener, Pipes, with_file_threads},
-};
+use andante_testkit::served::{Served, channel_to, endpoint, why};
+use andante_virtual_time::{PipeListener, Pipes, with_file_threads};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{
     Request, Response, Status,

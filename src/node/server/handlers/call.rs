@@ -249,10 +249,8 @@ pub(crate) fn timeout(metadata: &MetadataMap) -> Result<Option<Duration>, ApiErr
 
 #[cfg(test)]
 mod tests {
-    use andante_cluster::{
-        env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
-        storage::memory::MemoryStores,
-    };
+    use andante_cluster::{env::Env, storage::memory::MemoryStores};
+    use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
     use tonic_types::StatusExt as _;
 
     use super::*;
@@ -275,12 +273,12 @@ mod tests {
     }
 
     async fn api() -> (Api, tempfile::TempDir) {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+        let clock: Arc<dyn Clock> = Arc::new(VirtualClock::default());
         let env = Env {
             clock: clock.clone(),
-            network: Arc::new(TcpNetwork),
-            rng: Arc::new(SystemRng),
-            blocking: Arc::new(OsThreads),
+            network: Arc::new(Pipes),
+            rng: Arc::new(SeededRng),
+            blocking: Arc::new(Inline),
             stores: Arc::new(MemoryStores::default()),
         };
         let dir = tempfile::tempdir().unwrap();
@@ -294,7 +292,7 @@ mod tests {
         (status.code(), status.get_details_error_info().unwrap().reason)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_call_that_takes_too_long_is_answered_with_what_is_known_of_its_fate() {
         let (api, _dir) = api().await;
         let timeout = metadata(Some("20m"));
@@ -304,7 +302,7 @@ mod tests {
         assert_eq!(reason_of(write), (Code::DeadlineExceeded, reason::UNKNOWN_FATE.into()));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_panic_in_a_handler_is_an_internal_error_and_counted() {
         let (api, _dir) = api().await;
         let answer = api.answer(Method::Score, &metadata(None), "", |_| async { panic!("on purpose") }).await;
@@ -313,7 +311,7 @@ mod tests {
         assert!(api.node.metrics().encode().contains(counted));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn room_is_there_at_once_or_not_at_all_and_comes_back() {
         let (api, _dir) = api().await;
         let all = api.node.settings().max_events_in_flight as usize;

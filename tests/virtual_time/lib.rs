@@ -142,6 +142,7 @@ impl Network for Pipes {
 
 /// Accepts connections until it is dropped. A tonic server takes it as a stream.
 pub struct PipeListener {
+    /// The address to connect to.
     pub addr: SocketAddr,
     waiting: mpsc::UnboundedReceiver<Pipe>,
 }
