@@ -56,7 +56,8 @@ impl World {
             replicas: (0..shards).map(|shard| (ShardId(shard), Replicas::formed_on(1))).collect(),
             ..Directory::default()
         };
-        let (seen, balancer) = (Observation::default(), Balancer::default());
+        let seen = Observation::default();
+        let balancer = Balancer::default();
         let mut world = Self { directory, seen, supported_level: LEVEL, balancer, now: Duration::ZERO, waits: None };
         world.apply(Goal::Balance, &[]);
         world
@@ -84,11 +85,13 @@ impl World {
 
     /// Lets time pass. `work` gives the work of each shard at a moment. Returns the operations that began.
     fn pass(&mut self, time: Duration, work: impl Fn(Duration) -> Vec<u64>) -> Vec<Operation> {
-        let (until, mut begun) = (self.now + time, Vec::new());
+        let until = self.now + time;
+        let mut begun = Vec::new();
         while self.now < until {
             self.now += look_every(PERIOD);
             self.seen.now_ms = self.now.as_millis() as u64;
-            let (directory, seen) = (&self.directory, &self.seen);
+            let directory = &self.directory;
+            let seen = &self.seen;
             let loads = &loads(&work(self.now));
             let look =
                 Look { at: self.now, period: PERIOD, directory, seen, loads, supported_level: self.supported_level };
@@ -167,7 +170,8 @@ proptest! {
         shards.sort_by_key(|(work, _)| std::cmp::Reverse(*work));
 
         let begun = world.pass(PERIOD + PERIOD / 10, |_| work.clone());
-        let (busiest, mean) = (world.busiest(&work), work.iter().sum::<u64>() / nodes);
+        let busiest = world.busiest(&work);
+        let mean = work.iter().sum::<u64>() / nodes;
         if busiest > mean * 12 / 10 {
             // Less than 2 % is not worth a plan of its own.
             let least = least_possible(&shards, &mut [0; 7], busiest);
@@ -238,7 +242,8 @@ fn noise_alone_moves_nothing() {
 #[test]
 fn an_imbalance_must_last_and_then_only_leaderships_move() {
     let mut world = World::new(3, 6);
-    let (even, uneven) = (vec![1_000; 6], world.hot_on_first(&[4_000, 4_000], 1_000));
+    let even = vec![1_000; 6];
+    let uneven = world.hot_on_first(&[4_000, 4_000], 1_000);
     assert_eq!(world.pass(PERIOD, |_| even.clone()), []);
     assert_eq!(world.pass(PERIOD * 8 / 10, |_| uneven.clone()), []);
     assert_eq!(world.pass(PERIOD / 5, |_| even.clone()), []);

@@ -60,10 +60,12 @@ async fn a_command_is_applied_once_and_answered_with_the_machines_reply() {
 
 #[tokio::test(start_paused = true)]
 async fn a_graceful_restart_gives_the_same_state_and_has_nothing_to_apply_again() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     add_ones(&host, 50).await;
-    let (before, identity) = (digests(&host).await, host.identity().clone());
+    let before = digests(&host).await;
+    let identity = host.identity().clone();
     host.shutdown().await.expect("stops");
     let stopped: Vec<_> = shards(&host).map(|shard| host.status(shard)).collect();
     for status in &stopped {
@@ -82,7 +84,8 @@ async fn a_graceful_restart_gives_the_same_state_and_has_nothing_to_apply_again(
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_loses_no_acknowledged_command() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     for round in 1..=5 {
         let host = start(stores.clone(), dir.path()).await;
         add_ones(&host, 20).await;
@@ -98,7 +101,8 @@ async fn a_crash_loses_no_acknowledged_command() {
 
 #[tokio::test(start_paused = true)]
 async fn an_independent_replay_of_the_logs_gives_what_recovery_gives() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let small = || HostConfig { snapshot_every: 40, ..config(dir.path()) };
     let host = try_start(stores.clone(), small()).await.expect("starts");
     for _ in 0..3 {
@@ -114,7 +118,8 @@ async fn an_independent_replay_of_the_logs_gives_what_recovery_gives() {
 
 #[tokio::test(start_paused = true)]
 async fn records_and_snapshots_never_get_ahead_of_the_flushed_log() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     add_ones(&host, 10).await;
     stores.log.hold_flushes();
@@ -137,7 +142,8 @@ async fn records_and_snapshots_never_get_ahead_of_the_flushed_log() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_lets_the_log_be_purged_and_the_next_start_continues_after_it() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let small = || HostConfig { snapshot_every: 20, shards: Some(1), ..HostConfig::new(dir.path()) };
     let host = try_start(stores.clone(), small()).await.expect("starts");
     for _ in 0..10 {
@@ -154,7 +160,8 @@ async fn a_snapshot_lets_the_log_be_purged_and_the_next_start_continues_after_it
 
 #[tokio::test(start_paused = true)]
 async fn damaged_records_are_rebuilt_from_snapshot_and_log() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let small = || HostConfig { snapshot_every: 20, ..config(dir.path()) };
     let host = try_start(stores.clone(), small()).await.expect("starts");
     for _ in 0..10 {
@@ -187,7 +194,8 @@ async fn damaged_records_are_rebuilt_from_snapshot_and_log() {
 
 #[tokio::test(start_paused = true)]
 async fn damaged_records_of_a_purged_log_without_its_snapshot_refuse_the_start() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let small = || HostConfig { snapshot_every: 20, ..config(dir.path()) };
     let host = try_start(stores.clone(), small()).await.expect("starts");
     for _ in 0..10 {
@@ -205,7 +213,8 @@ async fn damaged_records_of_a_purged_log_without_its_snapshot_refuse_the_start()
 
 #[tokio::test(start_paused = true)]
 async fn a_group_that_has_lost_its_log_refuses_the_start() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     start(stores.clone(), dir.path()).await.shutdown().await.expect("stops");
     let (tx, removed) = tokio::sync::oneshot::channel();
     let log = stores.open_log(dir.path(), &*env(stores.clone()).blocking).expect("opens");
@@ -218,7 +227,8 @@ async fn a_group_that_has_lost_its_log_refuses_the_start() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_node_on_the_same_directory_is_refused_until_the_first_is_gone() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     let refused =
         Host::start(env(MemoryStores::default()), config(dir.path()), factory(), Routes::default()).await.err();
@@ -229,7 +239,8 @@ async fn a_second_node_on_the_same_directory_is_refused_until_the_first_is_gone(
 
 #[tokio::test(start_paused = true)]
 async fn the_number_of_shards_is_chosen_once() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let with = |shards| HostConfig { shards, ..HostConfig::new(dir.path()) };
     for asked in [0, 257] {
         let refused = try_start(stores.clone(), with(Some(asked))).await.err();
@@ -250,7 +261,8 @@ async fn the_number_of_shards_is_chosen_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_proposal_error_says_whether_the_command_may_have_been_applied() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     propose(&host, S0, add(1, 1)).await.expect("applied");
 
@@ -278,7 +290,8 @@ async fn a_proposal_error_says_whether_the_command_may_have_been_applied() {
 
 #[tokio::test(start_paused = true)]
 async fn proposals_in_flight_are_bounded_until_the_disk_has_written_them() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     stores.log.hold_flushes();
     let deadline = Instant::now() + Duration::from_secs(2);
@@ -298,7 +311,8 @@ async fn proposals_in_flight_are_bounded_until_the_disk_has_written_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_sync_stops_the_node_and_acknowledges_nothing() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     propose(&host, S0, add(1, 1)).await.expect("applied");
     stores.log.fail_next_sync();
@@ -316,7 +330,8 @@ async fn a_failed_sync_stops_the_node_and_acknowledges_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_panics_stops_the_node() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores, dir.path()).await;
     let outcome = propose(&host, S0, Bytes::from_static(PANIC)).await;
     assert!(matches!(outcome, Err(ProposeError::Unknown(_))), "{outcome:?}");
@@ -327,7 +342,8 @@ async fn a_machine_that_panics_stops_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn settings_are_kept_and_watched_and_written_only_at_the_expected_revision() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     let mut watch = host.directory();
     watch.borrow_and_update();
@@ -348,7 +364,8 @@ async fn settings_are_kept_and_watched_and_written_only_at_the_expected_revision
 
 #[tokio::test(start_paused = true)]
 async fn a_term_is_announced_only_when_everything_before_it_is_applied() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     for _ in 0..20 {
         add_ones(&host, 10).await;
@@ -371,7 +388,8 @@ async fn a_term_is_announced_only_when_everything_before_it_is_applied() {
 
 #[tokio::test(start_paused = true)]
 async fn a_nearly_full_disk_is_reported() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     stores.set_free_bytes(1);
     let host = start(stores.clone(), dir.path()).await;
     until("the disk is low", || host.disk_low()).await;
@@ -380,7 +398,8 @@ async fn a_nearly_full_disk_is_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn shards_that_reach_the_interval_together_all_get_their_snapshots() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = try_start(stores, HostConfig { snapshot_every: 30, ..config(dir.path()) }).await.expect("starts");
     add_ones(&host, 40).await;
     // Deferred snapshots are built without further proposals.
@@ -389,7 +408,8 @@ async fn shards_that_reach_the_interval_together_all_get_their_snapshots() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_fails_while_a_node_ends_is_the_reason_it_ends_with() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = start(stores.clone(), dir.path()).await;
     propose(&host, S0, add(1, 1)).await.expect("applied");
     stores.fail_next_sync(Store::State, Unsynced::Lost);

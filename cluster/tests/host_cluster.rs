@@ -68,7 +68,8 @@ async fn any_node_takes_commands_reads_and_settings_for_all() {
         }
     }
     let put = |node: usize, value: &'static [u8], expected| {
-        let (host, value) = (trio.host(node), Some(Bytes::from_static(value)));
+        let host = trio.host(node);
+        let value = Some(Bytes::from_static(value));
         async move { host.put_setting("name", value, expected, soon()).await }
     };
     let revision = put(2, b"a", Some(0)).await.expect("written");
@@ -213,7 +214,8 @@ async fn a_leader_without_its_followers_says_so_within_about_the_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_node_stops_when_the_consensus_of_one_of_its_groups_panics() {
     let trio = Trio::start_one(false).await;
-    let (host, group) = (trio.host(0), S0.group());
+    let host = trio.host(0);
+    let group = S0.group();
     // No leader has entries of a later term than its own: consensus asserts that.
     let leader = |term| LeaderId { term, node_id: 2 };
     let last = Some(LogId { leader_id: leader(200), index: 1_000 });
@@ -260,7 +262,8 @@ async fn a_repeated_request_to_join_gets_the_same_node() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_good_token_of_this_cluster_lets_a_node_join() {
-    let (trio, other) = (Trio::start_one(true).await, Trio::start_one(true).await);
+    let trio = Trio::start_one(true).await;
+    let other = Trio::start_one(true).await;
     let foreign = token(other.host(0)).await;
     let address = trio.host(0).peer_addr().to_string();
     let mut forged = token(trio.host(0)).await;
@@ -316,7 +319,8 @@ fn probe_error(group: &GroupReport) -> &str {
 #[tokio::test(start_paused = true)]
 async fn however_many_ask_for_a_report_a_group_is_probed_once_a_second() {
     let trio = Trio::start(false).await;
-    let (begun, before) = (Instant::now(), led(trio.host(0).reports(soon()).await));
+    let begun = Instant::now();
+    let before = led(trio.host(0).reports(soon()).await);
     assert_eq!(before.len(), 1 + trio.host(0).identity().shards as usize, "each is led by somebody");
     let mut after = BTreeMap::new();
     while begun.elapsed() < Duration::from_millis(1_500) {
@@ -331,7 +335,8 @@ async fn however_many_ask_for_a_report_a_group_is_probed_once_a_second() {
     for (group, before) in before {
         let after = &after[&group];
         assert_eq!(probe_error(after), "", "group {group}");
-        let (written, terms) = (after.last_log - before.last_log, after.term - before.term);
+        let written = after.last_log - before.last_log;
+        let terms = after.term - before.term;
         // Besides the probes, only a new leader writes, once. The directory may still receive changes of nodes.
         assert!(written <= seconds + terms + u64::from(group == 0), "group {group}: {written} in {seconds} s");
         assert!(written > 0, "group {group}: it was probed again");

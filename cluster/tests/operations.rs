@@ -103,7 +103,8 @@ async fn what_was_on_a_node_that_stays_away_is_rebuilt_elsewhere_and_a_new_one_g
     let mut nodes = Nodes::start(6, 4).await;
     nodes.spread(3).await;
     let moved = |nodes: &Nodes| nodes.directory().operations.len();
-    let (after, moved_before) = (Duration::from_secs(2), moved(&nodes));
+    let after = Duration::from_secs(2);
+    let moved_before = moved(&nodes);
     nodes.stop(0).await;
     let is_away = |nodes: &Nodes| nodes.hosts().all(|host| host.away(1) > Some(after));
     nodes.until("it is away for longer than will be allowed", is_away).await;
@@ -203,7 +204,8 @@ async fn a_node_that_leads_the_popular_shards_gives_one_away() {
     nodes.hosts().for_each(|host| host.set_answerer(busy.clone()));
 
     // Without a measurement of the load there is nothing to rebalance.
-    let (rebalance, mut looks) = (operation(OperationKind::Rebalance, 0), interval(Duration::from_millis(200)));
+    let rebalance = operation(OperationKind::Rebalance, 0);
+    let mut looks = interval(Duration::from_millis(200));
     let begun = timeout(Duration::from_secs(100), async {
         loop {
             looks.tick().await;

@@ -180,7 +180,8 @@ async fn a_call_without_an_answer_ends_by_its_time_limit() {
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
     follower.stores.log.hold_flushes();
     let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: false };
-    let (transport, soon) = (nodes[0].peers.transport(), RPCOption::new(Duration::from_millis(40)));
+    let transport = nodes[0].peers.transport();
+    let soon = RPCOption::new(Duration::from_millis(40));
     let late = transport.vote(&peer(2, GROUP), VoteRequest::new(vote, None), soon).await;
     assert!(matches!(late.expect_err("no answer"), RPCError::Timeout(_)));
     nodes[0].linked([2]).await;
@@ -216,7 +217,8 @@ async fn concurrent_appends_arrive_in_the_order_in_which_they_began() {
 #[tokio::test(start_paused = true)]
 async fn groups_under_load_replicate_without_conflicts() {
     let nodes = linked_nodes(3, None).await;
-    let (conflicts, failures) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+    let conflicts = Arc::<AtomicU64>::default();
+    let failures = Arc::<AtomicU64>::default();
     let groups: Vec<GroupId> = (1..=8).map(GroupId).collect();
     for group in &groups {
         for node in &nodes {
@@ -247,14 +249,16 @@ async fn groups_under_load_replicate_without_conflicts() {
         assert_eq!(conflicts.load(Ordering::SeqCst), before, "an append overtook another one");
     }
     let stats = nodes[0].peers.stats();
-    let (frames, batches) = (stats.frames_out.load(Ordering::Relaxed), stats.batches_out.load(Ordering::Relaxed));
+    let frames = stats.frames_out.load(Ordering::Relaxed);
+    let batches = stats.batches_out.load(Ordering::Relaxed);
     assert!(batches < frames, "{frames} frames in {batches} messages");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_group_delays_no_other_and_its_calls_are_bounded() {
     let nodes = linked_nodes(2, None).await;
-    let (slow, quick) = (GroupId(1), GroupId(2));
+    let slow = GroupId(1);
+    let quick = GroupId(2);
     for group in [slow, quick] {
         for node in &nodes {
             node.add(group, node.peers.transport(), MANY).await;
@@ -327,7 +331,8 @@ async fn a_node_of_another_cluster_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_certified_by_another_authority_is_refused() {
-    let (ours, theirs) = (new_authority(), new_authority());
+    let ours = new_authority();
+    let theirs = new_authority();
     let here = Node::start(CLUSTER, 2, peers::certified(&ours, 2)).await;
     let other = Node::start(CLUSTER, 1, peers::certified(&theirs, 1)).await;
     other.peers.set_addresses(BTreeMap::from([(2, here.address.clone())]), NEWEST);
@@ -437,7 +442,8 @@ async fn a_snapshot_arrives_in_chunks_at_the_throttled_rate() {
     let (vote, snapshot) = big_snapshot(&stores, 100);
     let bytes = size(&snapshot);
     assert!(bytes > 3 << 20, "{bytes}");
-    let (rate, burst) = (8_u64 << 20, 2_u64 << 20);
+    let rate = 8_u64 << 20;
+    let burst = 2_u64 << 20;
     nodes[0].peers.set_throttle([GROUP].into(), rate);
     let start = Instant::now();
     let response = nodes[0].peers.transport().snapshot(&peer(2, GROUP), vote, snapshot, patient()).await;
@@ -462,7 +468,8 @@ async fn a_throttled_group_does_not_delay_snapshots_of_another_one() {
     nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
     nodes[0].peers.set_throttle([GroupId(2)].into(), 1);
     let (vote, snapshot) = big_snapshot(&MemoryStores::default(), 100);
-    let (transport, peer) = (nodes[0].peers.transport(), peer(2, GROUP));
+    let transport = nodes[0].peers.transport();
+    let peer = peer(2, GROUP);
     let sent = tokio::time::timeout(Duration::from_secs(60), transport.snapshot(&peer, vote, snapshot, patient()));
     sent.await.expect("in time").expect("installed");
 }
@@ -571,7 +578,8 @@ fn stuck(mut snapshot: Snapshot) -> (Snapshot, mpsc::Sender<()>) {
 async fn a_stalled_snapshot_fails_at_either_end_and_the_next_try_succeeds() {
     let nodes = peers::linked_nodes_on(Arc::new(OsThreads), 2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
-    let (stores, transport) = (MemoryStores::default(), nodes[0].peers.transport());
+    let stores = MemoryStores::default();
+    let transport = nodes[0].peers.transport();
     for (times, strict) in (1..).zip([0, 1]) {
         nodes[strict].peers.set_snapshot_stall(Duration::from_secs(1));
         nodes[1 - strict].peers.set_snapshot_stall(Duration::from_secs(600));
@@ -599,7 +607,9 @@ async fn a_stalled_snapshot_fails_at_either_end_and_the_next_try_succeeds() {
 async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues() {
     let nodes = peers::linked_nodes_on(Arc::new(OsThreads), 2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
-    let (stores, transport, follower_peer) = (MemoryStores::default(), nodes[0].peers.transport(), peer(2, GROUP));
+    let stores = MemoryStores::default();
+    let transport = nodes[0].peers.transport();
+    let follower_peer = peer(2, GROUP);
     let (vote, snapshot) = big_snapshot(&stores, 100);
     let id = |index| LogId { leader_id: vote.leader_id, index };
     let append = async |indexes: std::ops::Range<u64>, leader_commit| {

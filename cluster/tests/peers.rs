@@ -200,7 +200,8 @@ impl Node {
         let env = Env { blocking, ..env(wires.network(position(id))) };
         let incoming = listen(&env).await;
         let address = incoming.local_addr().to_string();
-        let (peers, handler) = (Peers::new(&env, cluster, id, security, Default::default()), Arc::<Handler>::default());
+        let peers = Peers::new(&env, cluster, id, security, Default::default());
+        let handler = Arc::<Handler>::default();
         peers.start(incoming, handler.clone(), Routes::default());
         Self { id, peers, handler, wires, address }
     }
@@ -211,7 +212,8 @@ impl Node {
         let stores = MemoryStores::default();
         let storage = Storage::of_group(group, &stores);
         let network = GroupNetwork::new(group, transport);
-        let (log, machine) = (storage.log.clone(), storage.machine());
+        let log = storage.log.clone();
+        let machine = storage.machine();
         let raft = Raft::new(self.id, config, network, log, machine).await.expect("starts");
         let replica = Arc::new(Replica { raft, storage, stores });
         self.handler.replicas.lock().insert(group, replica.clone());
@@ -257,7 +259,8 @@ pub(crate) async fn linked_nodes_on(
     count: u64,
     authority: Option<&Authority>,
 ) -> Vec<Node> {
-    let (mut nodes, wires) = (Vec::new(), Arc::<Wires>::default());
+    let mut nodes = Vec::new();
+    let wires = Arc::<Wires>::default();
     for id in 1..=count {
         let security = authority.map_or(PeerSecurity::Plaintext, |authority| certified(authority, id));
         nodes.push(Node::start_on(wires.clone(), blocking.clone(), CLUSTER, id, security).await);

@@ -48,7 +48,8 @@ impl Cluster {
 
     fn observed(&self) -> PlanInput {
         let nodes = self.nodes.iter().map(|node| (*node, Place::open())).collect();
-        let (replicas, has_standbys) = (self.replicas.clone(), self.has_standbys);
+        let replicas = self.replicas.clone();
+        let has_standbys = self.has_standbys;
         PlanInput { nodes, replicas, has_standbys, ..PlanInput::default() }
     }
 
@@ -121,7 +122,8 @@ impl Cluster {
             counts.push(("preferred leaders", led));
         }
         for (what, count) in counts {
-            let (most, fewest) = (count.values().max(), count.values().min());
+            let most = count.values().max();
+            let fewest = count.values().min();
             assert!(most <= fewest.map(|fewest| fewest + 1).as_ref(), "{what}: {count:?}");
         }
         let replication = REPLICATION.min(self.nodes.len());
@@ -133,7 +135,8 @@ impl Cluster {
     fn fewest_copies(&self) -> usize {
         let replication = REPLICATION.min(self.nodes.len());
         let missing: usize = self.replicas.values().map(|replicas| replication - replicas.target.len()).sum();
-        let (total, nodes) = (self.replicas.len() * replication, self.nodes.len());
+        let total = self.replicas.len() * replication;
+        let nodes = self.nodes.len();
         let mut loads: Vec<usize> = self.count(|replicas| &replicas.target).into_values().collect();
         loads.sort_unstable_by(|a, b| b.cmp(a));
         let shares = (0..nodes).map(|at| total / nodes + usize::from(at < total % nodes));
@@ -685,7 +688,8 @@ fn votes_for_the_directory_move_like_replicas() {
         let directory = Directory { nodes, ..Directory::default() };
         let directory_voters = vec![voters.iter().copied().collect()];
         let seen = Observation { directory_voters, away: [(5, Duration::ZERO)].into(), ..Observation::default() };
-        let (observed, goal) = (seen.observed_voters(&directory, false), Goal::Move { shard, from, to });
+        let observed = seen.observed_voters(&directory, false);
+        let goal = Goal::Move { shard, from, to };
         let steps = plan(&observed, goal)?;
         assert_eq!(check(&observed, goal, &steps), Ok(()));
         Ok(steps.into_iter().map(|step| step.to).collect())

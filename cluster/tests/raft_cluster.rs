@@ -139,7 +139,8 @@ impl Node {
         let storage = Storage::in_memory(&stores, None);
         let config = config::config(GROUP, snapshot_every).expect("valid");
         let network = GroupNetwork::new(GROUP, Arc::new(End { me, wire: wire.clone() }));
-        let (log, machine) = (storage.log.clone(), storage.machine());
+        let log = storage.log.clone();
+        let machine = storage.machine();
         let raft = Raft::new(me, config, network, log, machine).await.expect("starts");
         wire.rafts.lock().insert(me, raft.clone());
         Self { raft, storage, stores }
@@ -256,7 +257,8 @@ async fn a_snapshot_that_had_to_wait_for_its_turn_is_the_newest() {
     until("waiting keeps no log", || group.nodes[&1].storage.log.purged().is_some_and(|id| id.index > 400)).await;
     drop(others);
     until("the learner has caught up", || group.nodes[&2].digest() == group.nodes[&1].digest()).await;
-    let (sent, turns) = (group.wire.snapshots.lock().clone(), *group.wire.turns.lock());
+    let sent = group.wire.snapshots.lock().clone();
+    let turns = *group.wire.turns.lock();
     assert!(sent.len() == 1 && sent[0] > Some(400), "{sent:?}");
     assert_eq!(turns, 1, "it keeps its turn while the newest is read");
 }

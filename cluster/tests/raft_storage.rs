@@ -49,7 +49,8 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, Storage> for InMemory {
     async fn build(&self) -> Result<(Storage, GroupLog, GroupMachine), StorageError<TypeConfig>> {
         let storage = Storage::in_memory(&MemoryStores::default(), open_gate());
-        let (log, machine) = (storage.log.clone(), storage.machine());
+        let log = storage.log.clone();
+        let machine = storage.machine();
         Ok((storage, log, machine))
     }
 }
@@ -64,7 +65,8 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (Storage, TempDir)> for On
         let state = stores.open_state(&dir.path().join("state"), &*blocking).expect("opens");
         let snapshots = stores.open_snapshots(&dir.path().join("snapshots"), &*blocking).expect("opens");
         let storage = Storage::open(log, state, snapshots, open_gate());
-        let (log, machine) = (storage.log.clone(), storage.machine());
+        let log = storage.log.clone();
+        let machine = storage.machine();
         Ok(((storage, dir), log, machine))
     }
 }
@@ -200,7 +202,8 @@ impl DiskObserver for Order {
 
 #[tokio::test(start_paused = true)]
 async fn snapshots_are_built_one_at_a_time_in_the_order_in_which_they_are_due() {
-    let (memory, order) = (MemoryStores::default(), Arc::new(Order::default()));
+    let memory = MemoryStores::default();
+    let order = Arc::new(Order::default());
     memory.observe(order.clone());
     let storage = Storage::in_memory(&memory, None);
     // The first one waits for its log.
@@ -208,7 +211,8 @@ async fn snapshots_are_built_one_at_a_time_in_the_order_in_which_they_are_due() 
     append_and_apply(&storage, 0..5).await;
     let mut builds = vec![build(storage.machine())];
     for group in [7, 2, 5].map(GroupId) {
-        let (machine, gate) = (Box::<Counters>::default(), FlushGate::new(None));
+        let machine = Box::<Counters>::default();
+        let gate = FlushGate::new(None);
         let replica = storage.stores.flusher.add(group, machine, Applied::default(), gate);
         builds.push(build(GroupMachine::new(replica, storage.stores.clone())));
     }
@@ -315,11 +319,14 @@ impl Machine for Restoring {
 /// This test runs on real time, because it blocks one thread and checks that others go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_installation_delays_neither_other_groups_nor_those_who_ask_for_the_position() {
-    let (from, to) = (MemoryStores::default(), MemoryStores::default());
-    let (from, to) = (Storage::in_memory(&from, None), Storage::in_memory(&to, None));
+    let from = MemoryStores::default();
+    let to = MemoryStores::default();
+    let from = Storage::in_memory(&from, None);
+    let to = Storage::in_memory(&to, None);
     append_and_apply(&from, 0..5).await;
     let Snapshot { meta, snapshot } = build(from.machine()).await.expect("runs").expect("builds");
-    let ((begun, begins), (release, go_on)) = (mpsc::channel(), mpsc::channel());
+    let (begun, begins) = mpsc::channel();
+    let (release, go_on) = mpsc::channel();
     let machine = Box::new(Restoring { begun, go_on });
     let replica = to.stores.flusher.add(GROUP, machine, Applied::default(), FlushGate::new(None));
     let mut machine = GroupMachine::new(replica.clone(), to.stores.clone());
@@ -340,8 +347,10 @@ async fn an_installation_delays_neither_other_groups_nor_those_who_ask_for_the_p
 
 #[tokio::test(start_paused = true)]
 async fn an_older_batch_never_lands_on_an_installed_snapshot() {
-    let (source, target) = (MemoryStores::default(), MemoryStores::default());
-    let (from, to) = (Storage::in_memory(&source, None), Storage::in_memory(&target, None));
+    let source = MemoryStores::default();
+    let target = MemoryStores::default();
+    let from = Storage::in_memory(&source, None);
+    let to = Storage::in_memory(&target, None);
     append_and_apply(&from, 0..50).await;
     let mut builder = from.machine().try_create_snapshot_builder(true).await.expect("forced");
     let snapshot = builder.build_snapshot().await.expect("builds");

@@ -15,7 +15,8 @@ fn has_snapshots(host: &Host) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_without_room_for_snapshots_stops_no_node() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     stores.set_free_bytes(10 << 20);
     let small = || HostConfig { snapshot_every: 20, ..config(dir.path()) };
     for start in 1..=2 {
@@ -35,7 +36,8 @@ async fn a_disk_without_room_for_snapshots_stops_no_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_can_t_be_published_stops_no_node() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = try_start(stores.clone(), config(dir.path())).await.expect("starts");
     add_ones(&host, 10).await;
     stores.fail_next_sync(Store::Snapshots, Unsynced::Lost);
@@ -47,7 +49,8 @@ async fn a_snapshot_that_can_t_be_published_stops_no_node() {
 
 #[tokio::test(start_paused = true)]
 async fn entries_are_counted_until_their_records_are_durable() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = try_start(stores, config(dir.path())).await.expect("starts");
     // The records are written after a moment, which may be now.
     while host.unsaved_entries() == 0 {
@@ -58,7 +61,8 @@ async fn entries_are_counted_until_their_records_are_durable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_log_of_few_large_entries_is_purged() {
-    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let dir = tempfile::tempdir().expect("dir");
+    let stores = MemoryStores::default();
     let host = try_start(stores, HostConfig { snapshot_every: 50_000, ..config(dir.path()) }).await.expect("starts");
     let large = bytes::Bytes::from(vec![0; 4 << 20]);
     for _ in 0..2 {

@@ -90,7 +90,8 @@ impl Trio {
     }
 
     async fn add(&mut self, join: Option<Join>) {
-        let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+        let dir = tempfile::tempdir().expect("dir");
+        let stores = MemoryStores::default();
         let config = HostConfig { join, ..self.config(dir.path()) };
         let host = self.launch(self.nodes.len(), stores.clone(), config).await;
         self.nodes.push(Node { dir, stores, host: Some(host) });

@@ -109,7 +109,8 @@ impl Served {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listeners = Listeners::bind(&env, any, any).await.expect("listens");
-        let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
+        let grpc = listeners.grpc_addr();
+        let http = listeners.http_addr();
         let config =
             NodeConfig { shards: Some(2), settings, ..NodeConfig::new(data_dir.as_deref().unwrap_or(dir.path())) };
         let node = Arc::new(Node::start(env.clone(), config).await.expect("starts"));

@@ -177,7 +177,8 @@ impl Trio {
 
     /// Serves a node's API on a free port.
     pub async fn serve(&self, i: Position) -> ServedApi {
-        let (env, any) = (self.env(i), SocketAddr::from(([127, 0, 0, 1], 0)));
+        let env = self.env(i);
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listeners = Listeners::bind(&env, any, any).await.expect("listens");
         let addr = listeners.grpc_addr();
         let channel = channel_to(endpoint(addr), Arc::new(Pipes));

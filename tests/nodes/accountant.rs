@@ -102,7 +102,8 @@ impl Accountant {
 
     /// A node closes allowances and months by itself, so an answer may need a moment.
     async fn expect<T: PartialEq + Debug>(&self, what: &str, expected: T, ask: impl AsyncFn() -> T) {
-        let (deadline, mut ticks) = (Instant::now() + TIMEOUT, interval(Duration::from_millis(20)));
+        let deadline = Instant::now() + TIMEOUT;
+        let mut ticks = interval(Duration::from_millis(20));
         loop {
             ticks.tick().await;
             let answer = ask().await;
@@ -126,7 +127,8 @@ impl Accountant {
     }
 
     async fn change_account(&mut self, owner: usize) {
-        let (name, amount) = (OWNERS[owner].to_owned(), self.draw(4) * UNIT + 1);
+        let name = OWNERS[owner].to_owned();
+        let amount = self.draw(4) * UNIT + 1;
         let reference = format!("transfer-{}", self.draw(30));
         let known = self.books[owner].payments.get(&reference).copied();
         match self.draw(6) {
@@ -141,7 +143,8 @@ impl Accountant {
                 *limit = Some(amount);
             }
             2 => {
-                let (id, amount_micros) = (format!("note-{}", self.draws), amount - 2 * UNIT);
+                let id = format!("note-{}", self.draws);
+                let amount_micros = amount - 2 * UNIT;
                 let request = v1::BookAdjustmentRequest { id, owner: name, amount_micros, reason: "agreed".into() };
                 self.client.book_adjustment(request).await.expect("books");
                 let month = self.month();
@@ -162,7 +165,9 @@ impl Accountant {
 
     /// Books a campaign of an hour if the credit allows it, and bills some plays. Returns its name if it spends money.
     async fn run_campaign(&mut self, owner: usize) -> Option<String> {
-        let (name, is_free, is_late) = (format!("c-{}", self.draws), self.draw(5) == 0, self.draw(2) == 0);
+        let name = format!("c-{}", self.draws);
+        let is_free = self.draw(5) == 0;
+        let is_late = self.draw(2) == 0;
         let (budget, price) = if is_free { (0, 0) } else { ((1 + self.draw(3)) * UNIT, PRICE) };
         let spec = CampaignSpec {
             owner: OWNERS[owner].into(),
@@ -317,7 +322,8 @@ impl Accountant {
     async fn repeat_payments(&self) {
         for (owner, books) in OWNERS.into_iter().zip(&self.books) {
             for (reference, [_, first]) in &books.payments {
-                let (owner, reference) = (owner.to_owned(), reference.clone());
+                let owner = owner.to_owned();
+                let reference = reference.clone();
                 let request = v1::RecordPaymentRequest {
                     owner,
                     amount_micros: first.cast_unsigned(),
@@ -332,7 +338,8 @@ impl Accountant {
 
 /// Returns the number of months with plays.
 async fn play_history(seed: u64) -> usize {
-    let (clock, folder) = (Arc::new(Moved::default()), tempfile::tempdir().expect("a temporary folder"));
+    let clock = Arc::new(Moved::default());
+    let folder = tempfile::tempdir().expect("a temporary folder");
     let (served, client) = disasters::start(&clock, folder.path().join("0")).await;
     let (disasters, rights, late_plays, default_limit, books, campaigns, statements) = Default::default();
     let mut accountant = Accountant {

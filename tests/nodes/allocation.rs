@@ -130,7 +130,8 @@ async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace(
         }
         rows
     };
-    let (until, mut offered) = (deadline(), 0);
+    let until = deadline();
+    let mut offered = 0;
     let displaced = loop {
         offered += u64::from(offers(&served.node.router().score(&request(), deadline()).await) == "e");
         let rows = rows(v1::ReportDimension::Campaign).await;
@@ -190,7 +191,8 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
 
     // On this surface, the paid campaign alone would cost more than the limit.
     set(node, |settings| settings.surface_cost_limits = [("mix".into(), 0.002)].into()).await;
-    let (other, mut mix) = (opt_in(node, "h").await, v1::ScoreRequest { surface: "mix".into(), ..request() });
+    let other = opt_in(node, "h").await;
+    let mut mix = v1::ScoreRequest { surface: "mix".into(), ..request() };
     mix.candidates.push(v1::Candidate { track_id: "h".into(), relevance: 0.6 });
     until_blocked(&served, &mix, &other, (DeliveryCondition::ListenerCost, "Paid campaigns use")).await;
     served.stop().await;

@@ -156,7 +156,8 @@ async fn an_etag_of_a_deleted_campaign_fits_no_later_one_of_its_name() {
     let new = client.create_campaign(create).await.unwrap().into_inner().campaign.unwrap();
     assert_ne!(new.etag, old.etag);
 
-    let (name, etag) = (String::from("c1"), old.etag);
+    let name = String::from("c1");
+    let etag = old.etag;
     let update = v1::UpdateCampaignRequest {
         spec: Some(v1::CampaignSpec { name: name.clone(), budget_micros: 200_000_000, ..Default::default() }),
         update_mask: Some(prost_types::FieldMask { paths: vec!["budget_micros".into()] }),
@@ -336,7 +337,8 @@ async fn more_than_fits_is_refused_at_once_and_says_when_to_retry() {
     let refused = async {
         loop {
             let reports = (0..8).map(|_| {
-                let (mut client, events) = (served.outcome(), events.clone());
+                let mut client = served.outcome();
+                let events = events.clone();
                 async move { client.report(v1::ReportRequest { events, ..Default::default() }).await }
             });
             let refused = futures::future::join_all(reports).await.into_iter().find_map(Result::err);

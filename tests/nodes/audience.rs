@@ -60,7 +60,8 @@ async fn rows(client: &Client, request: v1::GetReportRequest) -> Vec<String> {
     let total =
         v1::ReportRow { key: "total".into(), figures: summary.total, audience: summary.audience, ..Default::default() };
     let line = |row: v1::ReportRow| {
-        let (figures, kind) = (row.figures.unwrap_or_default(), row.kind());
+        let figures = row.figures.unwrap_or_default();
+        let kind = row.kind();
         let due = figures.spent_micros.cast_signed() - figures.credited_micros.cast_signed();
         let is_named = matches!(kind, ReportRowKind::Named | ReportRowKind::Unspecified);
         let key = if is_named { row.key } else { format!("{kind:?}") };
@@ -84,7 +85,8 @@ async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_ow
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let token = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
     let operator = client(&served, &token);
-    let (roles, owners) = (vec![v1::Role::Reader.into()], vec!["label".to_owned()]);
+    let roles = vec![v1::Role::Reader.into()];
+    let owners = vec!["label".to_owned()];
     let created =
         operator.create_token(v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0 }).await;
     let label = client(&served, &created.expect("creates").token);
@@ -109,7 +111,8 @@ async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_ow
     for (track, listener) in [("a1", "new-fan"), ("a2", "new-fan"), ("a1", "old"), ("b1", "old"), ("c1", "other")] {
         listen(&served, &operator, track, listener).await;
     }
-    let (reason, owner) = ("fraud".to_owned(), "label".to_owned());
+    let reason = "fraud".to_owned();
+    let owner = "label".to_owned();
     let credit = v1::BookAdjustmentRequest { id: "note".into(), owner, amount_micros: -300, reason };
     operator.book_adjustment(credit).await.expect("books");
     let update_mask = Some(prost_types::FieldMask { paths: vec!["owner".into()] });
@@ -157,7 +160,9 @@ fn tracks_of(artist: usize) -> Vec<String> {
 
 /// The backup entry of a carrier whose tracks were each streamed once. The listeners begin at the artist's number.
 fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
-    let (name, tracks, mut book) = (format!("carrier-{artist}"), tracks_of(artist), Book::new());
+    let name = format!("carrier-{artist}");
+    let tracks = tracks_of(artist);
+    let mut book = Book::new();
     let opt_in = Some(proto::OptIn { artist: format!("Artist {artist}"), ..Default::default() });
     let spec = proto::Spec {
         owner: "label".into(),
@@ -170,7 +175,9 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
     };
     let fence = Some(proto::OptInFence { owner: owner_key("label"), stamp: 1 });
     let carriers = vec![proto::Update { spec: Some(spec), ..Default::default() }];
-    let (campaign, n, holder) = (campaign_key(&name), tracks.len() as u32, Some(proto::Holder::default()));
+    let campaign = campaign_key(&name);
+    let n = tracks.len() as u32;
+    let holder = Some(proto::Holder::default());
     let grant = proto::Grant { campaign, incarnation: 1, number: 1, n, holder, issue_until_ms: now_ms + 1, day: None };
     let stream = |(sequence, track): (u32, &String)| proto::Outcome {
         campaign,
@@ -199,9 +206,12 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() {
     let artists: usize = std::env::var("ANDANTE_ARTISTS").map_or(600, |count| count.parse().expect("a number"));
-    let (served, now_ms) = (Served::start().await, VirtualClock::default().now_ms());
+    let served = Served::start().await;
+    let now_ms = VirtualClock::default().now_ms();
     let client = Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("a client");
-    let (backup_id, campaigns, numbers) = (vec![1; 16], artists as u64, Vec::from_iter(0..artists));
+    let backup_id = vec![1; 16];
+    let campaigns = artists as u64;
+    let numbers = Vec::from_iter(0..artists);
     let begin = v1::BeginRestoreRequest {
         backup_id: backup_id.clone(),
         incarnation: 1,
@@ -234,7 +244,8 @@ async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() 
         println!("{} rows by {by:?} in {:.1?}", report.rows.len(), begun.elapsed());
         report
     };
-    let (plays, by_campaign) = ((0..artists).flat_map(tracks_of).count(), report(By::Campaign).await);
+    let plays = (0..artists).flat_map(tracks_of).count();
+    let by_campaign = report(By::Campaign).await;
     let [row] = &by_campaign.rows[..] else { panic!("{} rows", by_campaign.rows.len()) };
     assert_eq!((row.opt_in, &*row.owner, row.figures.expect("figures").goal_plays), (true, "label", plays as u64));
     let listeners = row.audience.expect("an audience").estimated_listeners;

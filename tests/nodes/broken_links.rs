@@ -41,13 +41,16 @@ async fn with_one_link_cut_both_nodes_place_bill_and_lead_the_directory() {
     trio.until("both nodes use the third one", |trio| relayed(trio, 1)).await;
 
     for i in ends {
-        let (node, token) = (trio.node(i), trio.place(i, CAMPAIGN).await.token);
+        let node = trio.node(i);
+        let token = trio.place(i, CAMPAIGN).await.token;
         assert_eq!(node.router().report(&streamed(&token), trio.deadline()).await[0].status(), OutcomeStatus::Billed);
         let reply = node.router().score(&request(CAMPAIGN, 1), trio.deadline()).await;
         assert_eq!(reply.coverage.expect("a coverage").missing, []);
         assert!(!node.is_cut_off());
 
-        let (kind, shard, node_id) = (OperationKind::Transfer.into(), OperationStep::DIRECTORY, node.info().node_id);
+        let kind = OperationKind::Transfer.into();
+        let shard = OperationStep::DIRECTORY;
+        let node_id = node.info().node_id;
         let spec = Some(v1::OperationSpec { kind, shard, node_id, ..Default::default() });
         let request = v1::StartOperationRequest { spec, ..Default::default() };
         node.start_operation(request, "a test".into(), trio.deadline()).await.expect("begins");

@@ -93,7 +93,8 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
     for i in 0..NODES {
         let campaigns = trio.node(i).campaigns();
         let page = campaigns.list(&ListQuery { limit: 4, ..Default::default() }, trio.deadline()).await.expect("lists");
-        let (views, more) = (page.views, page.next.is_some());
+        let views = page.views;
+        let more = page.next.is_some();
         let listed: Vec<_> = views.iter().map(|v| v.campaign.spec.as_ref().expect("settings").name.clone()).collect();
         let mut sorted = names.clone();
         sorted.sort();
@@ -173,7 +174,8 @@ async fn a_node_asked_for_what_it_does_not_lead_says_who_does() {
     let names = names(&trio);
     create(&trio, &names).await;
     let leader = trio.leader(&names[0]).expect("it has a leader");
-    let (asking, asked) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    let asking = (leader + 1) % NODES;
+    let asked = (leader + 2) % NODES;
     let shard = trio.node(0).host().shard_of(campaign_key(&names[0]));
     let channel = trio.node(asking).host().peer(trio.node(asked).info().node_id).expect("a way");
     let request = ScoreRequest { shards: vec![shard.0], ..Default::default() };
@@ -224,7 +226,8 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
     for name in &names {
         trio.place(asked, name).await;
     }
-    let (router, one) = (trio.node(asked).router(), request(&names[0], 0));
+    let router = trio.node(asked).router();
+    let one = request(&names[0], 0);
     // A request that is no longer polled keeps its permit among the concurrent requests to the other node.
     let mut waiting = Vec::new();
     let mut asks = 0..10_000;
@@ -277,7 +280,8 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
     // The admitted request waits for a node that does not answer.
     trio.wires.isolate(slow, (0..NODES).filter(|i| *i != slow));
     let mut scores: FuturesUnordered<_> = (0..16).map(|_| score()).collect();
-    let (mut answered, mut refused) = (0, 0);
+    let mut answered = 0;
+    let mut refused = 0;
     while let Some(answer) = scores.next().await {
         match answer {
             Ok(_) => answered += 1,
@@ -307,8 +311,10 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
     // A node that stops offers this shard to the others in this order.
     let mut others: Vec<Position> = (0..NODES).filter(|i| *i != from).collect();
     others.rotate_left(shard.group().0 as usize % 2);
-    let (to, asked) = (others[0], others[1]);
-    let (from_id, to_id) = (trio.node(from).info().node_id, trio.node(to).info().node_id);
+    let to = others[0];
+    let asked = others[1];
+    let from_id = trio.node(from).info().node_id;
+    let to_id = trio.node(to).info().node_id;
     trio.place(asked, &name).await;
 
     // The queried node receives nothing from the new leader: for all it knows the old one still leads.
@@ -339,7 +345,9 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
         metrics.lines().find(|line| line.starts_with("andante_router_stale_routes_total")).map(str::to_owned)
     };
     let before = stale_routes(&trio).expect("it is counted");
-    let (node, deadline, asks) = (trio.node(asked).clone(), trio.deadline(), request(&name, 0));
+    let node = trio.node(asked).clone();
+    let deadline = trio.deadline();
+    let asks = request(&name, 0);
     let scoring = tokio::spawn(async move { node.router().score(&asks, deadline).await });
     trio.until("it was told that its route is stale", |trio| stale_routes(trio) != Some(before.clone())).await;
     trio.wires.heal();
@@ -384,7 +392,8 @@ async fn a_catalog_that_can_not_follow_its_shards_shows_in_the_status_until_it_c
     let Spread { trio, fourth, .. } = Spread::start().await;
     let id = trio.node(fourth).info().node_id;
     let becomes = |health: ClusterHealth, verdict: &'static str, behind: fn(u32) -> bool| {
-        let (asked, deadline) = (trio.node(0).clone(), Instant::now() + PATIENCE);
+        let asked = trio.node(0).clone();
+        let deadline = Instant::now() + PATIENCE;
         async move {
             loop {
                 let status: GetClusterStatusResponse = asked.cluster_status(deadline).await;

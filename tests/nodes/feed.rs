@@ -61,8 +61,8 @@ async fn create_reader(client: &Client, name: &str) -> v1::CreateFeedReaderRespo
 
 /// All unacknowledged rows of a reader, and the cursors after them.
 async fn read(client: &Client, reader: &str) -> (Vec<v1::FeedRow>, Vec<v1::FeedCursor>) {
-    let (mut stream, mut rows) =
-        (client.read_feed(v1::ReadFeedRequest { reader: reader.into(), ..Default::default() }), Vec::new());
+    let mut stream = client.read_feed(v1::ReadFeedRequest { reader: reader.into(), ..Default::default() });
+    let mut rows = Vec::new();
     while let Some(message) = stream.next().await.expect("reads") {
         rows.extend(message.rows);
     }
@@ -85,7 +85,8 @@ async fn reverse(served: &Served, token: &[u8]) -> (ReversalStatus, u64) {
 async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_statement_and_feed() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
-    let (client, deadline) = (client(served.grpc), Instant::now() + TIMEOUT);
+    let client = client(served.grpc);
+    let deadline = Instant::now() + TIMEOUT;
     served
         .node
         .change_cluster_settings(|settings| settings.late_window_ms = 7 * DAY_MS, None, deadline)
@@ -94,8 +95,9 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     assert_eq!(served.create(spec("a")).await.spec.expect("settings").late_window_ms, Some(7 * DAY_MS));
     let without = served.create(v1::CampaignSpec { late_window_ms: Some(0), ..spec("b") }).await;
     assert_eq!(without.spec.expect("settings").late_window_ms, Some(0));
-    let (early, late, lost) =
-        (served.place("track-a").await, served.place("track-a").await, served.place("track-b").await);
+    let early = served.place("track-a").await;
+    let late = served.place("track-a").await;
+    let lost = served.place("track-b").await;
     let own_hold = loop {
         let request = v1::ScoreRequest { hold_ms: 60_000, ..score_request("track-a", 1) };
         if let Some(placement) = served.score().score(request).await.expect("scores").into_inner().placements.pop() {
@@ -229,7 +231,8 @@ async fn dropping_the_keys_makes_earlier_tokens_invalid_at_once() {
 #[tokio::test(start_paused = true)]
 async fn mistakes_with_readers_and_cursors_are_named() {
     let served = Served::start().await;
-    let (client, mut feed) = (client(served.grpc), FeedServiceClient::new(channel(&served)));
+    let client = client(served.grpc);
+    let mut feed = FeedServiceClient::new(channel(&served));
     let cursors = create_reader(&client, "r").await.reader.expect("a reader").cursors;
     let acknowledge =
         |reader: &str, cursors: Vec<v1::FeedCursor>| v1::AcknowledgeFeedRequest { reader: reader.into(), cursors };
@@ -304,7 +307,8 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
     assert_eq!(log.next().await.expect("starts"), v1::WatchDecisionsResponse::default());
 
-    let (router, deadline) = (trio.node(1).router(), Instant::now() + TIMEOUT);
+    let router = trio.node(1).router();
+    let deadline = Instant::now() + TIMEOUT;
     let mut tokens = Vec::new();
     for hold_out in [false, true] {
         let request = v1::ScoreRequest { offers: true, arm: 7, model: "m".into(), ..request("a", 0) };
@@ -324,7 +328,8 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     for token in &tokens {
         router.report(&streamed(token), deadline).await;
     }
-    let (mut decisions, mut claims) = (Vec::new(), Vec::<v1::ClaimRecord>::new());
+    let mut decisions = Vec::new();
+    let mut claims = Vec::<v1::ClaimRecord>::new();
     while claims.iter().filter(|claim| claim.allowance > 0).count() < 2 {
         let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
         decisions.extend(message.decisions);
@@ -362,7 +367,8 @@ async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
         .expect("creates");
     for number in 0..200 {
         let deadline = Instant::now() + TIMEOUT;
-        let (router, hold_out) = (trio.node(number % 3).router(), number % 2 == 1);
+        let router = trio.node(number % 3).router();
+        let hold_out = number % 2 == 1;
         let request = v1::ScoreRequest { offers: true, listener_id: format!("l-{number}"), ..request("a", 0) };
         let token = loop {
             assert!(Instant::now() < deadline, "there was no placement");
@@ -406,9 +412,11 @@ async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
 async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operator_gives_the_rest_up() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
-    let (client, deadline) = (client(served.grpc), Instant::now() + TIMEOUT);
+    let client = client(served.grpc);
+    let deadline = Instant::now() + TIMEOUT;
     served.create(v1::CampaignSpec { late_window_ms: Some(7 * DAY_MS), ..spec("a") }).await;
-    let (late, lost) = (served.place("track-a").await, served.place("track-a").await);
+    let late = served.place("track-a").await;
+    let lost = served.place("track-a").await;
     let update_mask = Some(prost_types::FieldMask { paths: vec!["owner".into()] });
     let sold = Some(v1::CampaignSpec { owner: "buyer".into(), ..spec("a") });
     client

@@ -35,8 +35,8 @@ fn request() -> v1::ScoreRequest {
 /// Sends requests that count, and as many previews and dry runs. The pauses give them a rate.
 async fn send_traffic(node: &Node) {
     for _ in 0..REQUESTS {
-        let (preview, dry_run) =
-            (v1::ScoreRequest { offers: false, ..request() }, v1::ScoreRequest { dry_run: true, ..request() });
+        let preview = v1::ScoreRequest { offers: false, ..request() };
+        let dry_run = v1::ScoreRequest { dry_run: true, ..request() };
         for request in [request(), preview, dry_run] {
             node.router().score(&request, Instant::now() + TIMEOUT).await;
         }

@@ -31,7 +31,8 @@ async fn claim(served: &Served, quotes: Vec<Vec<u8>>, slate_size: u32) -> Vec<v1
 async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     let served = Served::start().await;
     served.create(eager("a", &["loved", "disliked"])).await;
-    let (router, request) = (served.node.router(), for_offers(&["loved", "disliked"]));
+    let router = served.node.router();
+    let request = for_offers(&["loved", "disliked"]);
     // Plays one request, and returns whether the disliked track was held back, and whether it was placed.
     let play = async || {
         let reply = router.score(&request, deadline()).await;

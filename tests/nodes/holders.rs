@@ -119,7 +119,8 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
     .await;
     let follower = trio.node((leader + 1) % NODES);
     let for_offers = ScoreRequest { offers: true, ..request(CAMPAIGN, 0) };
-    let (mut quotes, mut placed) = (Vec::new(), 0);
+    let mut quotes = Vec::new();
+    let mut placed = 0;
     let mut round = async || {
         // One request causes at most three reports by itself. The follower's further ones have come with the claims.
         let reports = follower.metrics().reports_sent.get();
@@ -162,7 +163,8 @@ async fn nothing_stops_when_a_leader_dies() {
     }
     trio.crash(leader).await;
     let died = Instant::now();
-    let (mut asked, mut placed) = (0, 0);
+    let mut asked = 0;
+    let mut placed = 0;
     while died.elapsed() < Duration::from_secs(4) {
         asked += 1;
         placed += usize::from(place(&trio, other).await.is_some());
@@ -177,7 +179,8 @@ async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() 
     // A long hold time gives long-lived allowances. The isolated node then stops issuing tokens because it cannot reach
     // the leader, and not because its allowance has expired.
     let (trio, leader) = start(|spec| spec.hold_ms = 3_600_000).await;
-    let (near, far) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    let near = (leader + 1) % NODES;
+    let far = (leader + 2) % NODES;
     for node in [near, far] {
         until_it_holds_some(&trio, node).await;
     }
@@ -232,7 +235,8 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
         (spec.frequency_cap, spec.frequency_window_ms, spec.budget_micros) = (CAP as u32, 3_600_000, AMPLE_MICROS);
     })
     .await;
-    let (one, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    let one = (leader + 1) % NODES;
+    let other = (leader + 2) % NODES;
     until_it_holds_some(&trio, one).await;
     let mut tokens = Vec::new();
     while let Some(placement) = place(&trio, one).await {
@@ -276,7 +280,8 @@ async fn a_node_that_stops_gives_back_what_it_holds() {
         let open = book.campaign(campaign_key(CAMPAIGN)).expect("it is there").open.values();
         open.filter(|allowance| allowance.holder.node_id == id).map(|allowance| allowance.outstanding()).sum::<u32>()
     };
-    let (before, placed) = (held(&trio), trio.node(other).metrics().placements.get());
+    let before = held(&trio);
+    let placed = trio.node(other).metrics().placements.get();
     trio.stop(other).await;
     trio.until("only what was handed out is reserved", |trio| u64::from(held(trio)) <= placed).await;
     assert!(before > 1_000 && u64::from(before) > placed, "{before} were held and {placed} placed");
@@ -339,7 +344,8 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
     let (mut trio, leader) = with_campaign(Trio::with(SHARDS, settings.clone()).await, |_| {}).await;
     let other = (leader + 1) % NODES;
     until_it_holds_some(&trio, other).await;
-    let (id, key) = (trio.node(other).info().node_id, campaign_key(CAMPAIGN));
+    let id = trio.node(other).info().node_id;
+    let key = campaign_key(CAMPAIGN);
     trio.crash(other).await;
     let node = trio.node(leader);
     let shard = node.shard(node.host().shard_of(key)).expect("all shards are there");
@@ -348,7 +354,8 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
         let open = book.campaign(key).expect("it is there").open.values();
         open.filter(|allowance| allowance.holder.node_id == id).cloned().collect::<Vec<_>>()
     };
-    let (lost, Spec { budget_micros, price_micros, .. }) = (held(), spec(CAMPAIGN));
+    let lost = held();
+    let Spec { budget_micros, price_micros, .. } = spec(CAMPAIGN);
     let lost_micros = lost.iter().map(|allowance| u64::from(allowance.outstanding()) * price_micros).sum::<u64>();
     assert!((1_000 * price_micros..budget_micros / 4).contains(&lost_micros), "{lost_micros}");
     let mut shown_micros = 0;

@@ -100,7 +100,8 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
         let request = ListCampaignsRequest { order: order.into(), descending, with_totals: true, ..Default::default() };
         let (names, last) = list(client, request).await;
         assert_eq!((&*names, last.order(), last.descending, last.total), (expected, order, descending, Some(8)));
-        let (totals, usual) = (last.totals.expect("has them"), spec("any"));
+        let totals = last.totals.expect("has them");
+        let usual = spec("any");
         assert_eq!((totals.budget_micros, totals.settled_micros), (8 * usual.budget_micros, 5 * usual.price_micros));
         assert_eq!((totals.streams, totals.needing_attention), (5, 6));
     }
@@ -110,7 +111,8 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
         let block = v1::BlockTrackRequest { track_id, reason: "disputed".into(), ..Default::default() };
         client.block_track(block).await.expect("blocks");
     }
-    let (began, troubled) = (Instant::now(), ListCampaignsRequest { needs_attention: true, ..Default::default() });
+    let began = Instant::now();
+    let troubled = ListCampaignsRequest { needs_attention: true, ..Default::default() };
     // Each leader counts its own campaigns, so the sum over all nodes has each of them once.
     while ["blocked", "behind"].map(|kind| counted(&trio, kind)) != [1, 6] {
         assert!(began.elapsed() < PATIENCE, "the metric has not caught up");
@@ -139,7 +141,8 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
     }
     let (names, last) = list(client, ListCampaignsRequest { allow_missing_shards: true, ..behind() }).await;
     assert_eq!((&*names, last.total, last.missing_shards), ("", Some(0), Vec::from_iter(0..SHARDS)));
-    let (whole, soon) = (ListQuery { limit: 9, ..Default::default() }, Instant::now() + Duration::from_millis(50));
+    let whole = ListQuery { limit: 9, ..Default::default() };
+    let soon = Instant::now() + Duration::from_millis(50);
     assert!(trio.node(0).campaigns().list(&whole, soon).await.is_err());
 }
 

@@ -64,7 +64,8 @@ impl Stage {
             let book = self.shard.book();
             (book.campaign(campaign_key("c")).unwrap().next_allowance, book.shard_time_ms() + 5_000)
         };
-        let (campaign, holder) = (campaign_key("c"), Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 }));
+        let campaign = campaign_key("c");
+        let holder = Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 });
         let grant = proto::Grant { campaign, incarnation, number, n, holder, issue_until_ms, day: None };
         self.apply(Command::Tick(proto::Tick { grants: vec![grant], ..Default::default() }))
     }
@@ -151,19 +152,22 @@ const WRONGS: &[(&str, Wrong)] = &[
         stage.report(0, Kind::Stream) != OutcomeStatus::Released
     }),
     ("DedupSkippedAfterRestore", || {
-        let (mut stage, mut other) = (Stage::granted(), Stage::new());
+        let mut stage = Stage::granted();
+        let mut other = Stage::new();
         stage.report(0, Kind::Stream);
         other.install(&stage);
         other.report(0, Kind::Stream) == OutcomeStatus::Billed
     }),
     ("BitmapNotInSnapshot", || {
-        let (mut stage, mut other) = (Stage::granted(), Stage::new());
+        let mut stage = Stage::granted();
+        let mut other = Stage::new();
         stage.report(2, Kind::Stream);
         other.install(&stage);
         other.report(2, Kind::Stream) == OutcomeStatus::Billed && stage.machine.digest() != other.machine.digest()
     }),
     ("SnapshotMerged", || {
-        let (mut stage, mut other) = (Stage::granted(), Stage::new());
+        let mut stage = Stage::granted();
+        let mut other = Stage::new();
         other.install(&stage);
         stage.delete();
         other.install(&stage);

@@ -49,7 +49,8 @@ impl<'a> Caller<'a> {
         method: Method,
         message: Q,
     ) -> Result<R, Status> {
-        let (mut grpc, mut request) = (Grpc::new(self.served.channel.clone()), tonic::Request::new(message));
+        let mut grpc = Grpc::new(self.served.channel.clone());
+        let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("authorization", format!("Bearer {}", self.token).parse().expect("is ASCII"));
         grpc.ready().await.expect("connects");
         let answer =
@@ -70,7 +71,8 @@ impl<'a> Caller<'a> {
     }
 
     async fn with_token(&self, role: Role, owners: &[&str]) -> Result<Self, Status> {
-        let (roles, owners) = (vec![role.into()], owners.iter().map(|owner| (*owner).to_owned()).collect());
+        let roles = vec![role.into()];
+        let owners = owners.iter().map(|owner| (*owner).to_owned()).collect();
         let request = v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0 };
         let created: v1::CreateTokenResponse = self.call(Method::CreateToken, request).await?;
         Ok(Self { served: self.served, token: created.token })
@@ -85,7 +87,9 @@ impl<'a> Caller<'a> {
     /// compile until it is covered.
     async fn probe(&self, method: Method, name: &str) -> Option<String> {
         use Method::*;
-        let (name, request_id, etag) = (name.to_owned(), "create".to_owned(), String::new());
+        let name = name.to_owned();
+        let request_id = "create".to_owned();
+        let etag = String::new();
         let own = Some(v1::CampaignSpec {
             name: name.clone(),
             end_ms: 4_000_000_000_000,
@@ -108,7 +112,8 @@ impl<'a> Caller<'a> {
                 };
                 let mut seen = list("", "").await + &list(SECRET, "").await + &list("", SECRET).await;
                 for search in ["", SECRET] {
-                    let (search, order) = (search.to_owned(), v1::CampaignOrder::Behind.into());
+                    let search = search.to_owned();
+                    let order = v1::CampaignOrder::Behind.into();
                     let request = v1::ListCampaignsRequest { search, order, ..Default::default() };
                     let ranked: v1::ListCampaignsResponse = self.call(method, request).await.expect("lists");
                     assert_eq!(ranked.total, Some(ranked.campaigns.len() as u64), "it counts only what it shows");
@@ -220,7 +225,8 @@ impl<'a> Caller<'a> {
             ExportOptIns => {
                 let mut seen = String::new();
                 for owner in ["", SECRET] {
-                    let (period, owner) = ("yesterday..today".into(), owner.into());
+                    let period = "yesterday..today".into();
+                    let owner = owner.into();
                     let request = v1::ExportOptInsRequest { period, owner, ..Default::default() };
                     let export = self.call::<_, v1::ExportOptInsResponse>(method, request).await;
                     seen +=
@@ -263,7 +269,8 @@ impl<'a> Caller<'a> {
             }
             ListTracks => {
                 let list = |owner: &str, search: &str| {
-                    let (owner, search) = (owner.into(), search.into());
+                    let owner = owner.into();
+                    let search = search.into();
                     let request = v1::ListTracksRequest { owner, search, page_size: 1, ..Default::default() };
                     self.sees::<v1::ListTracksResponse>(method, request)
                 };
@@ -271,7 +278,8 @@ impl<'a> Caller<'a> {
             }
             CheckTracks => {
                 let check = |owner: &str| {
-                    let (owner, track_ids) = (owner.into(), vec![ISRC.into()]);
+                    let owner = owner.into();
+                    let track_ids = vec![ISRC.into()];
                     let request = v1::CheckTracksRequest { owner, track_ids, ..Default::default() };
                     self.sees::<v1::CheckTracksResponse>(method, request)
                 };
@@ -337,7 +345,9 @@ impl<'a> Caller<'a> {
 /// A node with a rival's campaign that has billed, and one that the rival has deleted.
 async fn with_rival() -> Served {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
-    let (operator, router, deadline) = (Caller::operator(&served), served.node.router(), Instant::now() + TIMEOUT);
+    let operator = Caller::operator(&served);
+    let router = served.node.router();
+    let deadline = Instant::now() + TIMEOUT;
     let rival = |name: &str| v1::CampaignSpec { owner: SECRET.into(), track_ids: vec![SECRET.into()], ..spec(name) };
     operator.create(rival(NAMES[1])).await;
     let delete = v1::DeleteCampaignRequest { name: NAMES[1].into(), request_id: "delete".into(), ..Default::default() };
@@ -448,7 +458,8 @@ async fn a_reader_sees_campaigns_and_can_change_nothing() {
 async fn only_operators_see_the_backups_in_a_shared_status() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let operator = Caller::operator(&served);
-    let (target, keeper) = (format!("/{SECRET}"), "host".to_owned());
+    let target = format!("/{SECRET}");
+    let keeper = "host".to_owned();
     let report = v1::ReportBackupsRequest { target, keeper, every_ms: 3_600_000, ..Default::default() };
     operator.call::<_, ()>(Method::ReportBackups, report).await.expect("is noted");
     let reader = operator.with_token(Role::Reader, &[]).await.expect("creates");

@@ -82,7 +82,8 @@ async fn the_patient_outcomes_of_all_nodes_take_one_entry_in_each_period() {
     let begun = Instant::now();
     let mut reports = Vec::new();
     for (number, request) in requests.into_iter().enumerate() {
-        let (node, deadline) = (trio.node(number % NODES).clone(), Instant::now() + PATIENCE);
+        let node = trio.node(number % NODES).clone();
+        let deadline = Instant::now() + PATIENCE;
         reports.push(tokio::spawn(async move { node.router().report(&request, deadline).await[0].status() }));
         write_another_entry(&trio, leader, number).await;
     }

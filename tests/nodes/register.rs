@@ -37,7 +37,8 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     let outside = trio.add_serve_only().await;
     let api = trio.serve(outside).await;
     let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
-    let (node, owner) = (Arc::clone(trio.node(outside)), spec("a").owner);
+    let node = Arc::clone(trio.node(outside));
+    let owner = spec("a").owner;
     let restrict = async |own_tracks_only| {
         let terms = Some(OwnerTerms { own_tracks_only, ..OwnerTerms::default() });
         client.set_terms(v1::SetTermsRequest { owner: owner.clone(), terms, ..Default::default() }).await.expect("sets")

@@ -63,7 +63,8 @@ async fn rows(served: &Served, by: &[By], period: &str) -> Vec<(String, u64, u64
 #[tokio::test(start_paused = true)]
 async fn reports_keep_money_with_the_owner_who_spent_it_and_plays_out_of_it() {
     let served = Served::start().await;
-    let (client, row) = (client(&served), |groups: &str, micros, plays| (groups.to_owned(), micros, plays));
+    let client = client(&served);
+    let row = |groups: &str, micros, plays| (groups.to_owned(), micros, plays);
     served.create(spec("a")).await;
     let goal = v1::CampaignSpec { goal_plays: 100_000, budget_micros: 0, price_micros: 0, ..spec("b") };
     served.create(goal).await;
@@ -104,7 +105,8 @@ async fn reports_keep_money_with_the_owner_who_spent_it_and_plays_out_of_it() {
 async fn a_campaign_stops_at_its_daily_cap_and_continues_after_its_own_midnight() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
-    let (time_zone, end_ms) = ("Europe/Stockholm".to_owned(), MIDNIGHT_MS + 100 * HOUR_MS);
+    let time_zone = "Europe/Stockholm".to_owned();
+    let end_ms = MIDNIGHT_MS + 100 * HOUR_MS;
     // Pacing does not delay the only play of a day.
     served.create(v1::CampaignSpec { daily_cap_micros: 1_000, time_zone, end_ms, ..spec("a") }).await;
     let explained = async || client(&served).explain_campaign(v1::ExplainCampaignRequest { name: "a".into() }).await;

@@ -30,7 +30,8 @@ async fn labels() -> (Served, Vec<String>) {
     let operator = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
     let mut tokens = vec![operator.trim().to_owned()];
     for (name, owner) in [("first", "north"), ("second", "north"), ("third", "south")] {
-        let (roles, owners) = (vec![v1::Role::Campaign.into()], vec![owner.to_owned()]);
+        let roles = vec![v1::Role::Campaign.into()];
+        let owners = vec![owner.to_owned()];
         let request = with(&tokens[0], v1::CreateTokenRequest { name: name.into(), roles, owners, ttl_ms: 0 });
         let created = AccessServiceClient::new(served.channel.clone()).create_token(request).await.expect("creates");
         tokens.push(created.into_inner().token);
@@ -61,9 +62,11 @@ async fn until_metric(served: &Served, name: &str, expected: f64) {
 async fn a_label_gets_only_its_share_of_the_imports_with_all_its_tokens_and_learns_when_to_retry() {
     let (served, tokens) = labels().await;
     let [operator, north, north_again, south] = &tokens[..] else { panic!("there are four tokens") };
-    let (mut open, mut imports) = (Vec::new(), JoinSet::new());
+    let mut open = Vec::new();
+    let mut imports = JoinSet::new();
     for _ in 0..14 {
-        let ((sender, records), mut client) = (mpsc::channel::<v1::ImportCampaignsRequest>(1), served.campaign());
+        let (sender, records) = mpsc::channel::<v1::ImportCampaignsRequest>(1);
+        let mut client = served.campaign();
         let request = with(north, ReceiverStream::new(records));
         imports.spawn(async move { client.import_campaigns(request).await });
         open.push(sender);
@@ -102,8 +105,8 @@ async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
     let report = async || {
         let group_by = vec![v1::ReportDimension::Campaign.into()];
         let request = with(&tokens[1], v1::GetReportRequest { group_by, ..Default::default() });
-        let (mut parts, mut rows) =
-            (served.campaign().get_report(request).await.expect("reports").into_inner(), vec![]);
+        let mut parts = served.campaign().get_report(request).await.expect("reports").into_inner();
+        let mut rows = vec![];
         while let Some(part) = parts.message().await.expect("is complete") {
             rows.extend(part.rows.into_iter().map(|row| row.campaign));
         }
@@ -128,7 +131,8 @@ async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
     let score = async || served.score().score(score_request("t", 0)).await.map(drop);
     join_all((0..100).map(|_| score())).await.into_iter().for_each(|scored| scored.expect("scores"));
     let waits = || metric(&served.node, r#"andante_work_wait_seconds_sum{class="scores",pool="scores"}"#);
-    let (waited, worked) = (waits(), metric(&served.node, r#"andante_rpc_duration_seconds_sum{method="Score"}"#));
+    let waited = waits();
+    let worked = metric(&served.node, r#"andante_rpc_duration_seconds_sum{method="Score"}"#);
     assert!(waited > worked, "they waited for {waited} s and were answered in {worked} s");
     let asked = Instant::now();
     score().await.expect("scores");

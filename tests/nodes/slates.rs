@@ -79,7 +79,8 @@ async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_i
     let served = with_campaigns(&["d"]).await;
     let mut kept = 0;
     for booking in 0..5 {
-        let (name, track_ids) = (format!("thrifty-{booking}"), vec!["c".into()]);
+        let name = format!("thrifty-{booking}");
+        let track_ids = vec!["c".into()];
         served.create(v1::CampaignSpec { owner: "thrifty".into(), track_ids, ..spec(&name) }).await;
         for _ in 0..20 {
             kept += u64::from(offers(&score(&served, request()).await) == "Cd");

@@ -27,7 +27,8 @@ async fn status(channel: &Channel, max_age_ms: u32) -> v1::GetClusterStatusRespo
 #[tokio::test(start_paused = true)]
 async fn every_node_that_answers_reports_its_own_recent_calls() {
     let mut trio = Trio::start(1).await;
-    let (asked, scoring) = (trio.serve(0).await, trio.serve(1).await);
+    let asked = trio.serve(0).await;
+    let scoring = trio.serve(1).await;
     let mut scores = ScoreServiceClient::new(scoring.channel.clone());
     for _ in 0..3 {
         scores.score(score_request("track", 0)).await.expect("scores");
@@ -54,9 +55,12 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
     assert_eq!(first, second);
     assert!(first.backups.is_empty() && first.collected_ms > 0, "{first:?}");
 
-    let (every_ms, mut expected) = (3_600_000, Vec::new());
+    let every_ms = 3_600_000;
+    let mut expected = Vec::new();
     for (target, age_ms, overdue) in [("/new", 0, false), ("/old", 2 * every_ms, true)] {
-        let (target, keeper, latest_ms) = (target.to_owned(), "host".to_owned(), first.collected_ms - age_ms);
+        let target = target.to_owned();
+        let keeper = "host".to_owned();
+        let latest_ms = first.collected_ms - age_ms;
         expected.push(v1::BackupStatus {
             target: target.clone(),
             keeper: keeper.clone(),
@@ -75,7 +79,8 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
 #[tokio::test(start_paused = true)]
 async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_does_not_lead() {
     let trio = Trio::start(1).await;
-    let (mut other, odd) = (Book::new(), trio.node(2));
+    let mut other = Book::new();
+    let odd = trio.node(2);
     let limit = FeedCommand { action: Some(Action::LimitBytes(1 << 20)), ..FeedCommand::default() };
     other.apply(&Command { kind: Some(Kind::Feed(limit)) });
     BookMachine::new(odd.shards().next().expect("exists").clone(), None)
@@ -107,7 +112,8 @@ async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_doe
     trio.until("the node knows it", is_known).await;
     let leads = |i| matches!(*trio.node(i).host().leadership(ShardId(0)).borrow(), Leadership::Leader { .. });
     trio.until("another node leads", |_| !leads(2) && (leads(0) || leads(1))).await;
-    let (kind, node_id) = (v1::OperationKind::Transfer.into(), odd.info().node_id);
+    let kind = v1::OperationKind::Transfer.into();
+    let node_id = odd.info().node_id;
     let spec = Some(v1::OperationSpec { kind, node_id, ..Default::default() });
     let request = v1::StartOperationRequest { spec, ..Default::default() };
     let refused = odd.start_operation(request, "a test".into(), trio.deadline()).await.expect_err("it is unfit");

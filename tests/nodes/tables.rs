@@ -19,9 +19,11 @@ fn new_token(role: Role, ttl_ms: u64) -> NewToken {
 #[tokio::test(start_paused = true)]
 async fn every_node_accepts_more_tokens_than_one_setting_holds_until_they_are_revoked() {
     let trio = Trio::start(1).await;
-    let (access, now_ms) = (trio.node(0).access(), trio.node(0).now_ms());
+    let access = trio.node(0).access();
+    let now_ms = trio.node(0).now_ms();
     let owners: Vec<String> = (0..200).map(|number| format!("{number:063}")).collect();
-    let (large, mut made) = (NewToken { owners, ..new_token(Role::Reader, 0) }, Vec::new());
+    let large = NewToken { owners, ..new_token(Role::Reader, 0) };
+    let mut made = Vec::new();
     let full = loop {
         match access.create(large.clone(), now_ms, trio.deadline()).await {
             Ok((token, _)) => made.push(token),

@@ -150,7 +150,8 @@ async fn each_call_needs_its_role_and_operators_may_do_everything() {
         tokens.push((role, make(&served, role.name(), &[role], 0).await.token));
     }
     for method in Method::ALL {
-        let (path, name) = (method.path(), method.name());
+        let path = method.path();
+        let name = method.name();
         let unknown = why(call(&served.channel, path, None).await);
         assert_eq!(unknown, (Code::Unauthenticated, reason::UNAUTHENTICATED.into()), "{name} without a token");
         for (role, token) in &tokens {
@@ -299,11 +300,13 @@ fn tls_channel(served: &Served, name: &'static str, authorities_pem: &str) -> Ch
         .with_no_client_auth();
     let mut config = config;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let (connector, address) = (TlsConnector::from(Arc::new(config)), served.grpc);
+    let connector = TlsConnector::from(Arc::new(config));
+    let address = served.grpc;
     let name = ServerName::try_from(name).expect("a name");
     Endpoint::from_static("http://localhost").connect_timeout(TIMEOUT).connect_with_connector_lazy(tower::service_fn(
         move |_: Uri| {
-            let (connector, name) = (connector.clone(), name.clone());
+            let connector = connector.clone();
+            let name = name.clone();
             async move {
                 let tls = connector.connect(name, TcpStream::connect(address).await?).await?;
                 Ok::<_, std::io::Error>(TokioIo::new(tls))
@@ -317,7 +320,8 @@ fn tls_channel(served: &Served, name: &'static str, authorities_pem: &str) -> Ch
 async fn a_certificate_from_files_is_shown_to_clients() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let made = rcgen::generate_simple_self_signed(["scores.example".to_owned()]).expect("a certificate");
-    let (certificate, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    let certificate = dir.path().join("cert.pem");
+    let key = dir.path().join("key.pem");
     std::fs::write(&certificate, made.cert.pem()).expect("writes");
     std::fs::write(&key, made.signing_key.serialize_pem()).expect("writes");
     let source = CertificateSource::Files { certificate, key };
@@ -373,7 +377,8 @@ async fn works_over_tls(served: &Served, name: &'static str, authority_pem: &str
 async fn those_who_never_finish_a_handshake_hold_up_nobody() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-    let (certificate, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    let certificate = dir.path().join("cert.pem");
+    let key = dir.path().join("key.pem");
     std::fs::write(&certificate, made.cert.pem()).expect("writes");
     std::fs::write(&key, made.signing_key.serialize_pem()).expect("writes");
     let source = CertificateSource::Files { certificate, key };
@@ -420,7 +425,8 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let flight = v1::CampaignSpec { end_ms: clock.now_ms() + 24 * HOUR_MS, ..spec("c1") };
     served.create(flight).await;
-    let (before, repeated) = (served.place("track-c1").await, served.place("track-c1").await);
+    let before = served.place("track-c1").await;
+    let repeated = served.place("track-c1").await;
     assert_eq!(key_of(&before.token), 1);
 
     let mut access = AccessServiceClient::new(served.channel.clone());
@@ -489,7 +495,8 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
         };
         tokio::time::timeout(trio::PATIENCE, answered).await.expect("the shard answers")
     };
-    let (present, away) = (0, NODES - 1);
+    let present = 0;
+    let away = NODES - 1;
     // Two tokens of each node, one for each of the others to settle.
     let mut before = Vec::new();
     for i in 0..NODES {
@@ -611,7 +618,8 @@ fn access(addr: &str, token: Option<&str>, args: &[&str]) -> Said {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn access_is_administered_from_a_shell() {
     let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
-    let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
+    let addr = served.grpc.to_string();
+    let operator = operator(served.dir.path());
     let run = |args: &[&str]| {
         let said = access(&addr, Some(&operator), args);
         assert_eq!(said.exit, 0, "{args:?}: {said:?}");
@@ -679,7 +687,8 @@ async fn a_shell_gets_the_authority_before_it_trusts_it_but_only_if_the_fingerpr
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flag_wins_over_a_variable_also_if_it_is_another_one() {
     let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
-    let (addr, file) = (served.grpc.to_string(), served.dir.path().join(OPERATOR_TOKEN_FILE));
+    let addr = served.grpc.to_string();
+    let file = served.dir.path().join(OPERATOR_TOKEN_FILE);
     let file = file.to_str().expect("text");
     let said = access(&addr, Some("of-nobody"), &["token", "list", "--token-file", file]);
     assert_eq!(said.exit, 0, "{said:?}");
@@ -692,7 +701,8 @@ async fn a_flag_wins_over_a_variable_also_if_it_is_another_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
     let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
-    let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
+    let addr = served.grpc.to_string();
+    let operator = operator(served.dir.path());
     let made = access(&addr, Some(&operator), &["token", "create", "audit", "--role", "reader,feed,reversal"]);
     let mut pause = Command::new(env!("CARGO_BIN_EXE_andante"));
     pause.args(["campaign", "pause", "a", "b", "--dry-run", "--addr", &addr, "--token", made.result.trim_end()]);
@@ -707,7 +717,8 @@ async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
 async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code() {
     let clock = Arc::new(MovedClock::<SystemClock>::default());
     let served = Served::start_as(Setup { auth: true, clock: clock.clone(), ..Setup::on_real_time() }).await;
-    let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
+    let addr = served.grpc.to_string();
+    let operator = operator(served.dir.path());
     let score = make(&served, "score", &[Role::Score], 0).await.token;
     let expired = make(&served, "expired", &[Role::Operator], 60_000).await.token;
     clock.pass(60_000);

@@ -20,7 +20,8 @@ fn of(kind: OperationKind, node_id: u64) -> v1::OperationSpec {
 
 /// The predicted result of an operation, which must equal the actual one. `None`: the operation is refused.
 async fn tried(trio: &Trio, spec: v1::OperationSpec, plan: Option<v1::OperationPlan>) -> Option<String> {
-    let (node, spec) = (trio.node(0), Some(spec));
+    let node = trio.node(0);
+    let spec = Some(spec);
     let asked = v1::PlanOperationRequest { spec: spec.clone(), plan: plan.clone() };
     let would = node.plan_operation(asked, trio.deadline()).await;
     let request = v1::StartOperationRequest { spec, plan, ..Default::default() };
@@ -231,13 +232,15 @@ fn after_healing_the_directory_and_the_shards_outlive_another_node() {
         (replicas(&directory, true).len() == 3 && replicas(&directory, false).len() == 1).then_some(directory)
     });
     cluster.until_healthy();
-    let (voters, standby) = (replicas(&directory, true), replicas(&directory, false)[0]);
+    let voters = replicas(&directory, true);
+    let standby = replicas(&directory, false)[0];
     let [from, to] = [voters[1], standby].map(|node| node.to_string());
     cluster.command(0, &["cluster", "move", "directory", "--from", &from, "--to", &to, "--wait"]);
     // As the status prints it, and as `move` calls it.
     cluster.command(0, &["cluster", "explain", "shard", "directory"]);
     let explained = cluster.command(0, &["cluster", "explain", "directory"]);
-    let (explained, voters) = (String::from_utf8_lossy(&explained.stdout), [voters[0], voters[2], standby]);
+    let explained = String::from_utf8_lossy(&explained.stdout);
+    let voters = [voters[0], voters[2], standby];
     assert!(voters.iter().all(|node| explained.lines().next().is_some_and(|line| line.contains(&node.to_string()))));
     cluster.command(0, &["cluster", "settings", "--set", "heal_after_ms=5000"]);
     let position = |cluster: &Cluster, node: u64| {
@@ -246,7 +249,8 @@ fn after_healing_the_directory_and_the_shards_outlive_another_node() {
         let address = &nodes.iter().find(|known| known["node"] == node).expect("it is known")["address"];
         cluster.members.iter().position(|member| *address == *member.peer.to_string()).expect("one of ours")
     };
-    let (first, second) = (position(&cluster, voters[1]), position(&cluster, voters[2]));
+    let first = position(&cluster, voters[1]);
+    let second = position(&cluster, voters[2]);
     cluster.kill(first);
     until("the others to have everything", || status(&cluster, 0).filter(|status| are_spread(status, 3, 0)));
     cluster.kill(second);

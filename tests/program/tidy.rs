@@ -1,4 +1,4 @@
-//! Rules for the sources that the compiler does not check. Test code is exempt.
+//! Rules for the sources that the compiler does not check. Test code is exempt from the following ones.
 //!
 //! - Time, threads, sockets and randomness come only from `cluster/env/`. A simulated run must depend on nothing but its
 //!   seed; one forgotten call would make runs differ, which is found weeks later.
@@ -6,6 +6,8 @@
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
 //! - No modules of the command line or the console import each other, at any depth.
+
+mod bindings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -355,20 +357,28 @@ fn a_node_starts_its_tasks_through_the_supervisor() {
 /// `cargo test --workspace` runs every test that it compiles. The others belong in a target called `system`.
 #[test]
 fn only_the_second_step_skips_or_ignores_tests() {
+    let is_exempt = |path: &Path| ["tests/system", "tests/kit/skip.rs", file!()].iter().any(|end| path.ends_with(end));
+    for file in all_rust_files().iter().filter(|file| !file.ancestors().any(is_exempt)) {
+        let text = fs::read_to_string(file).unwrap();
+        for banned in ["#[ignore", "skip::", "\"SKIPPED ", "\"SKIPPED:"] {
+            assert!(!text.contains(banned), "{} contains {banned}", file.display());
+        }
+    }
+}
+
+/// The sources and the tests.
+fn all_rust_files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
     let mut paths = ["chaos", "cluster", "src", "tests"].map(|name| root().join(name)).to_vec();
     while let Some(path) = paths.pop() {
-        if ["tests/system", "tests/kit/skip.rs", file!()].iter().any(|exempt| path.ends_with(exempt)) {
-            continue;
-        }
         if path.is_dir() {
             paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = fs::read_to_string(&path).unwrap();
-            for banned in ["#[ignore", "skip::", "\"SKIPPED ", "\"SKIPPED:"] {
-                assert!(!text.contains(banned), "{} contains {banned}", path.display());
-            }
+            files.push(path);
         }
     }
+    assert!(files.len() > 500, "the sources moved");
+    files
 }
 
 #[test]

@@ -144,7 +144,8 @@ async fn a_clock_that_stepped_and_a_backup_that_is_missing_are_named() {
     assert_eq!(next, "andante server confirm-clock");
     served.node.confirm_clock(clock.now_ms()).await.expect("the clock is right");
 
-    let (target, keeper) = ("/backups".to_owned(), "a program".to_owned());
+    let target = "/backups".to_owned();
+    let keeper = "a program".to_owned();
     let report =
         BackupReport { target, keeper, every_ms: 60_000, latest_ms: clock.now_ms() - 3_600_000, leaving: false };
     let deadline = tokio::time::Instant::now() + NAMED_WITHIN;

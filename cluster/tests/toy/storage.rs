@@ -87,7 +87,8 @@ impl Storage {
 
     /// One of several groups, with stores of its own.
     pub(crate) fn of_group(group: GroupId, memory: &MemoryStores) -> Self {
-        let (state, snapshots) = (Arc::new(memory.state.open()), Arc::new(memory.snapshots.open()));
+        let state = Arc::new(memory.state.open());
+        let snapshots = Arc::new(memory.snapshots.open());
         Self::open_group(group, memory.log.open(), state, snapshots, None)
     }
 

@@ -174,7 +174,8 @@ impl Clock for StoppedClock {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_says_it_stops_gets_no_new_calls() {
-    let (staying, leaving) = (Scripted::start().await, Scripted::start().await);
+    let staying = Scripted::start().await;
+    let leaving = Scripted::start().await;
     // With a running clock, one slow answer could keep the calls away from its node for longer than the test waits.
     let env = CallerEnv { clock: Arc::new(StoppedClock), ..caller_env() };
     let client = Client::connect(env, config(&[&staying, &leaving])).unwrap();
@@ -211,7 +212,8 @@ async fn a_node_that_says_it_stops_gets_no_new_calls() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
     for _ in 0..5 {
-        let (staying, mut leaving) = (Scripted::start().await, Scripted::start().await);
+        let staying = Scripted::start().await;
+        let mut leaving = Scripted::start().await;
         let client = client(&[&staying, &leaving]);
         let over = AtomicBool::new(false);
         let callers = (0..32).map(|_| async {
@@ -495,7 +497,8 @@ async fn a_refused_batch_is_told_to_each_of_its_events() {
     let node = Scripted::start().await;
     node.report(Err(Status::permission_denied("not for you")));
     let batcher = OutcomeBatcher::new(client(&[&node]), batches(2));
-    let (one, two) = (batcher.send(event(1)).await.unwrap(), batcher.send(event(2)).await.unwrap());
+    let one = batcher.send(event(1)).await.unwrap();
+    let two = batcher.send(event(2)).await.unwrap();
     for receipt in [one, two] {
         assert!(matches!(receipt.await, Err(CallError::Refused(_))));
     }

@@ -152,7 +152,9 @@ async fn a_refusal_or_a_lost_claim_gives_the_plain_slate_and_does_not_stop_the_n
 #[tokio::test(start_paused = true)]
 async fn during_an_outage_no_call_waits_and_a_probe_ends_it() {
     let node = Scripted::start().await;
-    let (client, request, nobody) = (client(&[&node]), candidates(), HoldOut::default());
+    let client = client(&[&node]);
+    let request = candidates();
+    let nobody = HoldOut::default();
     node.ignore_scores();
     let hasty = client.with_deadlines(Deadlines::each(Duration::from_millis(50)));
     assert!(hasty.promote(&request, 2, &nobody).await.unwrap_err().transient());

@@ -123,7 +123,8 @@ impl Accountant {
             self.set_suspension(owner, suspended).await;
         }
         for _ in 0..4 {
-            let (owner, track) = (self.draw(2) as usize, format!("o-{}", self.draw(TRACKS)));
+            let owner = self.draw(2) as usize;
+            let track = format!("o-{}", self.draw(TRACKS));
             match self.draw(8) {
                 0..2 => self.register(track).await,
                 2 => self.block_or_lift_all(["", OWNERS[0]][owner], track).await,

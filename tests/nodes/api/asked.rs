@@ -65,7 +65,9 @@ async fn pages_of_large_campaigns_are_small_enough_for_every_client() {
     let imported = served.campaign().import_campaigns(tokio_stream::iter(requests)).await.expect("imports");
     assert_eq!(imported.into_inner().created, CAMPAIGNS as u64);
 
-    let (mut names, mut pages, mut page_token) = (Vec::new(), 0, String::new());
+    let mut names = Vec::new();
+    let mut pages = 0;
+    let mut page_token = String::new();
     loop {
         let request = v1::ListCampaignsRequest { page_size: 1_000, page_token, ..Default::default() };
         // This client, too, refuses answers above 4 MiB.

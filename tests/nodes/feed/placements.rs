@@ -24,7 +24,8 @@ async fn a_day_later(served: &Served, clock: &Moved) {
 
 /// Gets an offer for a listener and claims it. Returns the quote and the placement.
 async fn claim(served: &Served, campaign: &str, listener: &str, claim: v1::ClaimRequest) -> (Vec<u8>, v1::Placement) {
-    let (router, deadline) = (served.node.router(), Instant::now() + TIMEOUT);
+    let router = served.node.router();
+    let deadline = Instant::now() + TIMEOUT;
     let mut request = score_request(&format!("track-{campaign}"), 0);
     (request.offers, request.listener_id, request.arm) = (true, listener.into(), 7);
     loop {
@@ -58,14 +59,17 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
     let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
     log.next().await.expect("starts");
     let measured = v1::ClaimRequest { hold_out_share: 0.1, ..Default::default() };
-    let (claimed, slot) = (claim(&served, "a", "anna", measured).await.1, served.place("track-a").await);
-    let (id, unplayed) = (&*claimed.placement_id, served.place("track-a").await);
+    let claimed = claim(&served, "a", "anna", measured).await.1;
+    let slot = served.place("track-a").await;
+    let id = &*claimed.placement_id;
+    let unplayed = served.place("track-a").await;
     for placement in [&claimed, &slot] {
         assert_eq!(placement_id(&placement.token).as_ref(), Some(&placement.placement_id));
         let reported = client.report(streamed(&placement.token).events).await.expect("reports").remove(0);
         assert_eq!((reported.status, &reported.placement_id), (OutcomeStatus::Billed, &placement.placement_id));
     }
-    let (mut claims, mut slots) = (Vec::<v1::ClaimRecord>::new(), Vec::<String>::new());
+    let mut claims = Vec::<v1::ClaimRecord>::new();
+    let mut slots = Vec::<String>::new();
     while !slots.contains(&slot.placement_id) {
         let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
         claims.extend(message.claims.into_iter().filter(|claim| !claim.placement_id.is_empty()));
@@ -159,7 +163,8 @@ async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without()
     report(&served, &placement.token).await;
 
     let found = client.look_up_listeners(&["anna".into(), "ben".into()]).await.expect("looks up");
-    let (row, hashes) = (read(&client, "all").await.0.remove(0), [&found[0].hashes, &found[1].hashes]);
+    let row = read(&client, "all").await.0.remove(0);
+    let hashes = [&found[0].hashes, &found[1].hashes];
     assert!(*hashes[0] == [row.listener.clone()] && hashes[1] != hashes[0], "{found:?}");
     let mut feed = FeedServiceClient::new(channel(&served));
     let empty = v1::LookUpListenersRequest { listener_ids: vec!["anna".into(), String::new()] };
@@ -178,7 +183,8 @@ async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without()
 async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_window() {
     let clock = Arc::new(Moved::default());
     let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
-    let (client, mut late) = (client(served.grpc), Vec::new());
+    let client = client(served.grpc);
+    let mut late = Vec::new();
     for (name, late_window_ms) in [("on-time", 0), ("late", 7 * DAY_MS), ("too-late", 0)] {
         served.create(eager(name, late_window_ms)).await;
         let mut events = Vec::new();
@@ -217,7 +223,8 @@ async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_windo
     for _ in 0..2 {
         client.report(late.clone()).await.expect("reports");
     }
-    let (on_time, too_late) = (lift("on-time").await, lift("too-late").await);
+    let on_time = lift("on-time").await;
+    let too_late = lift("too-late").await;
     assert_eq!(
         (on_time.estimate.map(|estimate| estimate.additional_streams), on_time.spent_micros),
         (Some(30.0), 60_000)

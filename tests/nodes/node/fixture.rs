@@ -194,7 +194,8 @@ async fn start(stores: Arc<MemoryStores>, clock: Arc<MovedClock>, data_dir: Path
 
 /// Starts a new node whose log fails for good after this many syncs.
 pub(crate) async fn start_with_failing_log(syncs: u64) -> anyhow::Result<Node> {
-    let (dir, stores) = (tempfile::tempdir().expect("a temporary folder"), Arc::new(MemoryStores::default()));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let stores = Arc::new(MemoryStores::default());
     // Long enough for a check in between.
     stores.set_sync_time(4 * CHECK_EVERY, 4 * CHECK_EVERY, Arc::new(SeededRng));
     let fail = async {

@@ -134,7 +134,8 @@ async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at
     }
     let paid = join_all((0..12).map(|number| clients[number % 3].record_payment(payment("a", number / 3)))).await;
     assert!(paid.iter().all(Result::is_ok), "{paid:?}");
-    let (mut listed, mut page_token) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut page_token = String::new();
     for client in &clients {
         let page = client
             .list_owners(v1::ListOwnersRequest { page_size: 2, page_token, ..Default::default() })

@@ -34,7 +34,8 @@ fn imported(mut result: v1::ImportCampaignsResponse) -> Told {
 
 /// Takes the four paths. The write uses the name of the settings, and the others use that name followed by `i`.
 async fn verdicts(label: &Caller<'_>, spec: CampaignSpec, given: Option<FieldMask>) -> [Told; 4] {
-    let (other, update) = (Some(CampaignSpec { name: format!("{}i", spec.name), ..spec.clone() }), given.is_some());
+    let other = Some(CampaignSpec { name: format!("{}i", spec.name), ..spec.clone() });
+    let update = given.is_some();
     let request =
         v1::ForecastCampaignsRequest { spec: other.clone(), given: given.clone(), update, ..Default::default() };
     let forecast = label.call::<_, v1::ForecastCampaignsResponse>(Method::ForecastCampaigns, request).await;

@@ -169,7 +169,8 @@ async fn a_label_has_one_selection_within_its_terms() {
 #[tokio::test(start_paused = true)]
 async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
-    let (operator, deadline) = (Caller::operator(&served), Instant::now() + TIMEOUT);
+    let operator = Caller::operator(&served);
+    let deadline = Instant::now() + TIMEOUT;
     let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
     operator.limit_listener_cost().await;
     let terms = OwnerTerms { own_tracks_only: Some(true), max_opt_in_tracks: Some(9), ..OwnerTerms::default() };
@@ -217,7 +218,8 @@ async fn the_register_names_the_tracks_and_its_bars_end_their_opt_ins() {
 #[tokio::test(start_paused = true)]
 async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_themselves() {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
-    let (operator, deadline) = (Caller::operator(&served), Instant::now() + TIMEOUT);
+    let operator = Caller::operator(&served);
+    let deadline = Instant::now() + TIMEOUT;
     operator.limit_listener_cost().await;
     let add = change(SelectionAction::Add, "label");
     operator.select(&add, "a b").await.expect("changes");

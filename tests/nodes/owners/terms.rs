@@ -68,7 +68,8 @@ impl Caller<'_> {
     }
 
     async fn warnings_of_a_new_token(&self) -> String {
-        let (roles, owners) = (vec![Role::Campaign.into()], vec!["label".into()]);
+        let roles = vec![Role::Campaign.into()];
+        let owners = vec!["label".into()];
         let request = v1::CreateTokenRequest { name: "other".into(), roles, owners, ttl_ms: 0 };
         self.call::<_, v1::CreateTokenResponse>(Method::CreateToken, request).await.expect("creates").warnings.concat()
     }
@@ -131,7 +132,9 @@ async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_def
 #[tokio::test(start_paused = true)]
 async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     let served = guarded().await;
-    let (operator, router, deadline) = (Caller::operator(&served), served.node.router(), Instant::now() + TIMEOUT);
+    let operator = Caller::operator(&served);
+    let router = served.node.router();
+    let deadline = Instant::now() + TIMEOUT;
     let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
     operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
     let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
@@ -263,7 +266,8 @@ async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused(
         ..OwnerTerms::default()
     };
     let set = async |field: &str, terms: OwnerTerms, etag: &str| {
-        let (owner, update_mask) = ("label".into(), Some(FieldMask { paths: vec![field.into()] }));
+        let owner = "label".into();
+        let update_mask = Some(FieldMask { paths: vec![field.into()] });
         let request = v1::SetTermsRequest { owner, terms: Some(terms), dry_run: false, update_mask, etag: etag.into() };
         operator.call::<_, v1::SetTermsResponse>(Method::SetTerms, request).await.map(|set| set.owner.expect("is set"))
     };
@@ -281,7 +285,9 @@ async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused(
 
 #[tokio::test(start_paused = true)]
 async fn both_spellings_of_a_name_are_one_owner() {
-    let (served, composed, decomposed) = (guarded().await, "Caf\u{e9}", "Cafe\u{301}");
+    let served = guarded().await;
+    let composed = "Caf\u{e9}";
+    let decomposed = "Cafe\u{301}";
     let operator = Caller::operator(&served);
     let label = operator.with_token(Role::Campaign, &[decomposed]).await.expect("creates");
     label.create(CampaignSpec { owner: decomposed.into(), ..spec("a") }).await;
@@ -325,7 +331,9 @@ async fn a_charge_uses_credit_at_once() {
     operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
     let create = |name, budget| label.try_create(CampaignSpec { price_micros: 1, ..bare(name, budget) });
     create("a", 1).await.expect("fits");
-    let (id, owner, reason) = ("lost".into(), "label".into(), "lost plays".into());
+    let id = "lost".into();
+    let owner = "label".into();
+    let reason = "lost plays".into();
     let charge = v1::BookAdjustmentRequest { id, owner, amount_micros: 8_000_000, reason };
     operator.call::<_, ()>(Method::BookAdjustment, charge).await.expect("books");
     assert!(is_limited(create("b", 2).await));
@@ -335,8 +343,10 @@ async fn a_charge_uses_credit_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit() {
-    let (served, deadline) = (guarded().await, Instant::now() + TIMEOUT);
-    let (operator, router) = (Caller::operator(&served), served.node.router());
+    let served = guarded().await;
+    let deadline = Instant::now() + TIMEOUT;
+    let operator = Caller::operator(&served);
+    let router = served.node.router();
     let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
     let old = CampaignSpec { owner: "label ".into(), end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) };
     let old = stored_settings(&old, served.node.now_ms()).expect("is valid");

@@ -69,9 +69,11 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
         out.push(trio.place(i % NODES, &quiet(i)).await.token);
     }
 
-    let (dir, apis) = (tempfile::tempdir().expect("a folder"), [trio.serve(0).await, trio.serve(1).await]);
+    let dir = tempfile::tempdir().expect("a folder");
+    let apis = [trio.serve(0).await, trio.serve(1).await];
     let old = client(apis.iter().map(|api| api.addr));
-    let (done, busy) = (AtomicBool::new(false), AtomicU64::new(0));
+    let done = AtomicBool::new(false);
+    let busy = AtomicU64::new(0);
     let load = async {
         while !done.load(Ordering::Relaxed) {
             let name = format!("busy-{}", busy.fetch_add(1, Ordering::Relaxed));
@@ -121,7 +123,8 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
 
     for (i, token) in out.iter().enumerate() {
         let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
-        let (ledger, budget) = (campaign.ledger.expect("a ledger"), campaign.spec.expect("settings").budget_micros);
+        let ledger = campaign.ledger.expect("a ledger");
+        let budget = campaign.spec.expect("settings").budget_micros;
         assert_eq!((ledger.billed, ledger.settled_micros), (1, 1_000));
         assert!(ledger.open_micros >= 1_000 && ledger.settled_micros + ledger.open_micros <= budget);
         assert_eq!(report(&new, token).await, OutcomeStatus::InvalidToken);
@@ -305,7 +308,9 @@ async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
             .expect("restores");
     };
     // The second cluster has made its own key before its restore, and the third one has not.
-    let (first, second, third) = (Served::start().await, Served::start().await, Served::start().await);
+    let first = Served::start().await;
+    let second = Served::start().await;
+    let third = Served::start().await;
     let expected = [hashes(&second).await, hashes(&first).await].concat();
     restore(first, &second).await;
     assert_eq!(hashes(&second).await, expected);
@@ -316,7 +321,8 @@ async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scheduler_makes_no_backup_while_its_directory_is_gone() {
-    let (node, dir) = (Served::start().await, tempfile::tempdir().expect("a folder"));
+    let node = Served::start().await;
+    let dir = tempfile::tempdir().expect("a folder");
     let [root, volume] = ["backups", "volume"].map(|name| dir.path().join(name));
     let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
     let open = || Scheduler::new(client([node.grpc]), Target::Directory(root.clone()), None, schedule);

@@ -51,7 +51,8 @@ impl BackupService for Next {
     }
 
     async fn read_shard(&self, _: Request<v1::ReadShardRequest>) -> Result<Response<Self::ReadShardStream>, Status> {
-        let (campaigns, final_ledgers) = (vec![CAMPAIGN.to_vec()], vec![RECORD.to_vec()]);
+        let campaigns = vec![CAMPAIGN.to_vec()];
+        let final_ledgers = vec![RECORD.to_vec()];
         let digest = LedgersDigest::of(CAMPAIGN).to_bytes().to_vec();
         let summary = Some(v1::ShardSummary { campaigns: 1, digest, ..Default::default() });
         let parts = [
@@ -72,7 +73,8 @@ impl BackupService for Next {
         &self,
         request: Request<v1::RestoreCampaignsRequest>,
     ) -> Result<Response<v1::RestoreCampaignsResponse>, Status> {
-        let (request, mut kept) = (request.into_inner(), self.0.lock().expect("no panic"));
+        let request = request.into_inner();
+        let mut kept = self.0.lock().expect("no panic");
         kept.campaigns.extend(request.campaigns);
         kept.final_ledgers.extend(request.final_ledgers);
         Ok(Response::new(v1::RestoreCampaignsResponse {}))
@@ -170,7 +172,8 @@ async fn an_older_program_is_refused_where_it_would_lose_data() {
 #[tokio::test(start_paused = true)]
 async fn the_records_of_a_backup_apply_only_during_its_restore() {
     let [old, new] = [Served::start().await, Served::start().await];
-    let (from, to) = (client([old.grpc]), client([new.grpc]));
+    let from = client([old.grpc]);
+    let to = client([new.grpc]);
     let set_cap = async |node: &Served, cap: u64| {
         let deadline = tokio::time::Instant::now() + andante_testkit::served::TIMEOUT;
         node.node
