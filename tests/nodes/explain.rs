@@ -113,7 +113,7 @@ async fn each_reason_for_poor_delivery_is_named_first() {
     let explained = loop {
         for _ in 0..10 {
             futures::future::join_all(cases.iter().map(|(case, _)| case.play(&trio, (leader + 2) % NODES))).await;
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
         let all = futures::future::join_all(cases.iter().map(|(case, _)| explain(&case.spec.name))).await;
         let all: Vec<_> = all.into_iter().map(|reply| reply.expect("explains").into_inner()).collect();
