@@ -276,7 +276,7 @@ pub fn violations(terms: &OwnerTerms, spec: &CampaignSpec, old: Option<&Campaign
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire_spec::{to_book, to_wire};
+    use andante_base::wire_spec::{to_book, to_wire};
 
     type Change = fn(&mut CampaignSpec);
 

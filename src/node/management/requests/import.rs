@@ -758,10 +758,10 @@ mod tests {
         let whole = v1::CampaignSpec { budget_micros: 500, end_ms: 90_000_000, ..wire() };
         let part = |budget_micros| v1::CampaignSpec { name: "c".into(), budget_micros, ..Default::default() };
         for doubtful in [whole, part(500)] {
-            let doubts = doubts(&doubtful, 100).concat();
+            let doubts = review::doubts(&doubtful, 100).concat();
             assert!(doubts.contains("the budget is only 0.0005 (500 micros)"), "{doubts:?}");
         }
-        assert_eq!(doubts(&part(0), 100), [""; 0], "what is not given is not doubted");
+        assert_eq!(review::doubts(&part(0), 100), [""; 0], "what is not given is not doubted");
     }
 
     #[test]
