@@ -43,7 +43,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(10);
 pub type MakePages = fn(&Env) -> anyhow::Result<Pages>;
 
 /// What differs from a plain node.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Extras {
     pub(super) shards: Option<u32>,
     pub(super) pages: Option<MakePages>,

@@ -91,6 +91,7 @@ pub(super) async fn judge(
         delivered_share,
         stranded_micros,
         on_plan: (1.0 - possible_share).abs() <= ON_PLAN_SHARE,
+        plan_readings: readings.iter().filter(|reading| reading.at > 0.0).count(),
         plan_distance_share: plan::distance(readings, &played.spend_micros, planned_micros),
         delivered_share_min: verdict::quantile(&shares, 0.0),
         delivered_share_p10: verdict::quantile(&shares, 0.1),

@@ -51,6 +51,7 @@ use crate::{
         cluster::{Extras, LocalCluster},
         load::Load,
         traffic::Day,
+        verdict::IS_UNOPTIMISED,
     },
     verify::{MeteredClient, Timeouts},
 };
@@ -61,6 +62,8 @@ use andante_client::ClientConfig;
 pub const DEFAULT_REQUESTS_PER_S: u64 = 2_000;
 /// The limit on listener cost that we recommend.
 const LISTENER_COST_LIMIT: f64 = 0.01;
+/// Each shard adds log entries, on which an unoptimised build spends most of its time. This many fit on one slow core.
+const UNOPTIMISED_SHARDS: u32 = 3;
 /// The flights start at least this long after the import begins.
 const LEAD_MIN: Duration = Duration::from_millis(300);
 
@@ -151,7 +154,8 @@ pub async fn run(
 ) -> anyhow::Result<Outcome> {
     let nodes = options.nodes;
     progress.enter(if nodes == 1 { "starting the node" } else { "forming the cluster" });
-    let mut cluster = LocalCluster::start(env, dir, nodes, Extras::default()).await?;
+    let extras = Extras { shards: IS_UNOPTIMISED.then_some(UNOPTIMISED_SHARDS), pages: None };
+    let mut cluster = LocalCluster::start(env, dir, nodes, extras).await?;
     let mut client = MeteredClient::new(ClientConfig::new(cluster.addresses()), Timeouts::default())?;
     let plan = plan(&options, &mut client, &progress).await?;
 
@@ -180,8 +184,15 @@ pub async fn run(
 async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress) -> anyhow::Result<Plan> {
     let Options { seconds, seed, .. } = *options;
     progress.enter("measuring the speed of this machine");
-    // If the user has chosen the rate, the trial only has to open the connections and to time an import.
-    let rates_per_s = if options.requests_per_s.is_some() { &RATES_PER_S[..1] } else { &RATES_PER_S };
+    let rates_per_s: &[u64] = if IS_UNOPTIMISED {
+        // Even the lowest rate would leave a backlog, so the trial only times an import.
+        &[]
+    } else if options.requests_per_s.is_some() {
+        // The trial only has to open the connections and to time an import.
+        &RATES_PER_S[..1]
+    } else {
+        &RATES_PER_S
+    };
     let capacity = capacity::measure(client, seed, rates_per_s).await?;
     let requests_per_s = options.requests_per_s.unwrap_or(capacity.requests_per_s);
     // The trial's unlimited budgets would have left the nodes with a low ceiling, so the limit is set after it.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::Flight;
 
 /// The plan is read at the end of each hour of the day.
-const READINGS: u32 = 24;
+pub(super) const READINGS: u32 = 24;
 /// A slower reading says too little about its moment, so it is left out.
 const READING_MAX: Duration = Duration::from_millis(250);
 

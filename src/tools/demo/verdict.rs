@@ -6,7 +6,7 @@ use andante_api::v1::{ClaimStatus, MissingReason};
 use andante_files::value::{money_text, percent, rounded_micros};
 use serde::Serialize;
 
-use crate::verify::Findings;
+use crate::{demo::plan::READINGS, verify::Findings};
 
 /// Every profile with debug assertions leaves at least a part of a score's code unoptimised.
 pub(super) const IS_UNOPTIMISED: bool = cfg!(debug_assertions);
@@ -112,6 +112,8 @@ pub struct Verdict {
     pub on_plan: bool,
     /// The largest difference between all campaigns' spend and their plan during the day, as a share of the budgets.
     pub plan_distance_share: f64,
+    /// The hours of the day at whose end the plan could be read in time. The distance covers only these.
+    pub plan_readings: usize,
     /// The lowest share of its budget that a campaign delivered.
     pub delivered_share_min: f64,
     /// The 10th percentile of those shares.
@@ -230,7 +232,6 @@ impl Verdict {
             }
         };
         let [cost, limit] = [self.listener_cost, self.listener_cost_limit].map(percent::<2>);
-        let distance = percent::<1>(self.plan_distance_share);
         let gain = self.net_gain;
         let gain_share = percent::<1>(self.net_gain_share);
         vec![
@@ -247,7 +248,7 @@ impl Verdict {
                 format!("The campaigns gained {gain} plays, which is {gain_share} of those that were billed."),
             ),
             ("budgets", budgets),
-            ("plan", format!("Their spend differed from their plan by at most {distance} of the budgets.")),
+            ("plan", self.plan()),
             ("campaigns", format!("Of {campaigns} campaigns, the median delivered {middle} and the lowest {lowest}.")),
             (
                 "actor",
@@ -261,6 +262,14 @@ impl Verdict {
                 format!("The client retried {waited} scores and claims. Outcomes needed {event_retries} retries."),
             ),
         ]
+    }
+
+    fn plan(&self) -> String {
+        if self.plan_readings < READINGS as usize / 2 {
+            return "The machine was too busy to compare their spend with their plan.".to_owned();
+        }
+        let distance = percent::<1>(self.plan_distance_share);
+        format!("Their spend differed from their plan by at most {distance} of the budgets.")
     }
 
     fn load(&self) -> String {
@@ -350,6 +359,13 @@ impl fmt::Display for Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plan_that_could_not_be_read_is_not_reported_as_met() {
+        assert!(Verdict::default().plan().contains("too busy"));
+        let read = Verdict { plan_readings: 20, plan_distance_share: 0.04, ..Verdict::default() };
+        assert!(read.plan().contains("at most 4.0"), "{}", read.plan());
+    }
 
     #[test]
     fn the_verdict_says_why_the_load_was_lower_than_the_target() {
