@@ -85,7 +85,7 @@ fn the_guide_describes_exactly_the_settings_that_campaign_create_takes() {
 #[test]
 fn the_checklist_has_a_condition_for_every_reason_why_placements_are_lost() {
     use LostReason::*;
-    let files = ["src/node/reports/checks.rs", "src/node/reports/checks/opt_in.rs"];
+    let files = ["src/node/management/reports/checks.rs", "src/node/management/reports/checks/opt_in.rs"];
     let code = files.map(|file| fs::read_to_string(repository(file)).expect("reads")).concat();
     let words: Vec<&str> = code.split(|c: char| !c.is_alphanumeric()).collect();
     // These need no remedy, or the checklist reads them from the campaign instead of its diagnosis.
