@@ -68,10 +68,9 @@ pub(super) struct InterimHolders {
 }
 
 impl InterimHolders {
-    /// Notes requested allowances, most recently active campaigns first.
+    /// Notes requested allowances.
     pub(super) fn request(&mut self, grants: &[proto::Grant]) {
         self.requested = grants.iter().map(|grant| (grant.campaign, epoch(grant))).collect();
-        self.queue.extend(grants.iter().map(|grant| grant.campaign));
     }
 
     /// Whether an allowance for this campaign is requested.
@@ -83,7 +82,8 @@ impl InterimHolders {
         self.holders.is_empty()
     }
 
-    /// Installs the granted allowances after the entry was applied. Returns the grants that are no longer needed.
+    /// Installs the granted allowances after the entry was applied, and queues their actors in the order of the grants.
+    /// Returns the grants that are no longer needed.
     pub(super) fn granted(&mut self, shard: &Shard, grants: Vec<proto::Grant>) -> Vec<proto::Grant> {
         let book = shard.book();
         let mut unused = Vec::new();
@@ -104,6 +104,7 @@ impl InterimHolders {
                 cell.tokens().install(Block::new(allowance));
                 let guard = SealGuard { cell, epoch, end_state: Some(HolderState::Failed) };
                 self.holders.insert(key, InterimHolder { guard, allowance: grant.number });
+                self.queue.push_back(key);
             }
         }
         unused

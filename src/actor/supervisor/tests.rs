@@ -233,6 +233,17 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tick_before_the_takeover_is_applied_leaves_no_campaign_without_an_actor() {
+    let stage = Stage::start().await;
+    let key = stage.campaign("a1", true).await;
+    stage.lead(1).await;
+    stage.tick();
+    stage.until_handled().await;
+    assert!(stage.cell(key).tokens().block().is_none(), "the tick came first");
+    stage.until_parked(1).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed() {
     let versioned = |revision, skew_margin_ms, close_grace_ms| VersionedSettings {
         settings: ClusterSettings { skew_margin_ms, close_grace_ms, ..ClusterSettings::default() },
