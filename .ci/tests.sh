@@ -10,16 +10,7 @@ step_tests() { cargo test --workspace --no-fail-fast; }
 # The demo exits with 1 if a promise was broken.
 step_demo() { "$target/debug/andante" demo --seconds 8 --json --report "$target/demo.html"; }
 
-step_build_checked() {
-    # Most dependencies have the same settings in both profiles, but Cargo looks for them only in a profile's own folder.
-    # It checks the copies as it checks its own files, and compiles what differs.
-    if [ -d "$target/debug/deps" ] && [ ! -d "$target/checked" ]; then
-        mkdir "$target/checked"
-        tar -C "$target/debug" --format=posix --exclude='*andante*' -cf - .fingerprint build deps | tar -C "$target/checked" -xf -
-    fi
-    cargo test --locked --workspace --profile checked --test system --no-run
-}
-
+step_build_checked() { cargo test --locked --workspace --profile checked --test system --no-run; }
 step_system_tests() { cargo test --locked --workspace --profile checked --test system --no-fail-fast -- --test-threads 4; }
 step_simulation() { chaos/ci simulate; }
 step_real_faults() { chaos/ci real; }
