@@ -47,6 +47,7 @@ impl CellObserver for NoCatalog {
 
 struct Stage {
     host: Arc<Host>,
+    stores: Arc<MemoryStores>,
     shard: Arc<Shard>,
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
@@ -63,12 +64,13 @@ impl Stage {
     async fn start_with(cluster_settings: SettingsInForce) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock::default());
+        let stores = Arc::new(MemoryStores::default());
         let env = Env {
             clock: clock.clone(),
             network: Arc::new(Pipes),
             rng: Arc::new(SeededRng),
             blocking: Arc::new(Inline),
-            stores: Arc::new(MemoryStores::default()),
+            stores: stores.clone(),
         };
         let shard = Shard::new(SHARD, 100, Arc::new(NoCatalog));
         let machine = shard.clone();
@@ -91,7 +93,7 @@ impl Stage {
             metrics: metrics.clone(),
         };
         let (supervisor, _) = Actor::spawn(None, ShardSupervisor, args).await.expect("starts");
-        Self { host, shard, clock, metrics, leadership, supervisor, _dir: dir }
+        Self { host, stores, shard, clock, metrics, leadership, supervisor, _dir: dir }
     }
 
     async fn apply(&self, kind: command::Kind) -> Reply {
@@ -185,6 +187,11 @@ impl Stage {
         tokio::time::timeout(Duration::from_secs(30), waited).await.expect(what);
     }
 
+    async fn until_taken_over(&self) {
+        let have_tokens = || self.shard.cells().iter().all(|cell| cell.tokens().block().is_some());
+        self.until("all cells have tokens", have_tokens).await;
+    }
+
     async fn until_parked(&self, actors: i64) {
         let are_parked = || {
             self.tick();
@@ -236,6 +243,8 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
 async fn a_tick_before_the_takeover_is_applied_leaves_no_campaign_without_an_actor() {
     let stage = Stage::start().await;
     let key = stage.campaign("a1", true).await;
+    let sync_time = Duration::from_millis(150);
+    stage.stores.set_sync_time(sync_time, sync_time, Arc::new(SeededRng));
     stage.lead(1).await;
     stage.tick();
     stage.until_handled().await;
@@ -304,6 +313,7 @@ async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     let without = stage.campaign("a2", true).await;
     let others = stage.open_micros(with_actor);
     stage.lead(1).await;
+    stage.until_taken_over().await;
     stage.tick();
     stage.until("actors are started", || stage.metrics.actors_alive.get() == 2).await;
     // One more that was granted an allowance in the next term, and has no actor yet.
@@ -331,6 +341,7 @@ async fn a_leader_without_a_quorum_hands_out_what_it_has_and_proposes_nothing() 
     let stage = Stage::start().await;
     let key = stage.campaign("a1", true).await;
     stage.lead(1).await;
+    stage.until_taken_over().await;
     stage.tick();
     stage.until("an actor is started", || stage.metrics.actors_alive.get() == 1).await;
 
