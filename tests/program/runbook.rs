@@ -171,6 +171,8 @@ impl<'a> Place<'a> {
             while lines.last() == Some(&"") {
                 lines.pop();
             }
+            // This warning depends on the machine, so no page shows it.
+            lines.retain(|line| !line.ends_with("Raise the hard limit of open files"));
             if !fits(expected, &lines) {
                 return Err(format!("`{command}` said\n{}\nnot\n{}", lines.join("\n"), expected.join("\n")));
             }
