@@ -19,6 +19,7 @@ mod metrics;
 mod monitor;
 mod read;
 mod reject;
+mod rotation;
 mod run;
 mod scan;
 mod send;

@@ -17,7 +17,12 @@ use std::{
 use andante_file_store::StoreError;
 use serde::{Deserialize, Serialize};
 
-use crate::{IngestError, listing::Version, read::Position};
+use crate::{
+    IngestError,
+    listing::Version,
+    read::Position,
+    rotation::{Logs, unrotated},
+};
 
 pub(crate) const JOURNAL: &str = "progress.jsonl";
 /// The journal keeps this many files, and beyond that those of the last day. A line has about 300 bytes.
@@ -70,19 +75,23 @@ pub(crate) struct Index {
     pub(crate) ends: HashMap<u64, Option<Arc<Headers>>>,
     /// For each opening, the furthest offset of a file with it.
     pub(crate) openings: HashMap<u64, u64>,
-    /// For each [`stem`], the headers of the table that was modified last, and the time of that.
-    pub(crate) stems: HashMap<String, Option<(Arc<Headers>, u64)>>,
+    /// For each [`stem`], the headers that were added last. Files with the same headers share that copy.
+    pub(crate) stems: HashMap<String, Option<Arc<Headers>>>,
+    pub(crate) logs: Logs,
 }
 
 impl Index {
     fn add(&mut self, name: &str, Progress { position, headers, version, .. }: &Progress) {
-        let newest = self.stems.entry(stem(name)).or_default();
-        let shared =
-            newest.as_ref().map(|(known, _)| Arc::clone(known)).filter(|known| Some(&**known) == headers.as_ref());
-        let headers = shared.or_else(|| headers.clone().map(Arc::new));
-        if let Some(headers) = headers.clone().filter(|_| position.offset > 0) {
-            let newer = newest.take().filter(|(_, modified_ms)| *modified_ms > version.modified_ms);
-            *newest = newer.or(Some((headers, version.modified_ms)));
+        let shared = self.stems.entry(stem(name)).or_default();
+        if shared.as_deref() != headers.as_ref() {
+            *shared = headers.clone().map(Arc::new);
+        }
+        let headers = shared.clone();
+        if !name.starts_with(FORMER) {
+            self.logs.add_file(name);
+        }
+        if let Some(headers) = headers.as_ref().filter(|_| position.offset > 0) {
+            self.logs.add_header(file_name(name), &headers.latest, version.modified_ms);
         }
         if position.offset > 0 && position.hash != 0 {
             self.ends.insert(position.hash, headers);
@@ -92,9 +101,14 @@ impl Index {
     }
 }
 
+/// The name of the file that a line of the journal is about.
+fn file_name(name: &str) -> &str {
+    name.strip_prefix(FORMER).and_then(|former| former.split_once('/')).map_or(name, |(_, name)| name)
+}
+
 /// What all rotations of a log have in common: the folder, and the name without numbers, dates and compression.
 pub(crate) fn stem(name: &str) -> String {
-    let name = name.strip_prefix(FORMER).and_then(|former| former.split_once('/')).map_or(name, |(_, name)| name);
+    let name = file_name(name);
     let (folder, own) = name.rsplit_once('/').unwrap_or(("", name));
     let own = [".gz", ".zst"].iter().find_map(|ending| own.strip_suffix(ending)).unwrap_or(own);
     folder.chars().chain(['/']).chain(own.chars().filter(|c| c.is_alphabetic())).collect()
@@ -225,7 +239,7 @@ impl State {
             self.files.get(name).filter(|file| file.position.offset > 0 && file.position.hash != 0)?.clone();
         former.version.id.clear();
         // All rotations of one content share a line.
-        let name = format!("{FORMER}{}/{}", former.position.hash, stem(name));
+        let name = format!("{FORMER}{}/{}", former.position.hash, unrotated(name));
         former.has_reports |= self.files.get(&name).is_some_and(|earlier| earlier.has_reports);
         Some(self.set(&name, former))
     }

@@ -194,13 +194,16 @@ impl<'a> Rows<'a> {
         let token = self.mapping.name(Part::Token);
         let named_at = fields.iter().position(|field| below(token, field.as_ref().trim()).is_some());
         // No title can be in the token's own column.
-        let is_own =
-            |at| self.header.columns.iter().flatten().any(|column| (column.part, column.index) == (Part::Token, at));
-        if fields.iter().all(is_empty) || named_at.is_some() && self.adopts(text, named_at.is_some_and(is_own)) {
+        let own_at =
+            self.header.columns.iter().flatten().find(|column| column.part == Part::Token).map(|column| column.index);
+        if fields.iter().all(is_empty) || named_at.is_some() && self.adopts(text, named_at == own_at) {
             return;
         }
+        // A row that was cut off may have a title like the token's name. Its own cell for the token is then empty.
+        let is_cut =
+            fields.len() < self.header.names.len() && own_at.and_then(|at| fields.get(at)).is_some_and(is_empty);
         match self.entry(fields, end == End::Input && !self.mapping.is_whole_file, text) {
-            Entry::Bad(_) if self.adopts(text, named_at.is_some()) => {}
+            Entry::Bad(_) if self.adopts(text, named_at.is_some() && !is_cut) => {}
             entry => sink.row(line, entry),
         }
     }

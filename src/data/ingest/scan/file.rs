@@ -17,7 +17,7 @@ use crate::{
     entry::Entry,
     listing::Version,
     read::{self, Ending, Position, Sink, Start, Unfinished, content::Content},
-    state::{Headers, Progress, stem},
+    state::{Headers, Progress},
 };
 
 /// A fingerprint covers this many bytes at each end of a file.
@@ -86,10 +86,10 @@ impl Scanner {
             self.batcher.record(record);
         }
 
-        let of_stem = || Some(self.state.index.stems.get(&stem(&name))?.as_ref()?.0.latest.clone());
+        let of_log = || self.state.index.logs.header(&name).map(str::to_owned);
         let is_rotated = progress.position.offset == 0 && self.shelf.has_growing_files();
         let own_header = progress.headers.as_ref().map(|headers| headers.latest.clone());
-        let header = own_header.or_else(|| of_stem().filter(|_| is_rotated));
+        let header = own_header.or_else(|| of_log().filter(|_| is_rotated));
         let start = Start { position: progress.position, header: header.as_deref(), ending };
         let mut first_row = None;
         let ended = if progress.is_done {
