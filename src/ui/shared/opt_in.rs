@@ -1,5 +1,6 @@
 //! Selections and their changes in words, for the commands and the console.
 
+pub mod columns;
 pub mod file;
 
 use andante_api::v1::{MonthSelection, OptInList, Selection, SelectionDifference, TrackChange, TrackDifference};

@@ -14,6 +14,7 @@ use andante_files::{
     name::is_same,
     sheet::{Choice, Trait, Traits},
     table::{self, Row, TITLE_LINES_MAX, Table, column_name},
+    value,
 };
 
 use crate::campaign::sheet::{ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES, cell};
@@ -50,11 +51,19 @@ pub struct Reading {
     sheet: Option<String>,
 }
 
-fn mapping(text: &str) -> Result<(String, usize), String> {
+pub(crate) fn mapping(text: &str) -> Result<(String, usize), String> {
     let (header, column) = text.rsplit_once('=').ok_or("write it as HEADER=COLUMN, such as Code=track_id")?;
     let field = (0..COLUMNS.len()).find(|field| rank(*field, &column_name(column)).is_some());
     let known = || format!("{column:?} is not one of the columns {}", COLUMNS.map(|(field, _)| field).join(", "));
     Ok((column_name(header), field.ok_or_else(known)?))
+}
+
+/// Checks that the header has every column that the user has mapped.
+pub(crate) fn check_mapped(mapped: &[(String, usize)], header: &[String]) -> Result<(), String> {
+    match mapped.iter().find(|(from, _)| !header.iter().any(|name| is_same(name, from))) {
+        Some((from, _)) => Err(format!("the header has no column {from:?} to map. Its columns are {header:?}")),
+        None => Ok(()),
+    }
 }
 
 /// The position of a name among those of a field's column.
@@ -63,7 +72,7 @@ fn rank(field: usize, name: &str) -> Option<usize> {
 }
 
 /// All names of these fields' columns.
-pub(crate) fn names(fields: impl IntoIterator<Item = usize>) -> Vec<String> {
+fn names(fields: impl IntoIterator<Item = usize>) -> Vec<String> {
     fields.into_iter().flat_map(|field| COLUMNS[field].1.split(' ')).map(str::to_owned).collect()
 }
 
@@ -87,7 +96,7 @@ impl Reading {
     }
 
     /// A column that is mapped to the id also keeps its own meaning, because some rankers use ISRCs as ids.
-    pub(crate) fn columns(&self, header: &[String]) -> Columns {
+    fn columns(&self, header: &[String]) -> Columns {
         let mapped = |name: &str| self.mapped.iter().find(|(from, _)| is_same(from, name)).map(|(_, field)| *field);
         std::array::from_fn(|field| {
             let ranked = |(at, name): (usize, &String)| match mapped(name) {
@@ -106,26 +115,41 @@ pub(crate) fn open(text: String) -> Result<Table, String> {
     Ok(Table::with_any_names(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?.skipping_bad_rows())
 }
 
-/// Hands over the line and the content of each row that is a track, or what is wrong with it. `used` has the columns that
-/// the caller reads, and begins with the one that names the track. The file has `added` lines fewer than the table.
+/// How a caller reads the rows of a table.
+pub(crate) struct Layout {
+    /// The columns that it reads, beginning with the one that names the track.
+    pub(crate) used: Vec<usize>,
+    /// The file has this many lines fewer than the table.
+    pub(crate) added: u64,
+    /// Whether a row with only a title is a track without its id, unless an empty line sets it apart as a remark.
+    pub(crate) keeps_bare_titles: bool,
+}
+
+/// Hands over the line and the content of each row that is a track, or what is wrong with it.
 pub(crate) fn each_row(
     table: Table,
-    (used, added): (&[usize], u64),
+    Layout { used, added, keeps_bare_titles }: &Layout,
     notes: &mut Vec<String>,
     mut take: impl FnMut(u64, Result<Row, String>) -> Result<(), String>,
 ) -> Result<(), String> {
     used.iter().try_for_each(|at| table.check_unique(*at)).map_err(|error| error.to_string())?;
     let header = table.header().to_vec();
     let mut skipped = 0;
+    let begins_with_title = used[0] != 0 && rank(TITLE, &header[0]).is_some();
+    let mut previous_line = None;
     for row in table {
+        let line = row.as_ref().ok().map(|row| row.line);
+        let is_apart = line.zip(previous_line).is_some_and(|(line, previous): (u64, u64)| line > previous + 1);
+        previous_line = line;
+        let may_be_remark = is_apart || !(*keeps_bare_titles && begins_with_title);
         match row.map(|row| Row { line: row.line - added, ..row }) {
-            Ok(row) if is_other_header(&row, used[0], &header) => {
+            Ok(row) if is_other_header(&row, used, &header) => {
                 return Err(format!(
                     "line {} is the header of another table. Give each table a file of its own",
                     row.line
                 ));
             }
-            Ok(row) if is_filler(&row, used[0], &header) => {
+            Ok(row) if is_filler(&row, used[0], &header) || (may_be_remark && is_remark(&row)) => {
                 skipped += 1;
                 notes.extend(
                     (skipped <= TITLE_LINES_MAX)
@@ -141,19 +165,34 @@ pub(crate) fn each_row(
     Ok(())
 }
 
-/// Whether a row is a header with the columns in another order, or with other ones.
-fn is_other_header(Row { fields, .. }: &Row, key: usize, header: &[String]) -> bool {
-    let is_named = |(field, name): (&String, &String)| is_same(&column_name(field), name);
-    let names = || fields.iter().filter(|field| !field.is_empty() && header.iter().any(|name| is_named((field, name))));
-    fields.iter().any(|field| is_same(field, &header[key]))
-        && (is_same(&fields[key], &header[key]) || names().count() > 1)
-        && !fields.iter().zip(header).all(is_named)
+/// Whether a row is a header under which the following rows would be read differently.
+fn is_other_header(Row { fields, .. }: &Row, used: &[usize], header: &[String]) -> bool {
+    let key = used[0];
+    if !fields.iter().any(|field| is_same(field, &header[key])) {
+        return false;
+    }
+    let cells = Vec::from_iter(fields.iter().map(|field| column_name(field)));
+    if is_same(&cells[key], &header[key]) {
+        let reading = Reading::default();
+        return used.iter().any(|at| !is_same(&cells[*at], &header[*at]))
+            || reading.columns(&cells) != reading.columns(header);
+    }
+    // A track's cells can equal names too, such as the language `id` and the country `ID`. Each name counts only once.
+    let names = || header.iter().filter(|name| !name.is_empty());
+    let repeated = names().filter(|name| cells.iter().any(|cell| is_same(cell, name))).count();
+    let filled = cells.iter().filter(|cell| !cell.is_empty()).count();
+    repeated > 1 && (2 * repeated > filled || names().any(|name| is_same(name, &cells[key])))
 }
 
-/// Whether a row is a repeated header, a total, or a remark below the table.
+/// Whether a row is a repeated header or a total.
 fn is_filler(Row { fields, .. }: &Row, key: usize, header: &[String]) -> bool {
-    let is_remark = header.len() > 1 && fields[0].contains(' ') && fields[1..].iter().all(String::is_empty);
-    is_same(&fields[key], &header[key]) || table::is_total(fields, key) || is_remark
+    is_same(&fields[key], &header[key]) || table::is_total(fields, key)
+}
+
+/// Whether a row has only some words in its first cell. An ISRC may be written with spaces too.
+fn is_remark(Row { fields, .. }: &Row) -> bool {
+    let is_alone = fields.len() > 1 && fields[1..].iter().all(String::is_empty);
+    is_alone && fields[0].contains(' ') && value::isrc(&fields[0]).is_none()
 }
 
 /// The text of a cell that must be exact, such as an id.

@@ -2,6 +2,30 @@
 
 use super::Guarded;
 
+fn part(name: &str, value: &str) -> String {
+    format!("--edge\r\ncontent-disposition: form-data; name={name}\r\n\r\n{value}\r\n")
+}
+
+#[test]
+fn a_label_chooses_between_two_columns_that_could_hold_its_tracks() {
+    let node = Guarded::start();
+    node.run("cluster settings --set listener_cost_limit=0.01");
+    let label = node.log_in(&node.run("access token create label --role campaign --owner north"));
+    let label = label.with("content-type", "multipart/form-data; boundary=edge");
+    let sheet = "Name,Song ID,Recording ID,End,Budget,Price\nep,501,nl-01,+9d,5.00,0.02";
+    let send = |path: &str, mapping: &str| {
+        let parts = [part("\"file\"; filename=\"a.csv\"", sheet), part("action", "add"), part("map-column", mapping)];
+        label.send("POST", path, &(parts.concat() + "--edge--\r\n")).body
+    };
+    for (path, result) in [("/opt-ins", "\"track_id\": \"nl-01\""), ("/campaigns/upload", "\"created\": 1")] {
+        let page = send(path, "");
+        assert!(page.contains("enter song_id=track_id or recording_id=track_id under"), "{page}");
+        assert!(page.contains("name=\"map-column\""), "{page}");
+        let chosen = send(&format!("{path}?format=json"), "recording_id=track_id");
+        assert!(chosen.contains(result), "{chosen}");
+    }
+}
+
 #[test]
 fn an_upload_gets_the_only_owner_of_its_token_and_warns_before_it_stops_a_campaign() {
     let node = Guarded::start();
@@ -9,9 +33,6 @@ fn an_upload_gets_the_only_owner_of_its_token_and_warns_before_it_stops_a_campai
     let dry_run = |owners: &str, name: &str| {
         let label = node.log_in(&node.run(&format!("access token create {name} --role campaign {owners}")));
         let sheet = "Project,ISRC,start,end,budget,price\nep,t,+2d,+9d,5.00,0.02\nnew,t,+2d,+9d,5.00,0.02";
-        let part = |name: &str, value: &str| {
-            format!("--edge\r\ncontent-disposition: form-data; name={name}\r\n\r\n{value}\r\n")
-        };
         let parts =
             [part("\"file\"; filename=\"a.csv\"", sheet), part("update", "on"), part("map-column", "Project=name")];
         let label = label.with("content-type", "multipart/form-data; boundary=edge");

@@ -18,7 +18,7 @@ use andante_ui_shared::{
     failure::Failure,
     forecast::{CAMPAIGNS_MAX, TRACKS_MAX},
     look::{bar, in_line, thousands},
-    opt_in::{self, file::Listed},
+    opt_in::{self, columns::ListReading, file::Listed},
     output::Output,
     time, typed,
     wording::Wording,
@@ -133,9 +133,8 @@ struct Scope {
 struct OptInArgs {
     /// A file with tracks as `opt-in set` reads it, or `-` for standard input.
     file: Option<PathBuf>,
-    /// The sheet of a workbook. Default: the first one with a column of tracks.
-    #[arg(long, value_name = "NAME", requires = "file")]
-    sheet: Option<String>,
+    #[command(flatten)]
+    reading: ListReading,
     /// All tracks that the register has of this artist. Repeat the option for several artists.
     #[arg(long = "artist", value_name = "ARTIST", value_parser = typed::filter)]
     artists: Vec<String>,
@@ -259,12 +258,12 @@ async fn of_campaigns(
 }
 
 async fn of_opt_in(args: OptInArgs, output: Output) -> anyhow::Result<()> {
-    let OptInArgs { file, sheet, artists, all_tracks, scope, like, common } = args;
+    let OptInArgs { file, reading, artists, all_tracks, scope, like, common } = args;
     let mut tracks = typed::list("--track", &scope.track_ids)?.unwrap_or_default();
     if file.is_none() && tracks.is_empty() && artists.is_empty() && !all_tracks {
         return Err(Failure::usage("name the tracks with a file, --track, --artist or --all").into());
     }
-    let read = move || file.map(|path| Listed::read(&path, sheet)).transpose();
+    let read = move || file.map(|path| Listed::read(&path, &reading)).transpose();
     let listed = tokio::task::spawn_blocking(read).await??.unwrap_or_default();
     listed.notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
     listed.unread().iter().for_each(|why| output.note(format_args!("warning: {}", in_line(why))));

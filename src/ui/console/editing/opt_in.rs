@@ -12,7 +12,7 @@ use andante_files::sheet;
 use andante_ui_shared::{
     failure::Failure,
     input::unread,
-    opt_in::{self, file::Listed},
+    opt_in::{self, columns::ListReading, file::Listed},
 };
 use askama::Template;
 use tokio::task::spawn_blocking;
@@ -95,14 +95,16 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     visit.client = visit.client.with_deadlines(Deadlines::each(CALL_MAX));
     let mut errors = Errors::default();
     let mut outcome = None;
-    match (&sent.file, asked(&sent)) {
+    let reading = ListReading::typed(sent.fields.get("map-column"), sent.fields.get("sheet"));
+    match (&sent.file, asked(&sent), reading) {
         _ if sent.is_too_large => {
             let larger = format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20);
             errors.add("file", &format!("{larger}, so split it.\nThe command `andante opt-in` reads larger files"));
         }
-        (None, _) => errors.add("file", "choose a file"),
-        (_, Err((input, why))) => errors.add(input, &why),
-        (Some(file), Ok(asked)) => match Box::pin(change(&visit, &sent, file, asked)).await {
+        (None, ..) => errors.add("file", "choose a file"),
+        (_, Err((input, why)), _) => errors.add(input, &why),
+        (.., Err(why)) => errors.add("map-column", &why),
+        (Some(file), Ok(asked), Ok(reading)) => match Box::pin(change(&visit, &sent, file, asked, reading)).await {
             Ok(done) => outcome = Some(done),
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                 return Err(failure.into());
@@ -130,6 +132,7 @@ fn page(sent: &Sent, errors: Errors) -> Page<'_> {
         ("owner", "Owner", "Whose tracks they are.", Input::Line),
         ("markets", "Markets", "Such as SE, NO or all. Empty keeps the present ones.", Input::Line),
         ("surfaces", "Surfaces", "Such as radio or all. Empty keeps the present ones.", Input::Line),
+        ("map-column", "Columns with other names", "Such as ISRC=track_id, Act=artist.", Input::Line),
         ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with tracks.", Input::Line),
     ]
     .map(|(name, label, hint, input)| {
@@ -159,18 +162,24 @@ fn asked(sent: &Sent) -> Result<SelectionChange, (&'static str, String)> {
     })
 }
 
-async fn change(visit: &Visit, sent: &Sent, file: &File, asked: SelectionChange) -> Result<Outcome, Failure> {
+async fn change(
+    visit: &Visit,
+    sent: &Sent,
+    file: &File,
+    asked: SelectionChange,
+    reading: ListReading,
+) -> Result<Outcome, Failure> {
     let place = visit.admit_upload().await.map_err(|problem| *problem.failure)?;
     let bytes = file.bytes.clone();
-    let sheet = Some(sent.fields.get("sheet").to_owned()).filter(|name| !name.is_empty());
-    let fingerprint = format!("{:016x}", campaign_key(&format!("{} {asked:?} {sheet:?}", file.carried())));
+    let fingerprint = format!("{:016x}", campaign_key(&format!("{} {asked:?} {reading:?}", file.carried())));
     let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
     // The place stays taken until the reading has stopped, even if the request is dropped.
     let read = move || {
-        let choice = Listed::choice(sheet);
-        let sheet = sheet::decode(Path::new("the file"), &bytes, TEXT_BYTES_MAX, &choice, &|| dropped.is_cancelled());
-        anyhow::Ok((Listed::of(sheet.map_err(unread)?).map_err(Failure::usage)?, place))
+        let sheet = Listed::sheet(&reading, |choice| {
+            sheet::decode(Path::new("the file"), &bytes, TEXT_BYTES_MAX, choice, &|| dropped.is_cancelled())
+        });
+        anyhow::Ok((Listed::of(sheet.map_err(unread)?, &reading).map_err(Failure::usage)?, place))
     };
     let (mut listed, _place) = spawn_blocking(read).await.map_err(anyhow::Error::from)??;
     Box::pin(listed.check_isrcs(&visit.client)).await?;

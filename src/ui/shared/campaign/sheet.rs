@@ -22,7 +22,9 @@ mod write;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::column::{ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES};
+pub(crate) use self::column::{
+    ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES, how_to_map, is_among, which_has_tracks,
+};
 pub use self::{
     amount::may_be_same,
     column::mapping,

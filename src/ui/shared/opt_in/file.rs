@@ -8,18 +8,19 @@ use std::{collections::BTreeMap, path::Path};
 use andante_api::v1::{OptInTrack, RefusedTrack, SelectionDifference};
 use andante_client::{CallError, Client};
 use andante_files::{
-    name::is_same,
     sheet::{self, Choice, Sheet, Trait, Traits},
     table::{Row, TITLE_LINES_MAX, blank_title},
     value,
 };
 
+use super::columns::{Columns, ListReading};
 use crate::{
+    campaign::sheet::{ISRC_NAMES, TRACK_ID_NAMES, how_to_map, is_among},
     failure::Failure,
     input::unread,
     isrcs,
     look::first_of,
-    track_list::{self, ARTIST, ID, ISRC, Reading, described, each_row, exact},
+    track_list::{self, Layout, described, each_row, exact},
 };
 
 /// The largest file, which has room for 100,000 rows of a catalogue with many columns.
@@ -28,9 +29,6 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 const ROWS_MAX: usize = 200_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
-/// A column with one of these names often holds titles. It is read as track ids only if the table has no other id column.
-/// If the table has ISRCs, [`isrcs::tracks_are_ids_beside`] must agree too.
-const TRACKS: [&str; 2] = ["track", "tracks"];
 
 /// The tracks of a file.
 #[derive(Debug, Default)]
@@ -47,19 +45,14 @@ pub struct Listed {
     isrcs: Vec<isrcs::Pair>,
 }
 
-/// The positions of a table's columns.
-struct Columns {
-    /// Each row takes its track from the first of these that it fills.
-    tracks: Vec<usize>,
-    isrc: Option<usize>,
-    artist: Option<usize>,
-}
-
 impl Listed {
     /// Reads a file, or standard input for `-`.
-    pub fn read(path: &Path, sheet: Option<String>) -> anyhow::Result<Self> {
-        let sheet = sheet::read(path, FILE_BYTES_MAX, &Self::choice(sheet)).map_err(unread)?;
-        Ok(Self::of(sheet).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?)
+    pub fn read(path: &Path, reading: &ListReading) -> anyhow::Result<Self> {
+        let read = |choice: &Choice| sheet::read(path, FILE_BYTES_MAX, choice);
+        // A pipe can be read only once.
+        let sheet = if path.is_file() { Self::sheet(reading, read) } else { read(&reading.any_sheet()) };
+        Ok(Self::of(sheet.map_err(unread)?, reading)
+            .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?)
     }
 
     /// The first rows that could not be read, each with its line and the reason.
@@ -68,16 +61,26 @@ impl Listed {
         self.problems.iter().take(ROWS_NAMED).map(|(position, why)| format!("line {}: {why}", line(position))).collect()
     }
 
-    /// Which sheet of a workbook to read.
-    pub fn choice(name: Option<String>) -> Choice {
-        let columns: Vec<String> = track_list::names([ID, ISRC]).into_iter().chain(TRACKS.map(str::to_owned)).collect();
-        Choice { name, key_columns: columns.clone(), other_columns: columns }
+    /// Reads the sheet with the tracks. A sheet with a column such as `ISRC` wins over an earlier one with `Song ID`.
+    pub fn sheet<E>(reading: &ListReading, read: impl Fn(&Choice) -> Result<Sheet, E>) -> Result<Sheet, E> {
+        let is_preferred = |sheet: &Sheet| {
+            let mut head: String = sheet.text.split_inclusive('\n').take(TITLE_LINES_MAX).collect();
+            let known =
+                |header: &[String]| usize::from(reading.find(header).is_some_and(|found| !found.is_last_resort));
+            blank_title(&mut head, known).is_some()
+        };
+        let first = read(&reading.any_sheet())?;
+        // A workbook with further sheets always has a note about them.
+        if first.note.is_none() || is_preferred(&first) {
+            return Ok(first);
+        }
+        Ok(read(&reading.preferred_sheet()).ok().filter(is_preferred).unwrap_or(first))
     }
 
     /// Finds the tracks in a sheet, or says why it has none.
-    pub fn of(Sheet { mut text, note, traits }: Sheet) -> Result<Self, String> {
+    pub fn of(Sheet { mut text, note, traits }: Sheet, reading: &ListReading) -> Result<Self, String> {
         let mut listed = Self { notes: Vec::from_iter(note), ..Self::default() };
-        let title = blank_title(&mut text, |header| Columns::of(header).map_or(0, |columns| columns.all().len()));
+        let title = blank_title(&mut text, |header| reading.find(header).map_or(0, |columns| columns.all().len()));
         let added = u64::from(title.is_none());
         if title.is_none() {
             check_plain(&text)?;
@@ -87,16 +90,24 @@ impl Listed {
         listed.notes.extend(title.flatten());
         let table = track_list::open(text)?;
         let header = table.header().to_vec();
-        let columns = Columns::of(&header).ok_or("the header has no column of tracks")?;
+        let columns = reading.columns(&header)?;
         let is_unused = |at: &usize| !columns.all().contains(at) && !header[*at].is_empty();
         let unused: Vec<String> = (0..header.len()).filter(is_unused).map(|at| header[at].clone()).collect();
+        let used = &header[columns.tracks[0]];
         if !unused.is_empty() {
-            let used = &header[columns.tracks[0]];
             let unused = first_of(&unused, COLUMNS_NAMED);
             listed.notes.push(format!("the tracks are in the column {used}. These columns were not read: {unused}"));
         }
+        let could_have_tracks =
+            |name: &&String| *name != used && (is_among(TRACK_ID_NAMES, name) || is_among(ISRC_NAMES, name));
+        if let Some(other) = header.iter().find(could_have_tracks).filter(|_| !is_among("track_id", used)) {
+            let advice = how_to_map(&format!("{other}=track_id"), reading.is_form);
+            listed.notes.push(format!("if the tracks are in the column {other} and not in {used}, {advice}"));
+        }
+        // A replacement would withdraw the track of a row that is skipped.
+        let layout = Layout { used: columns.all(), added, keeps_bare_titles: true };
         let mut notes = std::mem::take(&mut listed.notes);
-        each_row(table, (&columns.all(), added), &mut notes, |line, row| {
+        each_row(table, &layout, &mut notes, |line, row| {
             let isrc = row.as_ref().ok().and_then(|row| columns.isrc_beside_id(row));
             let entry = row.and_then(|row| columns.entry(&row, &traits));
             if let (Some(isrc), Ok(entry)) = (isrc, &entry)
@@ -144,23 +155,6 @@ impl Listed {
 }
 
 impl Columns {
-    fn of(header: &[String]) -> Option<Self> {
-        let columns = Reading::default().columns(header);
-        let mut id = columns[ID];
-        if id.is_none() && columns[ISRC].is_none_or(|at| isrcs::tracks_are_ids_beside(&header[at])) {
-            id = header.iter().position(|name| TRACKS.iter().any(|known| is_same(name, known)));
-        }
-        let tracks: Vec<usize> = [id, columns[ISRC]].into_iter().flatten().collect();
-        if tracks.is_empty() {
-            return None;
-        }
-        Some(Self { tracks, isrc: columns[ISRC], artist: columns[ARTIST] })
-    }
-
-    fn all(&self) -> Vec<usize> {
-        self.tracks.iter().copied().chain(self.artist).collect()
-    }
-
     fn isrc_beside_id(&self, row: &Row) -> Option<String> {
         let [id, isrc] = self.tracks[..] else { return None };
         value::isrc(&row.fields[isrc]).filter(|_| !row.fields[id].is_empty())
@@ -205,7 +199,7 @@ mod tests {
 
     /// Each row as `line track/artist`, or with its problem.
     fn read(text: &str) -> Result<Vec<String>, String> {
-        let listed = Listed::of(Sheet::from(text.to_owned()))?;
+        let listed = Listed::of(Sheet::from(text.to_owned()), &ListReading::default())?;
         let row = |(at, (entry, line)): (u64, (&OptInTrack, &u64))| match listed.problems.get(&at) {
             Some(why) => format!("{line} {}", why.split(['.', ',']).next().unwrap_or_default()),
             None => format!("{line} {}/{}", entry.track, entry.artist),
@@ -236,7 +230,8 @@ mod tests {
     #[test]
     fn an_id_is_kept_for_the_check_against_its_isrc() {
         for header in ["ID,ISRC", "Tracks,ISRCs", "Track,ISRC codes"] {
-            let listed = Listed::of(format!("{header}\nt1,SE-ABC-27-00001\n").into()).expect(header);
+            let listed =
+                Listed::of(format!("{header}\nt1,SE-ABC-27-00001\n").into(), &ListReading::default()).expect(header);
             assert_eq!(
                 listed.isrcs,
                 [isrcs::Pair { row: 0, id: "t1".into(), isrc: "SEABC2700001".into() }],

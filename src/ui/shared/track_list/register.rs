@@ -5,14 +5,15 @@ use std::{collections::BTreeMap, path::Path};
 use andante_api::v1::TrackUpdate;
 use andante_files::{
     json::{Document, Node},
-    name::is_same,
     sheet::{self, Sheet, Traits},
     table::{Row, TITLE_LINES_MAX, blank_title},
     value::{self, clean},
 };
 use andante_rules::register::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 
-use super::{ARTIST, COLUMNS, Columns, ID, ISRC, Reading, TITLE, described, each_row, exact, open};
+use super::{
+    ARTIST, COLUMNS, Columns, ID, ISRC, Layout, Reading, TITLE, check_mapped, described, each_row, exact, open,
+};
 use crate::{failure::Failure, input::unread};
 
 /// The largest text, which is enough for a full register.
@@ -74,13 +75,14 @@ impl Reading {
         notes: &mut Vec<String>,
         mut take: impl FnMut((u64, Result<Mended, String>)),
     ) -> Result<Vec<String>, String> {
-        notes.extend(blank_title(&mut text, |header| self.columns(header).iter().flatten().count()).flatten());
+        let known = |header: &[String]| self.columns(header).iter().flatten().count();
+        // A summary above the table may have known columns too, but it has none of ids.
+        let known_with_ids = |header: &[String]| if self.columns(header)[ID].is_some() { known(header) } else { 0 };
+        notes.extend(blank_title(&mut text, known_with_ids).or_else(|| blank_title(&mut text, known)).flatten());
         let table = open(text)?;
         let header = table.header().to_vec();
         let columns = self.columns(table.header());
-        if let Some((from, _)) = self.mapped.iter().find(|(from, _)| !header.iter().any(|name| is_same(name, from))) {
-            return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
-        }
+        check_mapped(&self.mapped, &header)?;
         if columns[ID].is_none() {
             return Err(format!(
                 "the header has no column \"track_id\" with the ids that rankers send. If one of {header:?} has them, \
@@ -88,7 +90,7 @@ impl Reading {
             ));
         }
         let used: Vec<usize> = columns.into_iter().flatten().collect();
-        each_row(table, (&used, 0), notes, |line, row| {
+        each_row(table, &Layout { used, added: 0, keeps_bare_titles: false }, notes, |line, row| {
             take((line, row.and_then(|row| of_row(&row, columns, traits))));
             Ok(())
         })?;

@@ -9,7 +9,7 @@ use andante_ui_shared::{
     exit_code::{self, REFUSED},
     failure::Failure,
     look::{self, bar, counted, in_line},
-    opt_in::{self, file::Listed},
+    opt_in::{self, columns::ListReading, file::Listed},
     output::Output,
     typed,
 };
@@ -40,9 +40,8 @@ pub(super) struct Args {
     /// When the change takes effect. Months begin at midnight UTC.
     #[arg(long = "from", value_name = "WHEN", value_enum, ignore_case = true, default_value = "now")]
     start: Start,
-    /// The sheet of a workbook. Default: the first one with a column of tracks.
-    #[arg(long, value_name = "NAME", requires = "file")]
-    sheet: Option<String>,
+    #[command(flatten)]
+    reading: ListReading,
     /// Show the difference without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -101,8 +100,8 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
         return Err(Failure::usage("name the tracks with a file, --track, --artist or --all").into());
     }
     let file = args.file;
-    let sheet = args.sheet;
-    let read = move || file.map(|path| Listed::read(&path, sheet)).transpose();
+    let reading = args.reading;
+    let read = move || file.map(|path| Listed::read(&path, &reading)).transpose();
     let mut listed = tokio::task::spawn_blocking(read).await??.unwrap_or_default();
     listed.notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
     let client = args.common.client()?;

@@ -35,8 +35,10 @@ const NOTE_WORDS: [&str; 14] = [
 /// Further columns of a record company's plan that are not settings.
 const DESCRIPTIVE: [&str; 8] =
     ["album", "album_title", "upc", "catalogue_number", "catalog_number", "po", "po_number", "purchase_order"];
-/// The names of a column with the ids of tracks, in any file. An earlier name wins if a list of tracks has several.
-pub(crate) const TRACK_ID_NAMES: &str = "track_id track_ids id track_uri uri track_identifier song_id recording_id";
+/// The names of a column with the ids of tracks, in any file. An earlier name wins if a file for the register has several.
+pub(crate) const TRACK_ID_NAMES: &str = "track_id id track_uri uri track_identifier song_id recording_id track_ids";
+/// Those of these names under which a label often has its own numbers.
+const OWN_NUMBER_NAMES: &str = "id track_identifier song_id recording_id";
 /// The names of a column with ISRCs.
 pub(crate) const ISRC_NAMES: &str = "isrc isrc_code track_isrc isrcs isrc_codes";
 /// The names of a column with titles. In a table of campaigns, `name` and `track` are settings instead.
@@ -165,7 +167,7 @@ fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
 }
 
 /// Whether a header is one of these names, which are separated by spaces.
-pub(super) fn is_among(names: &str, header: &str) -> bool {
+pub(crate) fn is_among(names: &str, header: &str) -> bool {
     names.split(' ').any(|name| is_same(name, header.trim_end_matches(['*', ':'])))
 }
 
@@ -179,6 +181,20 @@ pub fn mapping(text: &str) -> Result<(String, String), String> {
         }
         None => Err(format!("write {:?} as HEADER=COLUMN, such as Spend=budget", text.trim())),
     }
+}
+
+/// The advice to give a [`mapping`] in the console's form or on the command line, as the end of a sentence.
+pub(crate) fn how_to_map(mapping: &str, is_form: bool) -> String {
+    match is_form {
+        true => format!("enter {mapping} under “Columns with other names”"),
+        false => format!("import the file with --map-column {mapping}"),
+    }
+}
+
+/// The message for a table in which two columns could hold the tracks.
+pub(crate) fn which_has_tracks(one: &str, other: &str, is_form: bool) -> String {
+    let advice = how_to_map(&format!("{one}=track_id or {other}=track_id"), is_form);
+    format!("the columns {one:?} and {other:?} could both hold the tracks. To choose one, {advice}")
 }
 
 fn known() -> Vec<&'static str> {
@@ -197,14 +213,11 @@ impl Reading {
 
     /// The advice to give a [`mapping`], as the end of a sentence.
     pub(super) fn how_to_map(&self, mapping: &str) -> String {
-        match self.is_form {
-            true => format!("enter {mapping} under “Columns with other names”"),
-            false => format!("import the file with --map-column {mapping}"),
-        }
+        how_to_map(mapping, self.is_form)
     }
 
     /// The message for a column that may hold the ids of tracks or something else.
-    pub(super) fn doubt(&self, header: &str, alternative: &str) -> String {
+    fn doubt(&self, header: &str, alternative: &str) -> String {
         let to_map = self.how_to_map(&format!("{header}=track_id"));
         let to_ignore = match self.is_form {
             true => "enter it under “Columns to leave out”",
@@ -233,29 +246,57 @@ pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
     settings.into_iter()
 }
 
+/// The columns to leave out: those that the user has named, and those that lose to the chosen column of tracks.
+///
+/// # Errors
+/// A column that may have a label's own numbers stands beside another column of tracks, and the user has chosen neither.
+fn left_out(header: &[String], reading: &Reading) -> Result<Vec<String>, String> {
+    let mut ignored: Vec<String> = reading.ignored.iter().map(|name| column_name(name)).collect();
+    let may_have_tracks = |name: &&String| {
+        is_among("id", reading.mapped_name(name))
+            || reading.column(name).is_some_and(|(column, _)| column.holds("track_ids"))
+    };
+    let candidates = Vec::from_iter(header.iter().filter(|name| !ignored.contains(name)).filter(may_have_tracks));
+    let Some(&numbers) = candidates.iter().find(|name| is_among(OWN_NUMBER_NAMES, name)) else { return Ok(ignored) };
+    let is_mapped = |name: &str| reading.mapped.iter().any(|(from, _)| from == name);
+    let has_isrcs = |name: &str| is_among(ISRC_NAMES, reading.mapped_name(name));
+    if candidates.iter().any(|name| is_mapped(name) && !has_isrcs(name)) {
+        ignored.extend(candidates.into_iter().filter(|name| !is_mapped(name) && !has_isrcs(name)).cloned());
+    } else if is_among("id", numbers) && candidates.iter().any(|name| is_among("track_id track_ids", name)) {
+        // Beside `track_id`, a bare `id` is that of the campaign.
+        ignored.push(numbers.clone());
+    } else if let Some(other) =
+        candidates.into_iter().filter(|name| *name != numbers).max_by_key(|name| has_isrcs(name))
+    {
+        return Err(which_has_tracks(numbers, other, reading.is_form));
+    }
+    Ok(ignored)
+}
+
 /// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
 /// `markets` would otherwise promote in every country.
 pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column>, String> {
-    let ignored: Vec<String> = reading.ignored.iter().map(|name| column_name(name)).collect();
     if let Some((from, _)) = reading.mapped.iter().find(|(from, _)| !header.contains(from)) {
         return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
     }
+    let ignored = left_out(header, reading)?;
     let find =
         |names: &str| header.iter().find(|name| !ignored.contains(name) && is_among(names, reading.mapped_name(name)));
     let isrcs = find(ISRC_NAMES);
     let are_tracks_ids = isrcs.is_some_and(|name| tracks_are_ids_beside(reading.mapped_name(name)));
     let ids = TRACK_ID_NAMES.split(' ').find_map(find).or_else(|| find("track tracks").filter(|_| are_tracks_ids));
-    let bare_id = find("id");
-    if let Some(name) = bare_id.filter(|_| bare_id == ids && isrcs.is_none()) {
+    if let Some(name) = find("id") {
         return Err(reading.doubt(name, "those of campaigns"));
     }
     // The column `tracks` holds ids in a file from `campaign export`, but often titles in a label's own sheet.
-    if let Some(name) = find("tracks").filter(|_| ids.is_none() && isrcs.is_some()) {
-        return Err(reading.doubt(name, "their titles"));
+    if let Some(name) = find("tracks").filter(|_| ids.is_none())
+        && let Some(isrcs) = isrcs
+    {
+        return Err(reading.doubt(name, &format!("the titles of those in {isrcs:?}")));
     }
     let titles = find("track").filter(|name| is_among("track", name) && ids.or(isrcs).is_some());
     let column = |name: &String| {
-        if bare_id == Some(name) || titles == Some(name) {
+        if titles == Some(name) {
             return if ids == Some(name) { Column::of("track_id") } else { Some(Column::Skipped) };
         }
         let is_ignored = ignored.contains(name);

@@ -184,7 +184,10 @@ fn without_title(mut text: String, reading: &Reading, findings: &mut Findings) -
         let count = header.iter().filter_map(|name| reading.column(name)?.0.setting()).count();
         if count > 1 { count } else { 0 }
     };
-    if let Some(note) = blank_title(&mut text, known).flatten() {
+    // A summary above the table may have settings too, but it has no column of names.
+    let has_names = |name: &String| reading.column(name).is_some_and(|(column, _)| column.holds("name"));
+    let known_with_names = |header: &[String]| if header.iter().any(has_names) { known(header) } else { 0 };
+    if let Some(note) = blank_title(&mut text, known_with_names).or_else(|| blank_title(&mut text, known)).flatten() {
         findings.note("title", 0, || note);
     }
     text
@@ -240,7 +243,8 @@ impl Reader<'_> {
             given.fields.extend(self.columns[at].setting().map(|setting| setting.field.to_owned()));
         }
         if let Some(at) = self.columns.iter().position(|column| *column == Column::Isrcs) {
-            self.isrcs(row, at, &mut given).map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
+            take_isrcs(&row.fields[at], &mut given, self.findings)
+                .map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
         }
         let is_title = |at: usize| self.columns[at] == Column::Skipped && is_among(TITLE_NAMES, &self.names[at]);
         given.lacks_track = given.spec.track_ids.is_empty()
@@ -274,20 +278,6 @@ impl Reader<'_> {
             )),
             None => Ok(Some(given)),
         }
-    }
-
-    /// Takes the ISRCs beside a row's ids. A bare `id` could be that of the campaign, so it needs an ISRC to check it.
-    fn isrcs(&mut self, row: &Row, at: usize, given: &mut Given) -> Result<(), String> {
-        let pairs_if_checked = self.findings.isrcs.len() + given.spec.track_ids.len();
-        take_isrcs(&row.fields[at], given, self.findings)?;
-        if self.findings.isrcs.len() < pairs_if_checked
-            && let Some(ids) = self.columns.iter().position(|column| column.holds("track_ids"))
-            && is_among("id", self.reading.mapped_name(&self.names[ids]))
-        {
-            let doubt = self.reading.doubt(&self.names[ids], "those of campaigns");
-            return Err(format!("the row does not have one ISRC for each id, so {doubt}"));
-        }
-        Ok(())
     }
 
     /// The position of a budget or a goal that is merged with the row above.
