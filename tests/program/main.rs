@@ -17,6 +17,7 @@ mod cluster_settings;
 mod common;
 mod console;
 mod copies;
+mod corpus;
 mod credentials;
 mod export;
 mod failover;
