@@ -5,6 +5,7 @@
 //! billed amounts must agree with the campaigns' settings.
 
 mod audit;
+mod billings;
 mod client;
 mod findings;
 mod offers;
@@ -13,6 +14,7 @@ mod tally;
 pub mod workload;
 
 pub use audit::{Audit, compare_ledgers, repeat_tokens, stream_released_tokens};
+pub use billings::Billings;
 pub use client::{MeteredClient, Timeouts};
 pub use findings::Findings;
 pub use outcome::{Event, EventResult, MIN_STREAM_MS};

@@ -4,7 +4,6 @@
 //! the other, so that a budget is about to run out whenever a fault happens.
 
 use std::{
-    collections::BTreeMap,
     ops::Range,
     sync::{
         Arc,
@@ -23,9 +22,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::verify::{
-    Event, EventResult, Findings, MIN_STREAM_MS, MeteredClient, Tally, compare_ledgers, repeat_tokens,
-};
+use crate::verify::{Billings, Event, Findings, MIN_STREAM_MS, MeteredClient};
 
 const MINUTE_MS: u64 = 60_000;
 const PRICE_MICROS: u64 = 1_000;
@@ -144,23 +141,12 @@ pub struct Play {
     pub failure: Option<String>,
 }
 
-/// Everything that the load has seen.
-#[derive(Default)]
-struct Record {
-    /// By the campaign's name.
-    tallies: BTreeMap<String, Tally>,
-    /// The tokens whose billing was acknowledged.
-    billed: Vec<Vec<u8>>,
-    plays: Vec<Play>,
-    findings: Findings,
-}
-
 /// The load and its record.
 pub struct Workload {
     /// A task holds the read lock for each request, so that replacing the client waits for the requests in flight.
     client: RwLock<Client>,
-    specs: Vec<v1::CampaignSpec>,
-    record: Mutex<Record>,
+    billings: Billings,
+    plays: Mutex<Vec<Play>>,
     tasks: Mutex<JoinSet<()>>,
     stop: AtomicBool,
 }
@@ -174,14 +160,13 @@ impl Workload {
         let specs: Vec<_> = AMPLE.map(spec).chain(SMALL.map(small_spec)).collect();
         let imported = client.import_campaigns(specs.clone().into(), |_| {}).await?;
         anyhow::ensure!(imported.failed == 0, "campaigns could not be created: {:?}", imported.failures);
-        let tally = |campaign| {
-            let mut tally = Tally::new(&name(campaign), PRICE_MICROS);
-            // When the client repeats a score, it releases the placements of the discarded reply by itself.
-            tally.released.unknown = u64::MAX;
-            (name(campaign), tally)
-        };
-        let record = Mutex::new(Record { tallies: (0..CAMPAIGNS).map(tally).collect(), ..Record::default() });
-        let load = Arc::new(Self { client: client.into(), specs, record, tasks: Mutex::default(), stop: false.into() });
+        let load = Arc::new(Self {
+            client: client.into(),
+            billings: Billings::new(specs),
+            plays: Mutex::default(),
+            tasks: Mutex::default(),
+            stop: false.into(),
+        });
         let mut tasks = JoinSet::new();
         for worker in 0..shape.workers {
             tasks.spawn(load.clone().work(worker, shape));
@@ -198,7 +183,7 @@ impl Workload {
 
     /// The number of acknowledged billings so far.
     pub fn billed(&self) -> u64 {
-        self.record.lock().billed.len() as u64
+        self.billings.total()
     }
 
     /// The campaign with a small budget that ran out first.
@@ -208,7 +193,7 @@ impl Workload {
 
     /// Returns the plays that have ended since the last call.
     pub fn take_plays(&self) -> Vec<Play> {
-        std::mem::take(&mut self.record.lock().plays)
+        std::mem::take(&mut *self.plays.lock())
     }
 
     /// Waits for the requests in flight, and sends one last request for a campaign whose money is gone.
@@ -227,14 +212,7 @@ impl Workload {
     /// # Errors
     /// The cluster did not answer.
     pub async fn audit(&self, auditor: &mut MeteredClient) -> Result<(Findings, u64), CallError> {
-        let (tallies, billed, mut findings) = {
-            let record = self.record.lock();
-            (record.tallies.values().cloned().collect::<Vec<_>>(), record.billed.clone(), record.findings.clone())
-        };
-        findings.add(compare_ledgers(auditor, &tallies).await?);
-        let repeated = repeat_tokens(auditor, &billed).await?;
-        findings.add(repeated.findings);
-        Ok((findings, repeated.forgotten))
+        self.billings.audit(auditor).await
     }
 
     async fn work(self: Arc<Self>, worker: usize, shape: Shape) {
@@ -267,7 +245,7 @@ impl Workload {
     }
 
     fn is_spent(&self, small: usize) -> bool {
-        self.record.lock().tallies[&name(small)].billed.acked >= SMALL_DELIVERIES
+        self.billings.of(&name(small)).acked >= SMALL_DELIVERIES
     }
 
     /// Sends one score, claims its first offers, bills the placements, and records what happened.
@@ -278,56 +256,16 @@ impl Workload {
         let result = async {
             let reply = score(&client, request.clone()).await?;
             play.score_latency = Some(begun.elapsed());
-            let placements =
-                if request.offers { self.claim(&client, &request, reply).await? } else { reply.placements };
+            let placements = if request.offers {
+                self.billings.claim(&client, &request, reply, SLOTS as usize).await?
+            } else {
+                reply.placements
+            };
             play.empty = ample && placements.is_empty();
-            self.bill(&client, placements, &mut play.billed).await
+            self.billings.bill(&client, placements, &mut play.billed).await
         };
         play.failure = result.await.err();
         play.ended = Instant::now();
-        self.record.lock().plays.push(play);
-    }
-
-    async fn claim(
-        &self,
-        client: &Client,
-        request: &v1::ScoreRequest,
-        mut reply: v1::ScoreResponse,
-    ) -> Result<Vec<v1::Placement>, String> {
-        let spec_of = |name: &str| self.specs.iter().find(|spec| spec.name == name);
-        self.record.lock().findings.check_offers(request, &reply, spec_of);
-        reply.offers.truncate(SLOTS as usize);
-        if reply.offers.is_empty() {
-            return Ok(Vec::new());
-        }
-        let quotes = reply.offers.iter().map(|offer| offer.quote.clone()).collect();
-        let claimed = client.claim(v1::ClaimRequest { quotes, ..Default::default() }).await;
-        let results = claimed.map_err(|error| format!("claim: {error}"))?.results;
-        // A node with a wrong clock may consider any offer expired.
-        Ok(self.record.lock().findings.check_claims(&reply.offers, results, true))
-    }
-
-    async fn bill(&self, client: &Client, placements: Vec<v1::Placement>, billed: &mut u64) -> Result<(), String> {
-        let events = placements.iter().map(|placement| stream(&placement.token)).collect();
-        let results = client.report(events).await.map_err(|refusal| format!("report: {refusal}"))?;
-        let record = &mut *self.record.lock();
-        let event = Event::stream(MIN_STREAM_MS);
-        let mut result_of_all = Ok(());
-        for (placement, reported) in placements.into_iter().zip(results) {
-            let Some(tally) = record.tallies.get_mut(&placement.campaign) else {
-                record.findings.wrong_answer(format!("a placement names the unknown campaign {}", placement.campaign));
-                continue;
-            };
-            let result = event.result(&reported);
-            tally.add(event, result);
-            record.findings.check_result(&placement.campaign, event, result);
-            if result == EventResult::Counted {
-                record.billed.push(placement.token);
-                *billed += 1;
-            } else {
-                result_of_all = Err(format!("report: {reported:?}"));
-            }
-        }
-        result_of_all
+        self.plays.lock().push(play);
     }
 }
