@@ -107,7 +107,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         }
         () = probes.run() => {}
     }
-    course.end_period(&[], None);
+    course.end_period(&[], None, None);
     load.stop().await;
     let Course { zero, periods, mut broken, .. } = course;
 
@@ -150,7 +150,7 @@ impl Course<'_> {
     async fn follow_schedule(&mut self, nodes: &mut Nodes<'_>, kinds: Vec<Kind>) -> anyhow::Result<()> {
         sleep(WARM_UP).await;
         for episode in schedule::episodes(self.setup.seed, kinds) {
-            self.end_period(&[], None);
+            self.end_period(&[], None, None);
             nodes.inject(&episode.faults).await?;
             // The time includes one deadline, so that a request that hangs has failed before the faults end.
             sleep(self.setup.settle + episode.judged + self.setup.deadline).await;
@@ -159,12 +159,13 @@ impl Course<'_> {
             {
                 self.broken.push(format!("availability: the directory took no change without one zone: {error}"));
             }
+            let mut killed = None;
             if let Some(slow) = episode.faults.iter().find(|fault| fault.kind.is_slow()) {
-                self.kill_while_slow(nodes, slow).await?;
+                killed = self.kill_while_slow(nodes, slow).await?;
             }
             let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
             let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
-            self.end_period(&episode.faults, dropped_packets);
+            self.end_period(&episode.faults, dropped_packets, killed);
             for (node, status) in nodes.heal(&episode.faults).await? {
                 self.broken.push(format!("endings: node {} ended by itself ({status})", node + 1));
             }
@@ -181,11 +182,13 @@ impl Course<'_> {
         Ok(())
     }
 
-    /// Kills a node, and checks that the others elect and write although the fault lasts.
-    async fn kill_while_slow(&mut self, nodes: &mut Nodes<'_>, fault: &Fault) -> anyhow::Result<()> {
+    /// Kills a node, and checks that the others elect and write although the fault lasts. Returns the time of the kill.
+    async fn kill_while_slow(&mut self, nodes: &mut Nodes<'_>, fault: &Fault) -> anyhow::Result<Option<Instant>> {
         let is_allowed = self.operator.can_stop(fault.other).await;
+        let mut killed = None;
         // A majority that needs the one slow link cannot carry the load.
         if is_allowed || fault.kind != Kind::SlowLink {
+            killed = Some(Instant::now());
             nodes.kill(fault.other).await?;
         }
         let limit = PROGRESS_IN_SETTLE_TIMES * self.setup.settle;
@@ -193,11 +196,11 @@ impl Course<'_> {
             let promise = if is_allowed { "can-stop" } else { "progress" };
             self.broken.push(format!("{promise}: {fault}, and the cluster was unavailable for {limit:?}: {error}"));
         }
-        Ok(())
+        Ok(killed)
     }
 
-    fn end_period(&mut self, faults: &[Fault], dropped_packets: Option<u64>) {
+    fn end_period(&mut self, faults: &[Fault], dropped_packets: Option<u64>, killed: Option<Instant>) {
         let begun = self.periods.last().map_or(self.zero, |period| period.ended);
-        self.periods.push(Period { begun, ended: Instant::now(), faults: faults.to_vec(), dropped_packets });
+        self.periods.push(Period { begun, ended: Instant::now(), faults: faults.to_vec(), dropped_packets, killed });
     }
 }

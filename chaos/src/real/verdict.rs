@@ -20,6 +20,8 @@ pub(super) struct Period {
     pub(super) faults: Vec<Fault>,
     /// The packets that the faults dropped, if they are faults of the network.
     pub(super) dropped_packets: Option<u64>,
+    /// When a node was killed during a slow fault.
+    pub(super) killed: Option<Instant>,
 }
 
 /// What the clients saw in one period.
@@ -71,6 +73,21 @@ pub(super) fn failure(play: &Play) -> Option<&str> {
     play.failure.as_deref().or(play.empty.then_some("the request got no placement"))
 }
 
+/// Whether a request may fail although the cluster has had its time to react.
+fn is_excused(period: &Period, play: &Play) -> bool {
+    let has_score = play.score_latency.is_some();
+    period.faults.iter().any(|fault| match fault.kind {
+        // With such a clock, a node may refuse quotes and tokens as expired. Scores must still be complete.
+        Kind::Clock => has_score && fault.amount.abs() > SKEW_MARGIN_S,
+        // Allowances and reports may wait for the disk, but scores come from memory. After the kill, an election may need
+        // the slow disk, and a shard without a leader is missing in scores. The run then checks progress instead.
+        Kind::SlowDisk => has_score || period.killed.is_some_and(|killed| play.ended >= killed),
+        // If all disks are slow, each of the operator's transfers is such an election. A slow link delays the reply itself.
+        Kind::SlowDisks | Kind::SlowLink | Kind::SlowLinks => true,
+        _ => false,
+    })
+}
+
 /// Describes a period, and adds a sentence to `broken` if the cluster did not serve once `settle` had passed.
 pub(super) fn judge(
     period: &Period,
@@ -81,18 +98,13 @@ pub(super) fn judge(
 ) -> Seen {
     let words: Vec<String> = period.faults.iter().map(ToString::to_string).collect();
     let faults = if words.is_empty() { "no fault".to_owned() } else { words.join(", and ") };
-    let clocks_disagree = period.faults.iter().any(|f| f.kind == Kind::Clock && f.amount.abs() > SKEW_MARGIN_S);
-    // With such a clock, a node may refuse quotes and tokens as expired. Scores must still be complete.
-    // On slow disks or links, any call may miss its deadline. The run checks progress instead.
-    let is_slow = period.faults.iter().any(|fault| fault.kind.is_slow());
-    let excused = |play: &Play| is_slow || clocks_disagree && play.score_latency.is_some();
 
     let inside: Vec<&Play> = plays.iter().filter(|play| (period.begun..period.ended).contains(&play.begun)).collect();
     let failed: Vec<&Play> = inside.iter().copied().filter(|play| failure(play).is_some()).collect();
     // A request that is in flight when the next period begins may fail because of that period's faults.
     let is_judged = |play: &&&Play| play.begun >= period.begun + settle && play.ended < period.ended;
     let judged = inside.iter().filter(is_judged).count();
-    let late: Vec<&&Play> = failed.iter().filter(is_judged).filter(|play| !excused(play)).collect();
+    let late: Vec<&&Play> = failed.iter().filter(is_judged).filter(|play| !is_excused(period, play)).collect();
     let from_s = (period.begun - zero).as_secs_f64();
     if let Some(first) = late.first() {
         let after = (first.begun - period.begun).as_secs_f64();
@@ -137,7 +149,8 @@ mod tests {
 
     const SETTLE: Duration = Duration::from_secs(10);
 
-    /// Judges a fault of 20 seconds, with one good request and one that `spoil` changes.
+    /// Judges a fault of 20 seconds, with one good request and one that `spoil` changes. During a slow fault, a node
+    /// is killed after 16 seconds.
     fn broken(kind: Kind, (begun_s, ended_s): (u64, u64), spoil: fn(&mut Play)) -> Vec<String> {
         let zero = Instant::now();
         let at = |seconds| zero + Duration::from_secs(seconds);
@@ -148,7 +161,8 @@ mod tests {
         let mut plays = [play(15, 15), play(begun_s, ended_s)];
         spoil(&mut plays[1]);
         let faults = vec![Fault { kind, node: 0, other: 1, amount: 60 }];
-        let period = Period { begun: zero, ended: at(20), faults, dropped_packets: None };
+        let killed = kind.is_slow().then(|| at(16));
+        let period = Period { begun: zero, ended: at(20), faults, dropped_packets: None, killed };
         let mut broken = Vec::new();
         judge(&period, &plays, zero, SETTLE, &mut broken);
         broken
@@ -167,12 +181,29 @@ mod tests {
     }
 
     #[test]
+    fn scores_must_survive_one_slow_disk_until_another_node_is_killed() {
+        let fail_score = |play: &mut Play| {
+            play.failure = Some("no score".into());
+            play.score_latency = None;
+        };
+        assert_eq!(broken(Kind::SlowDisk, (10, 11), fail_score).len(), 1);
+        assert!(broken(Kind::SlowDisk, (9, 11), fail_score).is_empty());
+        assert!(broken(Kind::SlowDisk, (15, 17), fail_score).is_empty());
+        assert!(broken(Kind::SlowDisk, (17, 18), fail_score).is_empty());
+        assert!(broken(Kind::SlowDisk, (10, 11), |play| play.failure = Some("a late report".into())).is_empty());
+        assert!(broken(Kind::SlowDisk, (10, 11), |play| play.empty = true).is_empty());
+        for kind in [Kind::SlowDisks, Kind::SlowLink, Kind::SlowLinks] {
+            assert!(broken(kind, (10, 11), fail_score).is_empty());
+        }
+    }
+
+    #[test]
     fn a_fault_in_which_every_request_hangs_breaks_the_promise() {
         let begun = Instant::now();
         let mut broken = Vec::new();
         let faults = vec![Fault { kind: Kind::Freeze, node: 0, other: 1, amount: 0 }];
         judge(
-            &Period { begun, ended: begun + 2 * SETTLE, faults, dropped_packets: None },
+            &Period { begun, ended: begun + 2 * SETTLE, faults, dropped_packets: None, killed: None },
             &[],
             begun,
             SETTLE,
