@@ -3,72 +3,52 @@
 //! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in
 //! detail.
 
+mod load;
 pub mod machine;
 mod nodes;
 mod operator;
 mod page;
+mod patience;
 mod probes;
+mod recommended;
 pub mod schedule;
+mod setup;
 pub mod verdict;
 
-use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
+use std::{ops::Range, sync::atomic::Ordering, time::Duration};
 
-use andante_client::{Client, ClientConfig, Deadlines, Incomplete, ScoreRetries};
-use andante_tools::verify::{
-    MeteredClient, Timeouts,
-    workload::{Shape, Workload},
-};
+use andante_client::{ClientConfig, Deadlines, Incomplete, ScoreRetries};
+use andante_tools::verify::{MeteredClient, Timeouts};
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 
 use self::{
+    load::Load,
     machine::Machine,
     nodes::Nodes,
-    operator::{Operator, PATIENCE},
+    operator::Operator,
+    patience::{PATIENCE, until},
     probes::Probes,
     schedule::{Fault, Kind, Layout},
     verdict::{Period, Verdict},
 };
+pub use self::{
+    recommended::Played,
+    setup::{Flow, Setup},
+};
 
-const SHARDS: u32 = 4;
-const LOAD: Shape = Shape { shards: SHARDS, workers: 3, pause: Duration::from_millis(150), offers: true };
 /// The load runs this long before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// On slow disks or links, the cluster has this many times its usual time to react.
 const PROGRESS_IN_SETTLE_TIMES: u32 = 3;
-
-/// The conditions of a run.
-#[derive(Debug, Clone)]
-pub struct Setup {
-    /// The seed of the schedule.
-    pub seed: u64,
-    /// The program of the nodes.
-    pub program: PathBuf,
-    /// The seeded bug that the nodes run with.
-    pub mutant: Option<String>,
-    /// The kinds of faults to draw from.
-    pub kinds: Vec<Kind>,
-    /// No fault begins after this time.
-    pub length: Duration,
-    /// The time that the cluster has to react when a fault begins or ends.
-    pub settle: Duration,
-    /// The clients' deadline for each call.
-    pub deadline: Duration,
-    /// Whether this process has namespaces of its own, in which it may create hosts.
-    pub isolated: bool,
-    /// The folder for the timeline and the nodes' logs.
-    pub out: PathBuf,
-    /// The command that repeats the run.
-    pub command: String,
-}
 
 /// Plays one run, and writes its timeline.
 ///
 /// # Errors
 /// The machine or the cluster could not be set up, so there is no verdict.
 pub async fn run(setup: &Setup) -> anyhow::Result<Verdict> {
-    let machine = Machine::set_up(&setup.out, Layout::of(setup.seed).nodes, setup.isolated).await?;
-    let verdict = play(setup, &machine).await;
+    let machine = Machine::set_up(&setup.out, setup.hosts(), setup.isolated).await?;
+    let verdict = Box::pin(play(setup, &machine)).await;
     machine.tear_down().await;
     verdict
 }
@@ -85,16 +65,28 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         setup.kinds.iter().copied().filter(|k| impossible.iter().all(|(kind, _)| kind != k)).collect();
     ensure!(!kinds.is_empty(), "{}", left_out.join(" "));
 
-    let mut nodes = Nodes::new(setup, machine, layout.nodes);
+    let mut nodes = Nodes::new(setup, machine);
     let operator = Operator::form(&mut nodes, layout).await.context("the cluster did not form")?;
     // The client does not repeat a score whose reply lacks a shard, so the run sees every such reply.
     let score_retries = ScoreRetries { incomplete: Incomplete::Accept, lost_placements: false };
-    let config = ClientConfig { deadlines: Deadlines::each(setup.deadline), score_retries, ..operator.config.clone() };
+    let mut config =
+        ClientConfig { deadlines: Deadlines::each(setup.deadline), score_retries, ..operator.config.clone() };
+    if let Some(node) = setup.serve_only() {
+        nodes.start(node)?;
+        config.addresses.push(nodes.address(node));
+    }
     let probes = Probes::new(&config)?;
-    let load = Workload::start(Client::production(config)?, LOAD).await?;
+    let load = Load::start(setup, config).await.context("the load could not start")?;
 
-    let mut course =
-        Course { setup, machine, operator: &operator, zero: Instant::now(), periods: vec![], broken: vec![] };
+    let mut course = Course {
+        setup,
+        machine,
+        operator: &operator,
+        zero: Instant::now(),
+        periods: vec![],
+        forgotten: vec![],
+        broken: vec![],
+    };
     tokio::select! {
         result = course.follow_schedule(&mut nodes, kinds) => result?,
         () = probes.run() => {}
@@ -107,19 +99,33 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         }
         () = probes.run() => {}
     }
+    if let Load::Recommended(load) = &load
+        && let Err(error) = until(async || load.played().check()).await
+    {
+        course.broken.push(format!("flow: {error}"));
+    }
     course.end_period(&[], None, None);
     load.stop().await;
-    let Course { zero, periods, mut broken, .. } = course;
+    course.heal(&mut nodes, &[]).await?;
+    let Course { zero, periods, forgotten, mut broken, .. } = course;
+    let mut played = None;
+    if let Load::Recommended(load) = &load
+        && let Some(node) = setup.serve_only()
+    {
+        played = Some(load.played());
+        probes.add(node, load.take_serve_only_plays());
+        probes.excuse(node, &forgotten);
+    }
 
     // The audit reads what is on the disks, and not what the processes remember.
-    for node in 0..layout.nodes {
+    for node in 0..setup.hosts() {
         nodes.kill(node).await?;
     }
     nodes.heal(&[]).await?;
     let mut auditor = MeteredClient::new(operator.config.clone(), Timeouts { call: PATIENCE, outage: PATIENCE })?;
     match load.audit(&mut auditor).await {
-        Ok((findings, _)) => broken.extend(verdict::money(&findings)),
-        Err(error) => broken.push(format!("recovery: the cluster did not answer the audit: {error}")),
+        Ok(findings) => broken.extend(verdict::money(&findings)),
+        Err(error) => broken.push(format!("recovery: the cluster did not answer the audit: {error:#}")),
     }
 
     let plays: Vec<_> = load.take_plays().into_iter().chain(probes.into_plays(&periods)).collect();
@@ -130,7 +136,21 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     if moves + transfers == 0 {
         broken.push("operations: no move and no transfer succeeded".into());
     }
-    let verdict = Verdict { seed, layout, broken, left_out, billed: load.billed(), moves, transfers, periods };
+    if operator.large_campaigns.load(Ordering::Relaxed) == 0 {
+        broken.push("operations: no large campaign was created".into());
+    }
+    let verdict = Verdict {
+        seed,
+        layout,
+        flow: setup.flow,
+        played,
+        broken,
+        left_out,
+        billed: load.billed(),
+        moves,
+        transfers,
+        periods,
+    };
     std::fs::write(setup.out.join("timeline.html"), page::render(&verdict, &plays, zero, &setup.command)?)?;
     Ok(verdict)
 }
@@ -143,6 +163,8 @@ struct Course<'a> {
     /// When the load began.
     zero: Instant,
     periods: Vec<Period>,
+    /// The episodes in which the cluster forgot the serve-only node, each until that node was back.
+    forgotten: Vec<Range<Instant>>,
     broken: Vec<String>,
 }
 
@@ -151,6 +173,8 @@ impl Course<'_> {
         sleep(WARM_UP).await;
         for episode in schedule::episodes(self.setup.seed, kinds) {
             self.end_period(&[], None, None);
+            let begun = Instant::now();
+            let times_forgotten = nodes.times_forgotten;
             nodes.inject(&episode.faults).await?;
             // The time includes one deadline, so that a request that hangs has failed before the faults end.
             sleep(self.setup.settle + episode.judged + self.setup.deadline).await;
@@ -166,12 +190,17 @@ impl Course<'_> {
             let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
             let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
             self.end_period(&episode.faults, dropped_packets, killed);
-            for (node, status) in nodes.heal(&episode.faults).await? {
-                self.broken.push(format!("endings: node {} ended by itself ({status})", node + 1));
-            }
+            self.heal(nodes, &episode.faults).await?;
             if let Err(error) = self.operator.until_healthy().await {
                 self.broken.push(format!("recovery: the cluster was not healthy {PATIENCE:?} after a fault: {error}"));
                 break;
+            }
+            if let Err(error) = self.until_serve_only_answers(nodes).await {
+                self.broken.push(format!("recovery: {error} {PATIENCE:?} after a fault"));
+                break;
+            }
+            if nodes.times_forgotten > times_forgotten {
+                self.forgotten.push(begun..Instant::now());
             }
             sleep(episode.pause).await;
             if self.zero.elapsed() >= self.setup.length {
@@ -180,6 +209,26 @@ impl Course<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Ends the faults, and starts the nodes that do not run.
+    async fn heal(&mut self, nodes: &mut Nodes<'_>, faults: &[Fault]) -> anyhow::Result<()> {
+        for (node, status) in nodes.heal(faults).await? {
+            self.broken.push(format!("endings: node {} ended by itself ({status})", node + 1));
+        }
+        Ok(())
+    }
+
+    async fn until_serve_only_answers(&mut self, nodes: &mut Nodes<'_>) -> anyhow::Result<()> {
+        if self.setup.serve_only().is_none() {
+            return Ok(());
+        }
+        until(async || {
+            // The node may learn only after the fault that it was forgotten, and end then.
+            self.heal(nodes, &[]).await?;
+            self.operator.find_serve_only().await
+        })
+        .await
     }
 
     /// Kills a node, and checks that the others elect and write although the fault lasts. Returns the time of the kill.

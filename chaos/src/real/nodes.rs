@@ -2,6 +2,7 @@
 
 use std::{
     fs::OpenOptions,
+    path::PathBuf,
     process::{ExitStatus, Stdio},
 };
 
@@ -9,13 +10,15 @@ use anyhow::Context as _;
 use tokio::process::Child;
 
 use super::{
-    SHARDS, Setup,
     machine::{Machine, signal},
-    schedule::{Fault, Kind, zone_of},
+    schedule::{Fault, Kind, Layout, zone_of},
+    setup::{SHARDS, Setup},
 };
 
-/// The exit code of a node whose disk has failed or is completely full.
-const DISK_FAILED: i32 = 70;
+/// The exit code of a node that cannot go on, for example because its disk is completely full.
+const FATAL: i32 = 70;
+/// What a serve-only node prints when it ends because the cluster no longer lists it.
+const FORGOTTEN: &str = "the cluster has forgotten this serve-only node";
 
 /// The nodes of a run. Dropping it kills them.
 #[derive(Debug)]
@@ -25,16 +28,30 @@ pub(super) struct Nodes<'a> {
     processes: Vec<Option<Child>>,
     /// The token with which the other nodes join the first one.
     pub(super) join_token: String,
+    /// How often the serve-only node has ended because the cluster had forgotten it.
+    pub(super) times_forgotten: u64,
+    /// The length of the serve-only node's log before its latest start.
+    earlier_log_bytes: usize,
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn new(setup: &'a Setup, machine: &'a Machine, nodes: usize) -> Self {
-        Self { setup, machine, processes: (0..nodes).map(|_| None).collect(), join_token: String::new() }
+    pub(super) fn new(setup: &'a Setup, machine: &'a Machine) -> Self {
+        let processes = (0..setup.hosts()).map(|_| None).collect();
+        Self { setup, machine, processes, join_token: String::new(), times_forgotten: 0, earlier_log_bytes: 0 }
     }
 
-    /// The nodes' addresses for clients.
+    /// A node's address for clients.
+    pub(super) fn address(&self, node: usize) -> String {
+        format!("{}:7400", self.machine.ip(node))
+    }
+
+    /// The addresses of the nodes that can hold shards.
     pub(super) fn addresses(&self) -> Vec<String> {
-        (0..self.processes.len()).map(|node| format!("{}:7400", self.machine.ip(node))).collect()
+        (0..Layout::of(self.setup.seed).nodes).map(|node| self.address(node)).collect()
+    }
+
+    fn log(&self, node: usize) -> PathBuf {
+        self.setup.out.join(format!("node-{}.log", node + 1))
     }
 
     /// The access token that the first node has written when it formed the cluster.
@@ -44,9 +61,9 @@ impl<'a> Nodes<'a> {
 
     /// Starts a node, without waiting until it is ready.
     pub(super) fn start(&mut self, node: usize) -> anyhow::Result<()> {
-        let Setup { program, deadline, mutant, out, .. } = self.setup;
+        let Setup { program, deadline, mutant, .. } = self.setup;
         let machine = self.machine;
-        let log = OpenOptions::new().create(true).append(true).open(out.join(format!("node-{}.log", node + 1)))?;
+        let log = OpenOptions::new().create(true).append(true).open(self.log(node))?;
         let mut command = machine.command(node, program);
         command.args(["node", "--tls", "on", "--auth", "on", "--insecure-http", "--shards", &SHARDS.to_string()]);
         command.arg("--data-dir").arg(machine.disk(node).join("data"));
@@ -56,7 +73,11 @@ impl<'a> Nodes<'a> {
         command.args(["--zone", &format!("zone-{}", zone_of(node) + 1)]);
         command.args(["--set", "settings.min_free_bytes=33554432"]);
         command.args(["--set", &format!("settings.score_deadline_ms={}", deadline.as_millis())]);
-        if node > 0 {
+        if self.setup.serve_only() == Some(node) {
+            let peers: Vec<String> = (0..node).map(|peer| format!("{}:7402", machine.ip(peer))).collect();
+            command.args(["--serve-only", "--join", &peers.join(",")]).env("ANDANTE_JOIN_TOKEN", &self.join_token);
+            self.earlier_log_bytes = log.metadata()?.len() as usize;
+        } else if node > 0 {
             command.args(["--join", &format!("{}:7402", machine.ip(0))]).env("ANDANTE_JOIN_TOKEN", &self.join_token);
         } else if self.join_token.is_empty() {
             command.arg("--form");
@@ -111,13 +132,25 @@ impl<'a> Nodes<'a> {
             if let Some(process) = &mut self.processes[node] {
                 let Some(status) = process.try_wait()? else { continue };
                 let had_no_space = |fault: &Fault| (fault.kind, fault.node, fault.amount) == (Kind::Disk, node, 0);
-                if !(status.code() == Some(DISK_FAILED) && faults.iter().any(had_no_space)) {
+                let is_fatal = status.code() == Some(FATAL);
+                if is_fatal && self.was_forgotten(node)? {
+                    self.times_forgotten += 1;
+                } else if !(is_fatal && faults.iter().any(had_no_space)) {
                     ended.push((node, status));
                 }
             }
             self.start(node)?;
         }
         Ok(ended)
+    }
+
+    /// Whether this is the serve-only node, and its latest process has said that the cluster has forgotten it.
+    fn was_forgotten(&self, node: usize) -> std::io::Result<bool> {
+        if self.setup.serve_only() != Some(node) {
+            return Ok(false);
+        }
+        let log = std::fs::read(self.log(node))?;
+        Ok(String::from_utf8_lossy(&log[self.earlier_log_bytes..]).contains(FORGOTTEN))
     }
 
     async fn slow(&self, fault: &Fault, amount: Option<i64>) -> anyhow::Result<()> {

@@ -11,38 +11,32 @@ use andante_client::{Authority, Client, ClientConfig};
 use andante_status::why_not_stop;
 use andante_tools::verify::workload;
 use anyhow::{Context as _, anyhow};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{nodes::Nodes, schedule::Layout};
+use super::{
+    nodes::Nodes,
+    patience::{until, within},
+    schedule::Layout,
+};
 use crate::dice::Dice;
 
-/// The longest wait for a node to start, for the cluster to recover, or for an operation to end.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(250);
 /// The pause between two operations.
 const OPERATION_PAUSE: Duration = Duration::from_secs(2);
 /// A move that a fault has stopped is undone after this time.
 const STEP_TIMEOUT_MS: u64 = 30_000;
 
+/// The owner of the large campaigns.
+pub(super) const LARGE_OWNER: &str = "label";
+
 /// The shortest time that the product allows.
 const BALANCE_AFTER_MS: u64 = 5_000;
 
-/// Repeats an attempt until it succeeds. Returns the last error after [`PATIENCE`].
-async fn until<T>(attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    within(PATIENCE, attempt).await
+/// The tracks of each large campaign.
+pub(super) fn large_tracks() -> Vec<String> {
+    (0..100).map(|track| format!("{track:064}")).collect()
 }
 
-async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => sleep(POLL).await,
-            result => return result,
-        }
-    }
-}
-
-/// An operator with a client that knows all nodes.
+/// An operator with a client that knows all nodes that can hold shards.
 pub(super) struct Operator {
     /// The addresses, the token and the certificate authority of the cluster.
     pub(super) config: ClientConfig,
@@ -51,6 +45,8 @@ pub(super) struct Operator {
     pub(super) moves: AtomicU64,
     /// The leadership transfers that succeeded.
     pub(super) transfers: AtomicU64,
+    /// The large campaigns that were created.
+    pub(super) large_campaigns: AtomicU64,
 }
 
 impl Operator {
@@ -64,7 +60,7 @@ impl Operator {
         let ca_pem = Some(authority.pem().into_bytes());
         let config = ClientConfig { token, ca_pem, ..ClientConfig::new(addresses) };
         let client = Client::production(config.clone())?;
-        let operator = Self { config, client, moves: 0.into(), transfers: 0.into() };
+        let operator = Self { config, client, moves: 0.into(), transfers: 0.into(), large_campaigns: 0.into() };
 
         let create = async || Ok(operator.client.create_join_token(v1::CreateJoinTokenRequest::default()).await?);
         nodes.join_token = until(create).await?.join_token;
@@ -99,6 +95,14 @@ impl Operator {
             Ok(())
         })
         .await
+    }
+
+    /// Succeeds if the cluster lists a serve-only node that answers.
+    pub(super) async fn find_serve_only(&self) -> anyhow::Result<()> {
+        let status = self.client.cluster_status().await?;
+        let answers = status.nodes.iter().any(|node| node.serve_only && node.error.is_empty());
+        anyhow::ensure!(answers, "no serve-only node answers");
+        Ok(())
     }
 
     /// Whether `can-stop` allows a node to stop.
@@ -172,12 +176,17 @@ impl Operator {
 
     /// Creates a campaign with many tracks every second. Nothing else in the load needs large packets.
     pub(super) async fn keep_creating_campaigns(&self) {
-        let track_ids: Vec<String> = (0..100).map(|track| format!("{track:064}")).collect();
         for number in workload::CAMPAIGNS.. {
             sleep(Duration::from_secs(1)).await;
-            let spec = Some(v1::CampaignSpec { track_ids: track_ids.clone(), ..workload::spec(number) });
+            let spec = Some(v1::CampaignSpec {
+                owner: LARGE_OWNER.into(),
+                track_ids: large_tracks(),
+                ..workload::spec(number)
+            });
             // A fault may make the call fail. Nobody asks for these campaigns.
-            let _failed = self.client.create_campaign(v1::CreateCampaignRequest { spec, ..Default::default() }).await;
+            if self.client.create_campaign(v1::CreateCampaignRequest { spec, ..Default::default() }).await.is_ok() {
+                self.large_campaigns.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 
@@ -199,7 +208,8 @@ impl Operator {
 fn draw(dice: &Dice, status: &v1::GetClusterStatusResponse) -> Option<v1::OperationSpec> {
     let one = |nodes: Vec<u64>| dice.several(&nodes, 1).pop();
     let shard = dice.several(&status.shards, 1).pop()?;
-    let outsider = one(status.nodes.iter().map(|node| node.node_id).filter(|id| !shard.target.contains(id)).collect());
+    let holders = status.nodes.iter().filter(|node| !node.serve_only);
+    let outsider = one(holders.map(|node| node.node_id).filter(|id| !shard.target.contains(id)).collect());
     let spec = v1::OperationSpec { shard: shard.shard, step_timeout_ms: STEP_TIMEOUT_MS, ..Default::default() };
     Some(match outsider {
         Some(to_node_id) if !dice.one_in(3) => {

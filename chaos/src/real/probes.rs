@@ -1,7 +1,7 @@
 //! Asks each node for scores on its own. A client with all addresses avoids a node that answers badly, and would hide
 //! it.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use andante_client::{Client, ClientConfig, ConfigError};
 use andante_tools::verify::workload::{self, Play};
@@ -43,6 +43,18 @@ impl Probes {
             let play = Play { begun, ended: Instant::now(), score_latency, billed: 0, empty: false, failure };
             self.plays.lock().push((node, play));
         }
+    }
+
+    /// Adds requests that somebody else has sent to one node.
+    pub(super) fn add(&self, node: usize, plays: Vec<Play>) {
+        self.plays.lock().extend(plays.into_iter().map(|play| (node, play)));
+    }
+
+    /// Drops the requests to a node that began in these times.
+    pub(super) fn excuse(&self, node: usize, times: &[Range<Instant>]) {
+        self.plays
+            .lock()
+            .retain(|(asked, play)| *asked != node || !times.iter().any(|time| time.contains(&play.begun)));
     }
 
     /// The requests, except those that began while a fault kept their node from serving.
