@@ -12,20 +12,22 @@ use crate::real::{
     patience::{PATIENCE, until},
 };
 
+const DAY_MS: u64 = 86_400_000;
+
 pub(super) const OWNER: &str = "prepaid";
 pub(super) const CURRENCY: &str = "EUR";
 pub(super) const OPT_IN_TRACK: &str = "opted-in";
 /// The lowest price, the highest frequency cap and the late window of the recommended terms.
 pub(super) const PRICE_MICROS: u64 = 10_000;
 pub(super) const FREQUENCY_CAP: u32 = 3;
-pub(super) const LATE_WINDOW_MS: u64 = 7 * 86_400_000;
+pub(super) const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
 /// The campaigns with more money than a run can spend. The probes ask for them too.
 pub(super) const AMPLE: Range<usize> = 0..16;
 /// The campaigns with small budgets, and the plays that each one pays for.
 pub(super) const SMALL: Range<usize> = 16..48;
 pub(super) const SMALL_PLAYS: u64 = 6;
 
-/// A campaign that fits the terms. Its flight ends within their hold time, so pacing does not hold a small budget back.
+/// A campaign that fits the terms. Its flight is nearly over, so its plan allows it to spend a small budget at once.
 pub(super) fn spec(campaign: usize) -> v1::CampaignSpec {
     let ample = workload::spec(campaign);
     v1::CampaignSpec {
@@ -34,6 +36,8 @@ pub(super) fn spec(campaign: usize) -> v1::CampaignSpec {
         price_micros: PRICE_MICROS,
         frequency_cap: FREQUENCY_CAP,
         late_window_ms: Some(LATE_WINDOW_MS),
+        start_ms: ample.end_ms - 2 * DAY_MS,
+        // The terms decide the hold time.
         hold_ms: 0,
         ..ample
     }
