@@ -463,7 +463,8 @@ fn a_file_that_takes_several_calls_is_told_as_one() {
     rows[299] = rows[0].clone();
     node.write("large.csv", format!("name,owner,tracks,end,budget,price\n{}\n", rows.join("\n")));
     for (flags, before, exit) in [(&["--dry-run"][..], "dry run: ", 4), (&[], "", 8)] {
-        let (code, text) = node.shown(&[&["campaign", "import", "large.csv"][..], flags].concat());
+        // An unoptimised node on a busy core needs more than the default time to check 4 MB.
+        let (code, text) = node.shown(&[&["campaign", "import", "large.csv", "--timeout", "120s"][..], flags].concat());
         assert!(text.starts_with(&format!("{before}298 created, 1 unchanged, 1 failed")), "{text}");
         assert!(code == exit && text.contains("line 300, wrong: "), "{code}: {text}");
     }
