@@ -69,23 +69,6 @@ impl Period<'_> {
         open_until_ms
     }
 
-    /// The most that these owners' tokens can still bill in a campaign that has since been given to another owner.
-    pub fn former_open_micros(&self, state: &CampaignState) -> u64 {
-        if state.spec.counts_plays || admits(self.owners, &state.spec.owner) {
-            return 0;
-        }
-        let all = state.terms_so_far();
-        let mut open_micros = 0u64;
-        for (position, terms) in all.iter().enumerate().filter(|(_, terms)| admits(self.owners, &terms.owner)) {
-            if self.now_ms < terms.late_until_ms {
-                return state.spec.budget_micros.saturating_sub(state.ledger.settled_micros());
-            }
-            let numbers = terms.from_allowance..all.get(position + 1).map_or(u32::MAX, |next| next.from_allowance);
-            open_micros += state.open.range(numbers).map(|(_, allowance)| allowance.outstanding_micros()).sum::<u64>();
-        }
-        open_micros
-    }
-
     /// Whether tokens with these terms may belong to the statement.
     fn covers(&self, terms: &TokenTerms, state: &CampaignState, history: &History) -> bool {
         let is_assumed = terms.assumed_window_ms.is_some();

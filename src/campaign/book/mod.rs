@@ -66,6 +66,7 @@ mod apply;
 mod archive;
 mod backup;
 mod bars;
+mod billable;
 mod billing;
 mod bitmap;
 mod by_owner;

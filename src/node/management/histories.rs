@@ -201,7 +201,17 @@ impl Reports {
         }
         for (position, stored) in histories.iter().enumerate() {
             checkpoint().await;
-            let (history, state) = stored.read();
+            let (mut history, mut state) = stored.read();
+            if query.days.is_some() && state.as_ref().is_some_and(|state| !admits(&query.owners, &state.spec.owner)) {
+                // The campaign has another owner now. Its tokens and its history must be of one moment, or a play in
+                // between would count in neither.
+                let book = shard.book();
+                let billable_micros = book.billable_micros(history.campaign.key, &query.owners, query.now_ms);
+                let current = book.history_of(&stored.name, history.campaign.incarnation);
+                drop(book);
+                report.former_open_micros = report.former_open_micros.saturating_add(billable_micros);
+                (history, state) = current.as_ref().unwrap_or(stored).read();
+            }
             if query.lift {
                 lift.add(if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() });
                 continue;

@@ -137,7 +137,6 @@ impl Report {
         let Some(days) = query.days else { return };
         let period = Period { owners: &query.owners, first_day: days.first, last_day: days.last, now_ms: query.now_ms };
         self.open_until_ms = self.open_until_ms.max(period.open_until_ms(state, history, first_window_end_ms));
-        self.former_open_micros = self.former_open_micros.saturating_add(period.former_open_micros(state));
     }
 
     /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, label, hour or surface.
