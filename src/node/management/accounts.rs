@@ -5,6 +5,7 @@
 
 mod change;
 mod copy;
+mod free_plays;
 mod months;
 mod upkeep;
 

@@ -19,7 +19,7 @@ use andante_rules::{account::Edit, credit::Credit as _};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::Target;
+use super::{Target, free_plays::with_later_free_plays};
 use crate::{
     Management, ReportError,
     counts::{FIRST_DAY, names_of, owed_micros},
@@ -154,9 +154,9 @@ impl Management {
             stored.extend(part.rows.into_iter().filter(|row| admits(&query.owners, &row.owner)));
         }
         let closed: BTreeSet<&str> = stored.iter().map(|row| &*row.owner).collect();
-        live.rows.retain(|row| !closed.contains(&*row.owner));
+        let of_closed: Vec<ReportRow> = live.rows.extract_if(.., |row| closed.contains(&*row.owner)).collect();
         is_preserved &= live.rows.is_empty() && !stored.is_empty();
-        live.rows.extend(stored);
+        live.rows.extend(with_later_free_plays(stored, of_closed));
         Ok(Statement { report: Report::regrouped(live, &query).await, is_preserved })
     }
 
