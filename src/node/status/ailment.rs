@@ -1,11 +1,30 @@
 //! What may be wrong with a node that answers.
 
-use andante_cluster::{NodeId, placement::fitness::SLOW_SYNC};
+use std::time::Duration;
+
+use andante_cluster::{
+    NodeId,
+    placement::fitness::{SLOW_SYNC, is_only_slow},
+};
 
 use super::{Condition, Seen, differences};
 
 /// The state store writes the changes of a full shard within some seconds.
 const RECORDS_WAIT_MAX_MS: u64 = 25_000;
+
+/// The additional flaw of a disk that is so slow that elections no longer wait for it.
+pub(super) const DISK_STALLED: &str = "disk stalled";
+
+/// A node's flaws in a few words each.
+pub(super) fn flaws_of(seen: &Seen<'_>, node: NodeId) -> Vec<String> {
+    let ailments = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, node));
+    let mut flaws: Vec<String> = ailments.map(|ailment| ailment.name().to_owned()).collect();
+    let sync = Duration::from_micros(seen.conditions.get(&node).map_or(0, |condition| condition.sync_micros));
+    if Ailment::DiskSlow.is_of(seen, node) && !is_only_slow(sync) {
+        flaws.push(DISK_STALLED.to_owned());
+    }
+    flaws
+}
 
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -150,7 +150,6 @@ fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeI
         None => "not queried".to_owned(),
     };
     let catalog = seen.catalogs.get(&id).filter(|_| error.is_empty()).copied().unwrap_or_default();
-    let flaws = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, id));
     NodeStatus {
         node_id: id,
         address: info.address.clone(),
@@ -163,7 +162,7 @@ fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeI
         zone: info.zone.clone(),
         cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
         load: load_of(id, shards),
-        flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
+        flaws: ailment::flaws_of(seen, id),
         cpu_micros: condition.map_or(0, |condition| condition.cpu_micros),
         links: seen.reports.get(&id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
         calls: condition.into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),

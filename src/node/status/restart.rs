@@ -1,9 +1,12 @@
 //! Decides whether a node can be stopped without an outage, for rolling restarts.
 
-use andante_api::v1::{GetClusterStatusResponse, ReplicaStatus, ShardStatus};
+use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus};
 use andante_cluster::NodeId;
 
-use super::{can_take_over, is_in_step};
+use super::{
+    ailment::{Ailment, DISK_STALLED},
+    is_in_step,
+};
 
 /// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
 /// Problems that a restart does not make worse, such as an overdue backup, do not count.
@@ -11,10 +14,12 @@ pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> 
     if status.nodes.iter().any(|known| known.serve_only && Some(known.node_id) == node) {
         return None;
     }
+    let unreliable: Vec<NodeId> =
+        status.nodes.iter().filter(|known| is_unreliable(known)).map(|known| known.node_id).collect();
     let shards = status.shards.iter().map(|shard| (format!("shard {}", shard.shard), shard));
     let mut groups = shards.chain(status.directory.iter().map(|directory| ("the directory".to_owned(), directory)));
     let mut others = status.nodes.iter().filter(|other| Some(other.node_id) != node && !other.serve_only);
-    groups.find_map(|(name, group)| Some(format!("{name} {}", obstacle(group, node)?))).or_else(|| {
+    groups.find_map(|(name, group)| Some(format!("{name} {}", obstacle(group, node, &unreliable)?))).or_else(|| {
         others.find_map(|other| match other.links.iter().find(|link| link.via_node_id != 0) {
             Some(link) if node.is_none_or(|node| node == link.via_node_id) => Some(format!(
                 "node {} reaches node {} only through node {}",
@@ -26,29 +31,39 @@ pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> 
     })
 }
 
-fn obstacle(group: &ShardStatus, node: Option<NodeId>) -> Option<String> {
+/// Whether a majority must do without this node. Unlike fitness, that does not depend on the other nodes, so repairing
+/// one of them never withdraws a permission. Elections tolerate a disk that is only slow.
+fn is_unreliable(node: &NodeStatus) -> bool {
+    let severe = [Ailment::OtherData.name(), Ailment::DiskFull.name(), Ailment::FailingLink.name(), DISK_STALLED];
+    node.flaws.iter().any(|flaw| severe.contains(&flaw.as_str()))
+}
+
+fn obstacle(group: &ShardStatus, node: Option<NodeId>, unreliable: &[NodeId]) -> Option<String> {
     if !group.probe_error.is_empty() {
         return Some(format!("does not answer: {}", group.probe_error));
     }
     let voters = || group.replicas.iter().filter(|replica| replica.voter);
-    let left = |counts: fn(&ReplicaStatus) -> bool| {
+    let left = |counts: &dyn Fn(&ReplicaStatus) -> bool| {
         let others = voters().filter(|replica| counts(replica) && Some(replica.node_id) != node);
         others.count().saturating_sub(usize::from(node.is_none()))
     };
     let all = voters().count();
-    let in_sync = left(is_in_step);
+    let in_sync = left(&is_in_step);
     if 2 * in_sync <= all {
         return Some(format!("would have only {in_sync} of its {all} voters in sync"));
     }
     // The group loses nothing with a node that has no vote in it.
     let loses_voter = node.is_none_or(|node| voters().any(|replica| replica.node_id == node));
-    let unfit = voters().find(|replica| replica.unfit && Some(replica.node_id) != node).filter(|_| loses_voter)?;
-    (2 * left(can_take_over) <= all).then(|| format!("would depend on node {}, which is unfit to lead", unfit.node_id))
+    let unfit = voters()
+        .find(|replica| unreliable.contains(&replica.node_id) && Some(replica.node_id) != node)
+        .filter(|_| loses_voter)?;
+    let reliable = left(&|replica| is_in_step(replica) && !unreliable.contains(&replica.node_id));
+    (2 * reliable <= all).then(|| format!("would depend on node {}, which is unfit to lead", unfit.node_id))
 }
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{Link, NodeStatus, Remark};
+    use andante_api::v1::{Link, Remark};
 
     use super::*;
 
@@ -76,7 +91,7 @@ mod tests {
         let mut detoured = status(&[1, 2, 3]);
         detoured.nodes[0].links = vec![Link { node_id: 3, up: true, via_node_id: 2 }];
         let mut one_unfit = status(&[1, 2, 3]);
-        one_unfit.shards[0].replicas[1].unfit = true;
+        one_unfit.nodes[1].flaws.push(Ailment::DiskFull.name().into());
         assert_eq!(may_stop(&one_unfit), [false, true, false, false]);
         assert_eq!(may_stop(&all), [true; 4]);
         assert_eq!(may_stop(&one_behind), [false, false, true, false]);

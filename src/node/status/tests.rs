@@ -435,9 +435,28 @@ fn without_a_majority_nodes_are_to_be_started_and_recovery_is_the_last_resort() 
 fn the_cluster_survives_one_failure_less_with_an_unfit_node() {
     let mut view = View::of(3);
     view.report(2).unfit = "its disk is slow".into();
-    let status = view.judged();
-    assert_eq!(status.survives, 0);
-    assert_eq!([1, 2, 3].map(|node| why_not_stop(&status, Some(node)).is_none()), [false, true, false]);
+    assert_eq!(view.judged().survives, 0);
+}
+
+#[test]
+fn a_slow_disk_forbids_no_stop_but_a_stalled_one_does() {
+    for (syncs_ms, allowed) in [
+        ([500, 500, 500], [true; 4]),
+        ([1, 500, 500], [true; 4]),
+        ([1, 1, 500], [true; 4]),
+        ([1, 3_000, 1], [false, true, false, false]),
+    ] {
+        let mut view = View::of(3);
+        for (node, sync_ms) in (1..).zip(syncs_ms) {
+            view.condition(node).sync_micros = sync_ms * 1_000;
+            if sync_ms > syncs_ms[0] {
+                view.report(node).unfit = "its disk is slow".into();
+            }
+        }
+        let status = view.judged();
+        let answers = [Some(1), Some(2), Some(3), None].map(|node| why_not_stop(&status, node).is_none());
+        assert_eq!(answers, allowed, "{syncs_ms:?}");
+    }
 }
 
 #[test]
