@@ -90,7 +90,7 @@ impl Period<'_> {
 pub fn finality(last_day: u32, open_until_ms: u64, now_ms: u64) -> Finality {
     let over_ms = billable_until_ms(last_day) + SKEW_MARGIN_MAX_MS;
     Finality {
-        is_final: now_ms >= over_ms && open_until_ms == 0,
+        is_final: now_ms >= over_ms && (open_until_ms == 0 || mutant!(MonthClosesEarly)),
         from_ms: over_ms.max(open_until_ms + SKEW_MARGIN_MAX_MS),
     }
 }

@@ -92,6 +92,10 @@ mutants! {
     EditIgnoredByClaim: "a quote can be claimed after its campaign was edited",
     HoldOutBills: "the token of a hold-out bills",
     RaiseNotReserved: "a higher budget is checked against the owner's credit, but not reserved",
+    PaymentDoubled: "a payment that is recorded again counts again",
+    MonthClosesEarly: "a month is final although its late windows are still open",
+    TermsLost: "a change of one term removes the owner's other terms",
+    PatientReportLost: "a batch of patient reports is answered as recorded without being written",
     FinishedPlayForgotten: "a play whose last report does not bill no longer counts for the frequency cap",
 }
 

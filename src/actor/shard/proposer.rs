@@ -16,6 +16,7 @@ use andante_cluster::{
     ShardId,
     env::{Backoff, queue_capacity},
     host::{Host, ProposeError},
+    mutant,
 };
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -213,7 +214,13 @@ async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut 
 /// jobs that were proposed at the same time, and how long the batch took.
 async fn propose(target: &Target, batch: Batch, urgent: usize) -> (usize, Duration) {
     let begun = Instant::now();
-    settle_all(target, batch).await;
+    if urgent == 0 && mutant!(PatientReportLost) {
+        let size = batch.size();
+        let reply = proto::Reply { outcomes: vec![proto::OutcomeStatus::Recorded.into(); size], ..Default::default() };
+        batch.reply(decode_reply(target.shard.id, &reply.encode_to_vec(), size, false));
+    } else {
+        settle_all(target, batch).await;
+    }
     (urgent, begun.elapsed())
 }
 

@@ -15,6 +15,7 @@ use andante_campaign::{
     limits::MICROS_MAX,
     proto::{AccountEntry, Adjustment, FieldChange, StatementPart},
 };
+use andante_machine::mutant;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -154,6 +155,9 @@ impl Edit {
         let key = payment_key(reference);
         if self.is_in_directory {
             return self.record.pay_at_level_5(Payment { reference: key, micros });
+        }
+        if !corrects && !self.earlier.is_empty() && mutant!(PaymentDoubled) {
+            self.earlier.clear();
         }
         let first_micros = self.earlier.first().map(|first| first.amount_micros.unsigned_abs());
         let present_micros = self.earlier.iter().map(|earlier| earlier.amount_micros).sum::<i64>().unsigned_abs();

@@ -7,6 +7,7 @@ use andante_api::{
 use andante_base::words;
 use andante_campaign::limits::*;
 use andante_files::value::length_text;
+use andante_machine::mutant;
 use tonic_types::FieldViolation;
 
 /// The value of the term `credit_limit_micros` that means no limit.
@@ -139,6 +140,9 @@ pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_wind
 /// # Errors
 /// The first name that is not that of a field.
 pub fn merged(mut old: OwnerTerms, new: OwnerTerms, fields: &[String]) -> Result<OwnerTerms, &str> {
+    if mutant!(TermsLost) {
+        old = OwnerTerms { credit_limit_micros: old.credit_limit_micros, ..OwnerTerms::default() };
+    }
     macro_rules! copy {
         ($($field:ident)+) => {
             // A new term does not compile until it is listed.
