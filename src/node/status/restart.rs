@@ -31,8 +31,8 @@ pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> 
     })
 }
 
-/// Whether a majority must do without this node. Unlike fitness, that does not depend on the other nodes, so repairing
-/// one of them never withdraws a permission. Elections tolerate a disk that is only slow.
+/// Whether a majority must do without this node. Elections tolerate a disk that is only slow. Unlike fitness, this rule
+/// does not compare disks, so repairing one of them never withdraws a permission.
 fn is_unreliable(node: &NodeStatus) -> bool {
     let severe = [Ailment::OtherData.name(), Ailment::DiskFull.name(), Ailment::FailingLink.name(), DISK_STALLED];
     node.flaws.iter().any(|flaw| severe.contains(&flaw.as_str()))
