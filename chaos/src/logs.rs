@@ -13,7 +13,7 @@ use tracing::{
     span,
 };
 
-use crate::world::clock::true_elapsed;
+use crate::clock::true_elapsed;
 
 /// Writes the events of our own code to standard error.
 pub struct Logs {

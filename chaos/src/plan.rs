@@ -7,8 +7,10 @@ use andante_base::settings::Settings;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-use crate::{dice::Dice, faults::ZONE_OUTAGE};
+use crate::dice::Dice;
 
+/// The name of the fault that gives a plan's nodes zones.
+pub const ZONE_OUTAGE: &str = "zone-outage";
 /// The number of zones in a run that has any.
 pub const ZONES: u32 = 3;
 

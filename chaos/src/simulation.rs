@@ -15,16 +15,14 @@ use andante_cluster::{ShardId, env::limit_queues, placement::REPLICATION};
 use andante_server::node::Node;
 
 use crate::{
-    faults::{self, End},
-    oracles,
+    clock::{begin_before_month_end, epoch_ms},
+    faults,
+    oracles::{self, Oracles},
     plan::{Plan, ZONES},
     report::Report,
-    workloads::{campaigns, feed},
-    world::{
-        World,
-        client::Stage,
-        clock::{begin_before_month_end, epoch_ms},
-    },
+    witness::Witness,
+    workloads::{self, campaigns, feed},
+    world::{End, World, client::Stage},
 };
 
 /// Time limit for forming the cluster and creating all campaigns.
@@ -57,7 +55,7 @@ pub fn run(plan: &Plan, root: &Path) -> Report {
     if plan.load.opt_ins {
         begin_before_month_end();
     }
-    let mut run = Run { world: World::new(plan, root.to_owned()), ends: Vec::new() };
+    let mut run = Run::new(plan, root);
     let faults_ms = run.play();
     let world = &run.world;
     let witness = &world.witness;
@@ -82,11 +80,24 @@ pub fn run(plan: &Plan, root: &Path) -> Report {
 
 struct Run {
     world: World,
+    oracles: Arc<Oracles>,
     /// Faults that last, by the time they end.
     ends: Vec<(u64, String, End)>,
 }
 
 impl Run {
+    fn new(plan: &Plan, root: &Path) -> Self {
+        let markers = Arc::default();
+        let oracles = Arc::new(Oracles::new(plan, &markers));
+        let judges = oracles.clone();
+        let witness = Witness::new(markers, move |event| judges.judge(event));
+        let mut world = World::new(plan, root.to_owned(), witness);
+        for client in &world.clients {
+            world.sim.client(&*client.name, workloads::run(client.clone()));
+        }
+        Self { world, oracles, ends: Vec::new() }
+    }
+
     /// Plays all stages, or up to the first broken promise. Returns the time with faults, milliseconds.
     fn play(&mut self) -> u64 {
         let campaigns = u64::from(self.world.plan.load.campaigns);
@@ -123,7 +134,7 @@ impl Run {
     /// Advances the simulation by one tick; false: a promise is broken.
     fn step(&mut self) -> bool {
         self.world.step();
-        self.world.witness.tick(&self.world);
+        self.oracles.inspect(&self.world, |oracle, world| oracle.tick(world));
         self.world.witness.violation().is_none()
     }
 
@@ -254,7 +265,7 @@ impl Run {
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
         {
-            self.world.witness.audit(&self.world);
+            self.oracles.inspect(&self.world, |oracle, world| oracle.audit(world));
         }
     }
 
@@ -268,7 +279,7 @@ impl Run {
         if !self.advance(PROPAGATED_MS) {
             return false;
         }
-        self.world.witness.clients_finished(&self.world);
+        self.oracles.inspect(&self.world, |oracle, _| oracle.clients_finished());
         self.world.witness.violation().is_none()
     }
 }

@@ -24,12 +24,11 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    clock::true_elapsed,
+    events::{Appended, Applied, ClientEvent, Copied, Event, NodeEvent, Stored, Write},
     markers::Markers,
-    oracles::{self, Appended, Applied, ClientEvent, Copied, NodeEvent, Oracle, Stored, Write},
-    plan::Plan,
     report::Violation,
     trace::Trace,
-    world::{World, clock::true_elapsed},
 };
 
 /// Interval, in log indices, at which a book's digest is taken.
@@ -37,13 +36,18 @@ const DIGEST_EVERY: u64 = 8;
 /// Lines of a timeline; what comes later is only counted.
 const LINES_MAX: usize = 20_000;
 
+/// Nothing is wrong, or the oracle of this name has found a broken promise.
+pub type Verdict = Result<(), (&'static str, String)>;
+
+type Judge = Box<dyn Fn(Event<'_>) -> Verdict + Send + Sync>;
+
 /// Observes a run on behalf of all oracles.
 pub struct Witness {
     /// The hash of everything.
     pub trace: Arc<Trace>,
     /// Situations that came up.
     pub markers: Arc<Markers>,
-    oracles: Mutex<Vec<Box<dyn Oracle>>>,
+    judge: Judge,
     /// The highest index that any node has applied, by shard.
     applied: Mutex<BTreeMap<ShardId, u64>>,
     violation: Mutex<Option<Violation>>,
@@ -54,12 +58,11 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// The witness for a plan, with all oracles.
-    pub fn new(plan: &Plan) -> Arc<Self> {
-        let markers = Arc::new(Markers::default());
+    /// A witness that shows every event to `judge`.
+    pub fn new(markers: Arc<Markers>, judge: impl Fn(Event<'_>) -> Verdict + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             trace: Arc::default(),
-            oracles: Mutex::new(oracles::all(plan, &markers)),
+            judge: Box::new(judge),
             markers,
             applied: Mutex::default(),
             violation: Mutex::default(),
@@ -103,18 +106,16 @@ impl Witness {
         lines
     }
 
-    fn each(&self, at_ms: u64, mut check: impl FnMut(&mut dyn Oracle) -> oracles::Found) {
-        for oracle in self.oracles.lock().iter_mut() {
-            if let Err(what) = check(&mut **oracle) {
-                self.broken(oracle.name(), what, at_ms);
-            }
+    fn observe(&self, at_ms: u64, event: Event<'_>) {
+        if let Err((oracle, what)) = (self.judge)(event) {
+            self.broken(oracle, what, at_ms);
         }
     }
 
     /// A client has received a reply, or is about to send a request.
     pub fn client_event(&self, event: &ClientEvent<'_>) {
         let at_ms = true_elapsed().as_millis() as u64;
-        self.each(at_ms, |oracle| oracle.client_event(event));
+        self.observe(at_ms, Event::Client(event));
     }
 
     /// A node's process has started or ended, or its data was lost.
@@ -128,28 +129,13 @@ impl Witness {
             }
         }
         self.line(at_ms, &format!("node-{}: {event}", node + 1));
-        self.each(at_ms, |oracle| oracle.node_event(node, event));
-    }
-
-    /// The simulation has advanced by one tick.
-    pub fn tick(&self, world: &World) {
-        self.each(world.now_ms(), |oracle| oracle.tick(world));
+        self.observe(at_ms, Event::Node(node, event));
     }
 
     /// Most nodes are lost for good. Oracles whose promises need a majority end here.
     pub fn majority_lost(&self, at_ms: u64) {
         self.line(at_ms, "most nodes are lost for good");
-        self.oracles.lock().retain_mut(|oracle| oracle.majority_lost());
-    }
-
-    /// Clients have received all their replies.
-    pub fn clients_finished(&self, world: &World) {
-        self.each(world.now_ms(), |oracle| oracle.clients_finished());
-    }
-
-    /// All work has ended.
-    pub fn audit(&self, world: &World) {
-        self.each(world.now_ms(), |oracle| oracle.audit(world));
+        self.observe(at_ms, Event::MajorityLost);
     }
 }
 
@@ -176,7 +162,7 @@ impl NodeWitness {
     fn stored(&self, group: GroupId, write: Write<'_>) {
         let at = true_elapsed();
         let stored = Stored { node: self.node, group, write };
-        self.witness.each(at.as_millis() as u64, |oracle| oracle.stored(&stored));
+        self.witness.observe(at.as_millis() as u64, Event::Stored(&stored));
     }
 }
 
@@ -196,12 +182,12 @@ impl BookObserver for NodeWitness {
             is_first
         };
         let applied = Applied { node: self.node, shard, index, is_first, command, reply, book, digest, at_ms };
-        self.witness.each(at_ms, |oracle| oracle.applied(&applied));
+        self.witness.observe(at_ms, Event::Applied(&applied));
     }
 
     fn restored(&self, shard: ShardId, book: &Book) {
         let at_ms = true_elapsed().as_millis() as u64;
-        self.witness.each(at_ms, |oracle| oracle.restored(self.node, shard, book));
+        self.witness.observe(at_ms, Event::Restored(self.node, shard, book));
     }
 }
 

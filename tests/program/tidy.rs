@@ -5,7 +5,7 @@
 //! - A node starts its tasks through `cluster/src/tasks.rs`, which supervises them.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
-//! - No modules of the command line or the console import each other, at any depth.
+//! - No modules of the command line, the console or the simulation import each other, at any depth.
 
 mod bindings;
 
@@ -219,6 +219,11 @@ fn modules_import_only_lower_layers() {
 #[test]
 fn no_modules_of_the_command_line_import_each_other() {
     ["src/ui/cli", "src/ui/console", "src/ui/shared"].into_iter().for_each(assert_no_cycles);
+}
+
+#[test]
+fn no_modules_of_the_simulation_import_each_other() {
+    assert_no_cycles("chaos/src");
 }
 
 fn assert_no_cycles(folder: &str) {

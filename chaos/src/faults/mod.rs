@@ -35,15 +35,8 @@ use turmoil::Sim;
 use crate::{
     dice::Dice,
     plan::{Injection, Plan},
-    world::{Link, World},
+    world::{End, Link, World},
 };
-
-/// The name of the fault that gives a plan's nodes zones.
-pub const ZONE_OUTAGE: &str = "zone-outage";
-
-/// Ends a fault that has begun. Returns whether it had a visible effect: a fault without one does not count as
-/// injected.
-pub type End = Box<dyn FnOnce(&mut World) -> bool>;
 
 /// The shape of a fault: its duration, the hosts that it affects, and its strength.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use andante_actor::shard::Role;
 use andante_cluster::host::Leadership;
 
 use super::{Dice, End, Fault, Injection, Plan, Shape, World, any_node};
-use crate::plan::ZONES;
+use crate::plan::{ZONE_OUTAGE, ZONES};
 
 /// The time in which the other zones must take over.
 const TAKE_OVER_MS: u64 = 8_000;
@@ -15,7 +15,7 @@ pub(super) struct ZoneOutage;
 
 impl Fault for ZoneOutage {
     fn name(&self) -> &'static str {
-        super::ZONE_OUTAGE
+        ZONE_OUTAGE
     }
 
     fn draw(&self, plan: &Plan, dice: &Dice) -> Option<Shape> {

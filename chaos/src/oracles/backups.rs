@@ -10,8 +10,11 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills};
-use crate::markers::Markers;
+use super::{Found, Oracle, bills};
+use crate::{
+    events::{Applied, ClientEvent, TokenId},
+    markers::Markers,
+};
 
 /// What the campaigns of a shard hold together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

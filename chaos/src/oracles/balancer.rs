@@ -6,10 +6,11 @@ use andante_cluster::{NodeId, directory::Directory};
 
 use super::{Found, Oracle};
 use crate::{
+    clock::epoch_ms,
     markers::Markers,
     plan::Plan,
     workloads::BALANCE_AFTER_MS,
-    world::{World, client::Stage, clock::epoch_ms},
+    world::{World, client::Stage},
 };
 
 const CHECK_EVERY_MS: u64 = 20;

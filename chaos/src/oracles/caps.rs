@@ -11,8 +11,9 @@ use andante_api::v1;
 use andante_campaign::{book::Effect, proto};
 use andante_cluster::{NodeId, ShardId};
 
-use super::{Applied, Claimed, ClientEvent, Found, Oracle, Placed, QuoteId, TokenId};
+use super::{Found, Oracle};
 use crate::{
+    events::{Applied, Claimed, ClientEvent, Placed, QuoteId, TokenId},
     markers::Markers,
     plan::Plan,
     workloads::campaigns::{self, CAP, CAP_WINDOW_MS},

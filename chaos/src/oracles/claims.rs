@@ -9,8 +9,15 @@ use std::{
 use andante_api::v1::{self, ClaimStatus};
 use andante_campaign::{book::Effect, proto::State, quote::QUOTE_LIFE_MS, token::campaign_key};
 
-use super::{Applied, Claimed, ClientEvent, Found, Oracle, QuoteId, TokenId, holders, tracks};
-use crate::{linearizability::Version, markers::Markers, plan::Plan, workloads::campaigns, world::TICK};
+use super::{Found, Oracle, holders, tracks};
+use crate::{
+    events::{Applied, Claimed, ClientEvent, QuoteId, TokenId},
+    linearizability::Version,
+    markers::Markers,
+    plan::Plan,
+    workloads::campaigns,
+    world::TICK,
+};
 
 /// A quote's expiry is rounded up to whole seconds.
 const ROUNDING_MS: u64 = 1_000;

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 
 use andante_campaign::book::Effect;
 
-use super::{Applied, Found, Oracle};
-
-/// The owner that has a credit limit before its first campaign is created.
-pub const CREDIT_OWNER: &str = "debtor";
-/// Its limit, which never changes.
-pub const CREDIT_LIMIT_MICROS: u64 = 120_000;
+use super::{Found, Oracle};
+use crate::{
+    events::Applied,
+    workloads::bookings::{CREDIT_LIMIT_MICROS, CREDIT_OWNER},
+};
 
 #[derive(Default)]
 pub(super) struct Credit {

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_campaign::{day::DAY_MS, history::Dimension, proto::GrantStatus};
 
-use super::{Applied, Found, Oracle, bills};
-use crate::{markers::Markers, workloads::campaigns::TIME_ZONE, world::World};
+use super::{Found, Oracle, bills};
+use crate::{events::Applied, markers::Markers, workloads::campaigns::TIME_ZONE, world::World};
 
 /// Daily caps hold, and the history has each billing on its day. The name of a campaign with a cap is used once.
 pub(super) struct Days {

@@ -3,8 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClientEvent, Found, NodeEvent, Oracle};
-use crate::{plan::Plan, world::World};
+use super::{Found, Oracle};
+use crate::{
+    events::{ClientEvent, NodeEvent},
+    plan::Plan,
+    world::World,
+};
 
 /// Time within which keepalive detects a connection that died in a disturbance, and the client reconnects.
 const RECONNECTED_MS: u64 = 8_000;

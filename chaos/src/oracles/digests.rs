@@ -6,8 +6,8 @@ use andante_cluster::ShardId;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Applied, Found, Oracle};
-use crate::world::World;
+use super::{Found, Oracle};
+use crate::{events::Applied, world::World};
 
 /// Equal digests, and state machine safety: all nodes apply the same command at an index.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::panic;
 
 use parking_lot::Mutex;
 
-use super::{Found, NodeEvent, Oracle};
-use crate::world::World;
+use super::{Found, Oracle};
+use crate::{events::NodeEvent, world::World};
 
 /// Accepted reasons for the end of a process.
 const REASONS: &[&str] = &[

@@ -16,8 +16,9 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills, windows::Windows};
+use super::{Found, Oracle, bills, windows::Windows};
 use crate::{
+    events::{Applied, ClientEvent, TokenId},
     markers::Markers,
     plan::Plan,
     workloads::feed::READERS,

@@ -11,8 +11,12 @@ use andante_cluster::{
 use openraft::EntryPayload;
 use prost::Message as _;
 
-use super::{Found, Oracle, Stored, Write};
-use crate::{plan::Plan, world::World};
+use super::{Found, Oracle};
+use crate::{
+    events::{Stored, Write},
+    plan::Plan,
+    world::World,
+};
 
 /// The grace of new leaders.
 pub(super) struct Grace {

@@ -7,8 +7,13 @@ use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_campaign::{book::Effect, proto::State};
 use andante_cluster::{NodeId, ShardId};
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
-use crate::{markers::Markers, plan::Plan, world::World};
+use super::{Found, Oracle};
+use crate::{
+    events::{Applied, ClientEvent, TokenId},
+    markers::Markers,
+    plan::Plan,
+    world::World,
+};
 
 /// A leader that is cut off from the others still counts as one for this long.
 const LEASE_MS: u64 = 3_000;

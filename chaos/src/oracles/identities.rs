@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_cluster::NodeId;
 
-use super::{Copied, Found, NodeEvent, Oracle};
+use super::{Found, Oracle};
+use crate::events::{Copied, NodeEvent};
 
 /// Who is who.
 #[derive(Default)]

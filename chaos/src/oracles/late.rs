@@ -9,10 +9,14 @@ use andante_api::v1;
 use andante_campaign::proto::{self, OutcomeStatus as Status};
 
 use super::{
-    Applied, ClientEvent, Found, Oracle, TokenId, is_long_play,
+    Found, Oracle, is_long_play,
     windows::{Terms, Windows},
 };
-use crate::{markers::Markers, world::World};
+use crate::{
+    events::{Applied, ClientEvent, TokenId},
+    markers::Markers,
+    world::World,
+};
 
 /// What has become of a token's money.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

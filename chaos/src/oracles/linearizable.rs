@@ -5,8 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Claimed, ClientEvent, Found, Oracle, QuoteId, holders};
+use super::{Found, Oracle, holders};
 use crate::{
+    events::{Claimed, ClientEvent, QuoteId},
     linearizability::{self, Action, Online, Operation, Outcome, Refusal, STEPS_MAX_DEFAULT, Verdict, Version},
     markers::Markers,
     plan::Plan,

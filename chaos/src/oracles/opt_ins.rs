@@ -11,33 +11,18 @@ use andante_campaign::{
     proto::{Refusal, Spec, command::Kind},
 };
 
-use super::{Applied, ClientEvent, Found, Oracle};
+use super::{Found, Oracle};
 use crate::{
+    clock::{MONTH_END_MS, epoch_ms},
+    events::{Applied, ClientEvent, SelectionChanged},
     markers::Markers,
     plan::Plan,
-    world::{
-        World,
-        clock::{MONTH_END_MS, epoch_ms},
-    },
+    world::World,
 };
 
 /// Exports are compared at this interval. The end of the month is one of these moments.
 const STEP_MS: usize = 250;
 const LATE_MS: u64 = 5_000;
-
-/// A change of a selection that has succeeded. Times are true UTC milliseconds.
-pub struct SelectionChanged<'a> {
-    /// The owner.
-    pub owner: &'a str,
-    /// The tracks about which it decides, each with whether it is selected.
-    pub selected: &'a [(&'a str, bool)],
-    /// Whether it waits for the next month.
-    pub from_next_month: bool,
-    /// When the client first sent it.
-    pub called_ms: u64,
-    /// When it was acknowledged.
-    pub returned_ms: u64,
-}
 
 /// What a change has decided about one track. Its times allow for clocks that differ.
 struct Decision {

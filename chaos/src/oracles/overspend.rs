@@ -4,8 +4,8 @@
 use andante_campaign::book::{Book, CampaignState, Effect};
 use andante_cluster::ShardId;
 
-use super::{Applied, Found, Oracle};
-use crate::world::World;
+use super::{Found, Oracle};
+use crate::{events::Applied, world::World};
 
 /// Never overspend.
 pub(super) struct Overspend;

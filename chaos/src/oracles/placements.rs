@@ -10,8 +10,12 @@ use andante_actor::cell::HolderState;
 use andante_campaign::{book::Effect, proto::Holder};
 use andante_cluster::NodeId;
 
-use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
-use crate::{plan::Plan, world::World};
+use super::{Found, Oracle};
+use crate::{
+    events::{Applied, ClientEvent, NodeEvent, TokenId},
+    plan::Plan,
+    world::World,
+};
 
 const CHECK_EVERY_MS: u64 = 10;
 /// Walking all cells costs something.

@@ -12,8 +12,11 @@ use andante_campaign::{
     proto::{self, command::Kind as Command},
 };
 
-use super::{Applied, ClientEvent, Found, Oracle, Placed, TokenId, is_long_play, token::AllowanceId};
-use crate::markers::Markers;
+use super::{Found, Oracle, is_long_play};
+use crate::{
+    events::{AllowanceId, Applied, ClientEvent, Placed, TokenId},
+    markers::Markers,
+};
 
 /// A token that a client has received.
 #[derive(Default)]

@@ -18,8 +18,12 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
-use super::{Applied, ClientEvent, Found, Oracle, Placed, TokenId, is_long_play};
-use crate::{markers::Markers, world::World};
+use super::{Found, Oracle, is_long_play};
+use crate::{
+    events::{Applied, ClientEvent, Placed, TokenId},
+    markers::Markers,
+    world::World,
+};
 
 /// Events within this time of each other count as concurrent.
 const RACE_MS: u64 = 1_000;

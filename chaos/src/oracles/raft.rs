@@ -15,8 +15,11 @@ use andante_cluster::{
 };
 use openraft::EntryPayload;
 
-use super::{Appended, Applied, Found, NodeEvent, Oracle, Stored, Write};
-use crate::world::World;
+use super::{Found, Oracle};
+use crate::{
+    events::{Appended, Applied, NodeEvent, Stored, Write},
+    world::World,
+};
 
 /// A vote: term, candidate, and whether the candidate was elected.
 type Vote = (u64, NodeId, bool);

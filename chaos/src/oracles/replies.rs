@@ -10,12 +10,14 @@ use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_api::v1::{self, MissingReason};
 use andante_cluster::ShardId;
 
-use super::{ClientEvent, Found, Oracle, TokenId, tracks};
+use super::{Found, Oracle, tracks};
 use crate::{
+    clock::epoch_ms,
+    events::{ClientEvent, TokenId},
     markers::Markers,
     plan::Plan,
     workloads::campaigns,
-    world::{TICK, World, client::Stage, clock::epoch_ms},
+    world::{TICK, World, client::Stage},
 };
 
 /// Time until all nodes know the campaigns that were created before.

@@ -13,8 +13,13 @@ use std::{
 use andante_api::v1::{self, ClaimStatus};
 use andante_campaign::{book::Effect, token::campaign_key};
 
-use super::{Applied, Claimed, ClientEvent, Found, Oracle, QuoteId, token::AllowanceId, tracks};
-use crate::{markers::Markers, workloads::campaigns, world::World};
+use super::{Found, Oracle, tracks};
+use crate::{
+    events::{AllowanceId, Applied, Claimed, ClientEvent, QuoteId},
+    markers::Markers,
+    workloads::campaigns,
+    world::World,
+};
 
 /// A delayed message arrives at most this long after the end of its fault.
 const AFTERMATH_S: u64 = 2;

@@ -14,8 +14,13 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use prost::Message as _;
 
-use super::{Applied, ClientEvent, Found, Oracle};
-use crate::{markers::Markers, plan::Plan, world::World};
+use super::{Found, Oracle};
+use crate::{
+    events::{Applied, ClientEvent},
+    markers::Markers,
+    plan::Plan,
+    world::World,
+};
 
 /// Restores that are whole.
 pub(super) struct Restores {

@@ -11,8 +11,12 @@ use std::{
 use andante_api::v1::{self, ReversalStatus};
 use andante_campaign::proto::OutcomeStatus;
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills, windows::Windows};
-use crate::{markers::Markers, world::World};
+use super::{Found, Oracle, bills, windows::Windows};
+use crate::{
+    events::{Applied, ClientEvent, TokenId},
+    markers::Markers,
+    world::World,
+};
 
 /// Keeps its own account of credits.
 pub(super) struct Reversals {

@@ -17,10 +17,12 @@ use andante_campaign::{
 };
 use andante_cluster::{NodeId, ShardId};
 
-use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
+use super::{Found, Oracle};
 use crate::{
+    clock::epoch_ms,
+    events::{Applied, ClientEvent, NodeEvent, TokenId},
     markers::Markers,
-    world::{World, clock::epoch_ms},
+    world::World,
 };
 
 /// Walking all cells costs something.

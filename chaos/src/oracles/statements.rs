@@ -12,8 +12,12 @@ use andante_campaign::{
     statement::Period,
 };
 
-use super::{Applied, Found, Oracle, TokenId, bills, token::AllowanceId, windows::Windows};
-use crate::{markers::Markers, world::World};
+use super::{Found, Oracle, bills, windows::Windows};
+use crate::{
+    events::{AllowanceId, Applied, TokenId},
+    markers::Markers,
+    world::World,
+};
 
 /// The billed and the credited micros of each owner.
 type Amounts = BTreeMap<String, (u64, u64)>;

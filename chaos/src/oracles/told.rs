@@ -12,8 +12,12 @@ use andante_campaign::{
     proto::State,
 };
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
-use crate::world::{World, clock::epoch_ms};
+use super::{Found, Oracle};
+use crate::{
+    clock::epoch_ms,
+    events::{Applied, ClientEvent, TokenId},
+    world::World,
+};
 
 /// Walking all ledgers costs something.
 const CHECK_EVERY_MS: u64 = 1_000;

@@ -9,7 +9,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
-use super::{Applied, TokenId, token::AllowanceId};
+use crate::events::{AllowanceId, Applied, TokenId};
 
 /// The archive rounds the end of a window up to a second.
 const ROUNDING_MS: u64 = 1_000;

@@ -6,7 +6,7 @@ use andante_api::v1::{self, backup_service_client::BackupServiceClient};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{oracles::ClientEvent, world::client::Client};
+use crate::{events::ClientEvent, world::client::Client};
 
 /// Mean pause between two backups.
 const PAUSE_MS: u64 = 3_000;

@@ -8,11 +8,12 @@ use andante_campaign::day::DAY_MS;
 use prost_types::FieldMask;
 
 use super::campaigns::{self, PRICE_MICROS};
-use crate::{
-    oracles::{CREDIT_LIMIT_MICROS, CREDIT_OWNER},
-    world::client::{Client, Stage},
-};
+use crate::world::client::{Client, Stage};
 
+/// The owner that has a credit limit before its first campaign is created.
+pub const CREDIT_OWNER: &str = "debtor";
+/// Its limit, which never changes.
+pub const CREDIT_LIMIT_MICROS: u64 = 120_000;
 const CAMPAIGNS: u64 = 4;
 /// The most plays of a budget. Two such budgets exceed the limit.
 const PLAYS_MAX: u64 = CREDIT_LIMIT_MICROS / PRICE_MICROS * 2 / 3;

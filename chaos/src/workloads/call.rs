@@ -13,8 +13,8 @@ use tonic_types::StatusExt as _;
 
 use super::campaigns;
 use crate::{
+    events::ClientEvent,
     linearizability::{Action, Attempts, Observation, Operation, Outcome, Refusal, State, Version},
-    oracles::ClientEvent,
     world::{
         TICK,
         client::{Client, Stage},

@@ -7,7 +7,6 @@ use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
 use tonic::Code;
 
-use super::edits;
 use crate::world::client::Client;
 
 /// What all deliveries cost, micros.
@@ -30,6 +29,8 @@ const DEADLINE: Duration = Duration::from_secs(3);
 const RETRY_MS: u64 = 500;
 
 const PREFIX: &str = "campaign-";
+/// The prefix of the campaigns that clients create and delete all the time.
+pub(super) const TEMPORARY: &str = "edited-";
 
 /// The name of a permanent campaign.
 pub fn name(number: u32) -> String {
@@ -60,7 +61,7 @@ pub fn is_capped(name: &str) -> bool {
 /// does one of the temporary campaigns that clients score.
 pub(super) fn late_window_ms(client: &Client, name: &str) -> u64 {
     let has_window =
-        number(name).map_or_else(|| edits::has_late_window(name), |number| matches!(number % 6, 2 | 3 | 5));
+        number(name).map_or(name.strip_prefix(TEMPORARY) == Some("1"), |number| matches!(number % 6, 2 | 3 | 5));
     if has_window { client.plan.load.late_window_ms } else { 0 }
 }
 

@@ -7,13 +7,12 @@ use andante_api::v1::{self, score_service_client::ScoreServiceClient};
 use andante_campaign::quote::QUOTE_LIFE_MS;
 
 use super::{
-    campaigns, forger,
-    listeners::{self, DEADLINE},
-    outcomes,
+    campaigns, forger, outcomes, reports,
+    scores::{self, DEADLINE},
 };
 use crate::{
     dice::Dice,
-    oracles::{Claimed, ClientEvent, Placed},
+    events::{Claimed, ClientEvent, Placed},
     world::client::Client,
 };
 
@@ -56,7 +55,7 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
         quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
     }
     let hold_out = dice.one_in(HOLD_OUT_ONE_IN);
-    let hold_ms = listeners::hold_ms(&client);
+    let hold_ms = scores::hold_ms(&client);
     let measures_lift = dice.one_in(MEASURED_ONE_IN);
     // Most hold-outs state no share, so both kinds of counts come up.
     let hold_out_share = if measures_lift { 1.0 / HOLD_OUT_ONE_IN as f64 } else { 0.0 };
@@ -70,7 +69,7 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
         ranker.claim_and_play(&request).await;
     }
     if dice.one_in(CONFUSED_ONE_IN) {
-        outcomes::report_once(&client, &outcomes::long_stream(&dice.pick(&offers).quote)).await;
+        reports::report_once(&client, &reports::long_stream(&dice.pick(&offers).quote)).await;
     }
 }
 
@@ -125,7 +124,7 @@ impl Ranker {
         let called_ms = client.true_ms();
         let mut service = ScoreServiceClient::new(client.channel(node));
         let answer = client.call(DEADLINE, request.clone(), async |request| service.claim(request).await).await;
-        let reply = answer.inspect_err(|status| listeners::note_if_unanswered(client, node, called_ms, status)).ok();
+        let reply = answer.inspect_err(|status| scores::note_if_unanswered(client, node, called_ms, status)).ok();
         let position = client.position;
         let returned_ms = client.true_ms();
         let claimed =

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::{
     call::{self, Edit, Retries},
-    campaigns::{self, PRICE_MICROS},
+    campaigns::{self, PRICE_MICROS, TEMPORARY},
 };
 use crate::{
     dice::Dice,
+    events::ClientEvent,
     linearizability::{Action, Outcome, Refusal, State, Version},
-    oracles::ClientEvent,
     world::client::Client,
 };
 
@@ -30,21 +30,14 @@ const RUN_MS_MAX: u64 = 600_000;
 /// How long permanent campaigns are paused, on average.
 const PAUSED_MS: u64 = 1_500;
 
-const PREFIX: &str = "edited-";
-
 /// Whether the witness receives all operations on a campaign of this name, from the first on.
 pub fn is_fully_observed(name: &str) -> bool {
-    name.starts_with(PREFIX)
-}
-
-/// Whether this is the temporary campaign that has a late window.
-pub(super) fn has_late_window(name: &str) -> bool {
-    name.strip_prefix(PREFIX) == Some("1")
+    name.starts_with(TEMPORARY)
 }
 
 /// A track of a temporary campaign.
 pub(super) fn track(dice: &Dice) -> String {
-    campaigns::track(&format!("{PREFIX}{}", dice.within(0..=SCORED - 1)), dice.within(0..=9))
+    campaigns::track(&format!("{TEMPORARY}{}", dice.within(0..=SCORED - 1)), dice.within(0..=9))
 }
 
 /// Edits as long as the stage has new work.
@@ -107,7 +100,7 @@ impl<'a> Editor<'a> {
         let takes_etag = action.expected().is_some();
         let takes_id = matches!(action, Action::Create { .. }) || (action != Action::Read && dice.one_in(2));
         let edit = Edit {
-            name: format!("{PREFIX}{number}"),
+            name: format!("{TEMPORARY}{number}"),
             action,
             etag: if takes_etag { etag } else { String::new() },
             request_id: if takes_id { format!("edit-{}", client.next_call()) } else { String::new() },

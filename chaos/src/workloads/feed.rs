@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    oracles::ClientEvent,
+    events::ClientEvent,
     world::client::{Client, Stage},
 };
 

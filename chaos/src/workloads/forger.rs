@@ -10,9 +10,9 @@ use andante_campaign::{
 
 use super::{
     campaigns,
-    outcomes::{long_stream, report_once, send},
+    reports::{long_stream, report_once, send},
 };
-use crate::{dice::Dice, oracles::QuoteId, world::client::Client};
+use crate::{dice::Dice, events::QuoteId, world::client::Client};
 
 const PAUSE_MS: u64 = 1_500;
 

@@ -6,8 +6,8 @@ use andante_api::v1::{self, OutcomeStatus, campaign_service_client::CampaignServ
 
 use super::{
     campaigns,
-    listeners::score_once,
-    outcomes::{long_stream, report_once},
+    reports::{long_stream, report_once},
+    scores::score_once,
 };
 use crate::world::client::{Client, Stage};
 

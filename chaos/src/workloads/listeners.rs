@@ -1,21 +1,15 @@
 //! Listening: score requests for slots or for offers.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
+use std::sync::{Arc, atomic::Ordering};
+
+use andante_api::v1;
+
+use super::{
+    campaigns, claims, edits, outcomes,
+    scores::{DEADLINE, hold_ms, note_if_unanswered, score_once},
 };
+use crate::world::client::{Client, Stage};
 
-use andante_api::v1::{self, score_service_client::ScoreServiceClient};
-use tonic::{Code, Status};
-
-use super::{campaigns, claims, edits, outcomes};
-use crate::{
-    oracles::{ClientEvent, Placed},
-    world::client::{Client, Stage},
-};
-
-/// The deadline of score requests and claims.
-pub(super) const DEADLINE: Duration = Duration::from_millis(400);
 const LISTENERS: u64 = 500;
 /// After the faults some new ones come back all the time: all nodes together must count them.
 const LATE_LISTENERS: u64 = 10;
@@ -69,44 +63,6 @@ async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
             outcomes::follow_up(&client, &placement).await;
         });
     }
-}
-
-/// Makes one call, and tells the witness about it and its placements.
-pub(super) async fn score_once(
-    client: &Client,
-    node: usize,
-    request: &v1::ScoreRequest,
-    deadline: Duration,
-) -> Result<v1::ScoreResponse, Status> {
-    let call = client.next_call();
-    let called_ms = client.true_ms();
-    let mut service = ScoreServiceClient::new(client.channel(node));
-    let answer = client.call(deadline, request.clone(), async |request| service.score(request).await).await;
-    let reply = answer.as_ref().ok();
-    let returned_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
-    for placement in reply.iter().flat_map(|reply| &reply.placements) {
-        let listener_id = &*request.listener_id;
-        let has_own_hold = request.hold_ms > 0;
-        let placed = Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms };
-        client.witness.client_event(&ClientEvent::Placed(placed));
-    }
-    answer
-}
-
-/// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`].
-pub(super) fn note_if_unanswered(client: &Client, node: usize, called_ms: u64, status: &Status) {
-    let returned_ms = client.true_ms();
-    // A node that stops cancels calls, too, but at once.
-    let has_waited = u128::from(returned_ms - called_ms) >= DEADLINE.as_millis() / 2;
-    if has_waited && matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) {
-        client.witness.client_event(&ClientEvent::Unanswered { client: client.position, node, called_ms, returned_ms });
-    }
-}
-
-/// A request's or a claim's own hold time. Most have none.
-pub(super) fn hold_ms(client: &Client) -> u64 {
-    if client.dice.one_in(10) { 2_000 } else { 0 }
 }
 
 fn request(client: &Client) -> v1::ScoreRequest {

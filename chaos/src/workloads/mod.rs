@@ -2,7 +2,7 @@
 
 mod backups;
 mod balancing;
-mod bookings;
+pub mod bookings;
 mod call;
 pub mod campaigns;
 mod claims;
@@ -17,9 +17,11 @@ mod opt_ins;
 mod orderly;
 mod outcomes;
 mod reads;
+mod reports;
 mod restores;
 mod reversals;
 mod scarce;
+mod scores;
 
 use std::sync::Arc;
 

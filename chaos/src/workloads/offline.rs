@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{self, OutcomeKind};
 
-use super::outcomes::{SHORT_MS, event, long_stream, report};
+use super::reports::{SHORT_MS, event, long_stream, report};
 use crate::world::client::{Client, Stage};
 
 /// The longest pause before an outcome is sent for the third time. The allowance often moves to the archive meanwhile.

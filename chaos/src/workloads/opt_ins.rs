@@ -12,11 +12,9 @@ use andante_api::v1::{
 use tonic::Status;
 
 use crate::{
-    oracles::{ClientEvent, SelectionChanged},
-    world::{
-        client::{Client, Stage},
-        clock::true_now_ms,
-    },
+    clock::true_now_ms,
+    events::{ClientEvent, SelectionChanged},
+    world::client::{Client, Stage},
 };
 
 const SHARED_OWNER: &str = "distributor";

@@ -16,11 +16,9 @@ use tonic::{Request, Response, Status, transport::Channel};
 
 use super::campaigns;
 use crate::{
-    oracles::ClientEvent,
-    world::{
-        client::{Client, Stage},
-        clock::epoch_ms,
-    },
+    clock::epoch_ms,
+    events::ClientEvent,
+    world::client::{Client, Stage},
 };
 
 const POLL_EVERY_MS: u64 = 200;

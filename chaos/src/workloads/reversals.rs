@@ -7,9 +7,9 @@ use andante_api::v1::{self, ReversalStatus, outcome_service_client::OutcomeServi
 
 use super::{
     offline::{self, wake_after},
-    outcomes::{DEADLINE, RETRY_MS, TRIES_MAX},
+    reports::{DEADLINE, RETRY_MS, TRIES_MAX},
 };
-use crate::{oracles::ClientEvent, world::client::Client};
+use crate::{events::ClientEvent, world::client::Client};
 
 /// Most plays are reported within this time.
 const PLAYED_MS: u64 = 2_000;

@@ -10,15 +10,13 @@ use andante_campaign::limits::HOLD_MIN_MS;
 
 use super::{
     campaigns::{self, PRICE_MICROS, TIME_ZONE},
-    listeners::{self, DEADLINE},
-    offline, outcomes,
+    offline, reports,
+    scores::{self, DEADLINE},
 };
 use crate::{
-    oracles::ClientEvent,
-    world::{
-        client::{Client, Stage},
-        clock::true_now_ms,
-    },
+    clock::true_now_ms,
+    events::ClientEvent,
+    world::client::{Client, Stage},
 };
 
 /// Each campaign's name, and the plays that its budget and its daily cap pay for. 0 means no cap.
@@ -98,14 +96,14 @@ async fn listen(client: Arc<Client>, _under_way: Arc<()>) {
         slots: CAMPAIGNS.len() as u32,
         ..Default::default()
     };
-    let reply = listeners::score_once(&client, client.any_node(), &request, DEADLINE).await;
+    let reply = scores::score_once(&client, client.any_node(), &request, DEADLINE).await;
     for placement in reply.unwrap_or_default().placements {
         if client.dice.one_in(OFFLINE_ONE_IN) {
             // At the end of the window, other plays are most likely to have used the money.
             let delay_ms = HOLD_MIN_MS + client.plan.load.late_window_ms;
             tokio::spawn(offline::play(client.clone(), placement, delay_ms));
         } else {
-            outcomes::report(&client, &outcomes::long_stream(&placement.token)).await;
+            reports::report(&client, &reports::long_stream(&placement.token)).await;
         }
     }
 }

@@ -17,13 +17,13 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{
+use super::{network::SimulatedNetwork, node::API_PORT, traffic::Traffic};
+use crate::{
     clock::{Skew, SkewedClock, epoch_ms, true_elapsed},
-    network::SimulatedNetwork,
-    node::API_PORT,
-    traffic::Traffic,
+    dice::Dice,
+    plan::Plan,
+    witness::Witness,
 };
-use crate::{dice::Dice, plan::Plan, witness::Witness};
 
 /// How long after the deadline a client gives up if it can't connect or receives no error.
 const SLACK: Duration = Duration::from_millis(200);

@@ -23,7 +23,7 @@ use andante_cluster::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{oracles::Copied, witness::NodeWitness};
+use crate::{events::Copied, witness::NodeWitness};
 
 /// What a log has besides its entries.
 #[derive(Debug, Clone, Default)]
@@ -279,12 +279,12 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::{plan::Plan, witness::Witness};
+    use crate::witness::Witness;
 
     const GROUP: GroupId = GroupId(1);
 
     fn witness() -> NodeWitness {
-        NodeWitness { node: 0, witness: Witness::new(&Plan::draw(1)) }
+        NodeWitness { node: 0, witness: Witness::new(Arc::default(), |_| Ok(())) }
     }
 
     /// Writes the entry and the vote of a term.

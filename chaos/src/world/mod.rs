@@ -2,7 +2,6 @@
 
 pub mod addresses;
 pub mod client;
-pub mod clock;
 pub mod disks;
 pub mod network;
 pub mod node;
@@ -26,7 +25,6 @@ use turmoil::Sim;
 use self::{
     addresses::Addresses,
     client::{Client, Stage, StageClock},
-    clock::{Skew, epoch_ms},
     disks::Image,
     node::{Errand, NodeSlot},
     sabotage::Sabotage,
@@ -34,13 +32,12 @@ use self::{
     trap::ExecutorTrap,
 };
 use crate::{
+    clock::{Skew, epoch_ms},
     dice::Dice,
-    faults::End,
-    oracles::NodeEvent,
+    events::NodeEvent,
     plan::{Plan, ZONES},
     report::FaultCount,
     witness::Witness,
-    workloads,
 };
 
 /// A run ends long before.
@@ -61,6 +58,10 @@ pub type LinkChange = Box<dyn Fn(&mut Sim<'_>)>;
 
 /// What a fault does some time after its beginning.
 pub type Action = Box<dyn FnOnce(&mut World)>;
+
+/// Ends a fault that has begun. Returns whether it had a visible effect: a fault without one does not count as
+/// injected.
+pub type End = Box<dyn FnOnce(&mut World) -> bool>;
 
 /// Everything there is in a run.
 pub struct World {
@@ -116,10 +117,9 @@ pub struct World {
 }
 
 impl World {
-    /// The world of a plan, at its first moment.
-    pub fn new(plan: &Plan, root: PathBuf) -> Self {
+    /// The world of a plan, at its first moment. Its clients have no work yet.
+    pub fn new(plan: &Plan, root: PathBuf, witness: Arc<Witness>) -> Self {
         let plan = Arc::new(plan.clone());
-        let witness = Witness::new(&plan);
         let traffic = Arc::new(Traffic::new(witness.trace.clone()));
         let (latency_min, latency_max) = plan.latency_ms;
         let mut sim = turmoil::Builder::new()
@@ -161,9 +161,6 @@ impl World {
         for node in &nodes {
             let node = node.clone();
             sim.host(&*node.name.clone(), move || node.clone().run_process());
-        }
-        for client in &clients {
-            sim.client(&*client.name, workloads::run(client.clone()));
         }
         Self {
             dice: Dice::new(plan.seed, "faults at work"),

@@ -27,7 +27,6 @@ use tokio::time::sleep;
 
 use super::{
     addresses::{Addresses, Hints},
-    clock::{Skew, SkewedClock, true_elapsed},
     disks::{Disks, Image, Recovering},
     network::SimulatedNetwork,
     sabotage::Sabotage,
@@ -35,8 +34,9 @@ use super::{
     traffic::Traffic,
 };
 use crate::{
+    clock::{Skew, SkewedClock, true_elapsed},
     dice::Dice,
-    oracles::{Copied, NodeEvent},
+    events::{Copied, NodeEvent},
     plan::Plan,
     witness::{NodeWitness, Witness},
 };

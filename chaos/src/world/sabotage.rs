@@ -14,7 +14,7 @@ use andante_server::node::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::clock::{true_elapsed, true_now_ms};
+use crate::clock::{true_elapsed, true_now_ms};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Time for an operation to begin.

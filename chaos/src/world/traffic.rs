@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{Link, clock::true_elapsed};
-use crate::trace::Trace;
+use super::Link;
+use crate::{clock::true_elapsed, trace::Trace};
 
 /// Counts what is sent between each two hosts, and hands what arrives to the trace.
 pub struct Traffic {

@@ -19,7 +19,7 @@ pub struct TokenId {
 }
 
 /// An allowance: its campaign's key, the campaign's incarnation, and its number.
-pub(super) type AllowanceId = (u64, u32, u32);
+pub type AllowanceId = (u64, u32, u32);
 
 impl TokenId {
     /// Reads a token of any version. Returns `None` if the bytes have the version or length of none.
@@ -38,7 +38,7 @@ impl TokenId {
     }
 
     /// The token's allowance.
-    pub(super) fn allowance(&self) -> AllowanceId {
+    pub fn allowance(&self) -> AllowanceId {
         (self.campaign, self.incarnation, self.number)
     }
 }

@@ -1,0 +1,168 @@
+//! What clients send and receive.
+
+use andante_api::v1;
+use andante_campaign::backup::LedgersDigest;
+
+use super::token::TokenId;
+use crate::linearizability::Operation;
+
+/// A request that a client sends, or the reply that it receives. Times are true, simulated milliseconds.
+pub enum ClientEvent<'a> {
+    /// A score request has ended.
+    Scored {
+        /// Position of the node that received the request.
+        node: usize,
+        /// The request.
+        request: &'a v1::ScoreRequest,
+        /// The reply, or `None` after an error.
+        reply: Option<&'a v1::ScoreResponse>,
+        /// When the client sent the request.
+        called_ms: u64,
+        /// When the client received the reply.
+        returned_ms: u64,
+    },
+    /// A claim has ended.
+    Claimed(Claimed<'a>),
+    /// The score reply or claim reply that has just arrived has this placement.
+    Placed(Placed<'a>),
+    /// A score request or a claim was not answered by its deadline.
+    Unanswered {
+        /// Position of the client.
+        client: usize,
+        /// Position of the node that received the request.
+        node: usize,
+        /// When the client sent the request.
+        called_ms: u64,
+        /// When the client gave up.
+        returned_ms: u64,
+    },
+    /// An outcome is about to be reported, by one call.
+    Reporting(&'a v1::OutcomeEvent),
+    /// An outcome was reported.
+    Reported {
+        /// Position of the node that received the report.
+        node: usize,
+        /// Whether that node was allowed to hold it.
+        is_patient: bool,
+        /// The event.
+        event: &'a v1::OutcomeEvent,
+        /// The answer; `None`: there was none, or the outcome is unknown.
+        result: Option<&'a v1::OutcomeResult>,
+        /// When it was reported.
+        called_ms: u64,
+        /// When it was answered, or given up.
+        returned_ms: u64,
+    },
+    /// The play of this token is about to be reversed, by one call.
+    Reversing(&'a [u8]),
+    /// A reversal has received a final answer.
+    Reversed {
+        /// The token.
+        token: &'a [u8],
+        /// The answer.
+        result: &'a v1::ReversalResult,
+    },
+    /// A reader has received a message of the feed.
+    FeedRead {
+        /// The name of the reader.
+        reader: &'static str,
+        /// Its cursor in the message's shard, or else its acknowledged position. It has neither at first.
+        asked: Option<u64>,
+        /// The message.
+        message: &'a v1::ReadFeedResponse,
+    },
+    /// A client asks for a backup of a shard; one at a time.
+    BackingUp {
+        /// The shard.
+        shard: u32,
+    },
+    /// The client has received the backup.
+    BackedUp {
+        /// The shard.
+        shard: u32,
+        /// Its campaigns, encoded.
+        campaigns: &'a [Vec<u8>],
+        /// Their summary.
+        summary: &'a v1::ShardSummary,
+    },
+    /// A client is about to restore a backup into the cluster, which has no campaign yet.
+    Restoring {
+        /// How many campaigns there are.
+        campaigns: u64,
+        /// Their digest.
+        digest: LedgersDigest,
+    },
+    /// The cluster has acknowledged that the restore is complete.
+    Restored,
+    /// A client asks for a campaign to be deleted, or creates one that may be purged during the run.
+    Deleting(&'a str),
+    /// An edit or a read of a campaign has ended: its outcome is known, or the client gave up.
+    Operation(&'a Operation),
+    /// A change of a selection has succeeded.
+    SelectionChanged(SelectionChanged<'a>),
+    /// A client has received a whole export of the opt-ins.
+    OptInsExported(&'a v1::ExportOptInsResponse),
+}
+
+/// A claim and its reply. Times are true, simulated milliseconds.
+pub struct Claimed<'a> {
+    /// Position of the client.
+    pub client: usize,
+    /// Position of the node that received the claim.
+    pub node: usize,
+    /// The listener for whom the offers were made.
+    pub listener_id: &'a str,
+    /// The claim.
+    pub request: &'a v1::ClaimRequest,
+    /// The reply, or `None` after an error.
+    pub reply: Option<&'a v1::ClaimResponse>,
+    /// When the client sent the claim.
+    pub called_ms: u64,
+    /// When the client received the reply or the error.
+    pub returned_ms: u64,
+}
+
+impl Claimed<'_> {
+    /// Each quote with its result. There are none after an error.
+    pub fn results(&self) -> impl Iterator<Item = (&[u8], &v1::ClaimResult)> {
+        let results = self.reply.into_iter().flat_map(|reply| &reply.results);
+        self.request.quotes.iter().map(Vec::as_slice).zip(results)
+    }
+}
+
+/// A placement that a client has received, for a slot or for a quote. Times are true, simulated milliseconds.
+pub struct Placed<'a> {
+    /// The listener.
+    pub listener_id: &'a str,
+    /// Number of the call: a request that is sent twice makes two calls.
+    pub call: u64,
+    /// The placement.
+    pub placement: &'a v1::Placement,
+    /// Whether the request set its own hold time.
+    pub has_own_hold: bool,
+    /// When the client sent the request.
+    pub called_ms: u64,
+    /// When the client received the reply.
+    pub returned_ms: u64,
+}
+
+impl Placed<'_> {
+    /// The placement's token. The oracle `promises` reports a token that cannot be read.
+    pub fn token(&self) -> Option<TokenId> {
+        TokenId::read(&self.placement.token)
+    }
+}
+
+/// A change of a selection that has succeeded. Times are true UTC milliseconds.
+pub struct SelectionChanged<'a> {
+    /// The owner.
+    pub owner: &'a str,
+    /// The tracks about which it decides, each with whether it is selected.
+    pub selected: &'a [(&'a str, bool)],
+    /// Whether it waits for the next month.
+    pub from_next_month: bool,
+    /// When the client first sent it.
+    pub called_ms: u64,
+    /// When it was acknowledged.
+    pub returned_ms: u64,
+}
