@@ -1,6 +1,6 @@
 //! The result of a run: one line of JSON on standard output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,9 @@ pub struct Report {
     pub faults: BTreeMap<String, FaultCount>,
     /// How often each marked situation came up.
     pub markers: BTreeMap<String, u64>,
+    /// The RPCs of which a call succeeded.
+    #[serde(default)]
+    pub rpcs: BTreeSet<String>,
     /// The trace's hash, in hexadecimal: equal in each run of the same plan.
     pub trace: String,
     /// Events in the trace.

@@ -70,6 +70,7 @@ pub fn run(plan: &Plan, root: &Path) -> Report {
         settles: witness.settles.load(Ordering::Relaxed),
         faults: world.faults.clone(),
         markers: witness.markers.counts(),
+        rpcs: witness.rpcs(),
         trace: format!("{hash:016x}"),
         events,
         mutant_hits: None,

@@ -1,7 +1,7 @@
 //! Sees everything that happens in a run and hands it to the oracles; keeps the timeline and the first broken promise.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{
         Arc,
@@ -10,6 +10,7 @@ use std::{
 };
 
 use andante_actor::shard::BookObserver;
+use andante_base::rpc::Method;
 use andante_campaign::{book::Book, proto};
 use andante_cluster::{
     GroupId, ShardId,
@@ -53,6 +54,7 @@ pub struct Witness {
     violation: Mutex<Option<Violation>>,
     timeline: Mutex<Vec<String>>,
     left_out: AtomicU64,
+    rpcs: Mutex<BTreeSet<&'static str>>,
     /// Settles that were acknowledged to clients.
     pub settles: AtomicU64,
 }
@@ -68,6 +70,7 @@ impl Witness {
             violation: Mutex::default(),
             timeline: Mutex::default(),
             left_out: AtomicU64::new(0),
+            rpcs: Mutex::default(),
             settles: AtomicU64::new(0),
         })
     }
@@ -104,6 +107,16 @@ impl Witness {
             lines.push(format!("({left_out} more lines were left out)"));
         }
         lines
+    }
+
+    /// A call of this RPC has succeeded.
+    pub fn answered(&self, method: Method) {
+        self.rpcs.lock().insert(method.name());
+    }
+
+    /// The names of the RPCs that have succeeded.
+    pub fn rpcs(&self) -> BTreeSet<String> {
+        self.rpcs.lock().iter().map(ToString::to_string).collect()
     }
 
     fn observe(&self, at_ms: u64, event: Event<'_>) {

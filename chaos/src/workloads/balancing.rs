@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{self, cluster_service_client::ClusterServiceClient};
+use andante_api::v1;
 
 use crate::world::client::{Client, Stage};
 
@@ -24,9 +24,7 @@ pub(super) async fn turn_on(client: Arc<Client>) {
     request.update_mask.get_or_insert_default().paths = vec!["balance_after_ms".into(), "leader_zones".into()];
     while client.stage.now() <= Stage::Faults {
         client.pause(PAUSE_MS).await;
-        let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-        let update = async |request| service.update_cluster_settings(request).await;
-        if client.call(DEADLINE, request.clone(), update).await.is_ok() {
+        if client.call(DEADLINE, &request).await.is_ok() {
             return;
         }
     }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{self, campaign_service_client::CampaignServiceClient, owner_service_client::OwnerServiceClient};
+use andante_api::v1;
 use andante_campaign::day::DAY_MS;
 use prost_types::FieldMask;
 
@@ -41,33 +41,30 @@ pub(super) async fn book(client: Arc<Client>) {
 
 async fn set_limit(client: &Client) -> bool {
     let _under_way = client.begin();
-    let mut service = OwnerServiceClient::new(client.channel(client.any_node()));
     let request =
         v1::SetCreditLimitRequest { owner: CREDIT_OWNER.into(), credit_limit_micros: Some(CREDIT_LIMIT_MICROS) };
-    client.call(DEADLINE, request, async |request| service.set_credit_limit(request).await).await.is_ok()
+    client.call(DEADLINE, &request).await.is_ok()
 }
 
 /// Gives a campaign a random budget. The oracle reads the books, so the answer does not matter.
 async fn book_once(client: &Client) {
-    let channel = client.channel(client.any_node());
+    let node = client.any_node();
     let owner = CREDIT_OWNER.to_owned();
     // A node obeys a limit once it has learned of it, and this read makes sure that it has.
-    let mut owners = OwnerServiceClient::new(channel.clone());
     let read = v1::GetOwnerRequest { owner, with_usage: false };
-    let read = client.call(DEADLINE, read, async |request| owners.get_owner(request).await).await;
+    let read = client.call_node(node, DEADLINE, &read).await;
     let Some(owner) = read.ok().and_then(|read| read.owner).filter(|owner| owner.credit_limit_micros.is_some()) else {
         return;
     };
     let name = format!("booked-{}", client.dice.within(1..=CAMPAIGNS));
     let spec = campaigns::spec(client, &name, client.dice.within(1..=PLAYS_MAX));
     let spec = Some(v1::CampaignSpec { owner: owner.name, end_ms: spec.end_ms + FLIGHT_MS, ..spec });
-    let mut service = CampaignServiceClient::new(channel);
     let request_id = format!("book-{}", client.next_call());
     let update_mask = Some(FieldMask { paths: vec!["budget_micros".to_owned()] });
     let update = v1::UpdateCampaignRequest { spec: spec.clone(), update_mask, ..Default::default() };
-    let updated = client.call(DEADLINE, update, async |request| service.update_campaign(request).await).await;
+    let updated = client.call_node(node, DEADLINE, &update).await;
     if updated.is_err_and(|status| status.code() == tonic::Code::NotFound) {
         let create = v1::CreateCampaignRequest { request_id, spec };
-        let _ = client.call(DEADLINE, create, async |request| service.create_campaign(request).await).await;
+        let _ = client.call_node(node, DEADLINE, &create).await;
     }
 }

@@ -3,10 +3,7 @@
 
 use std::time::Duration;
 
-use andante_api::{
-    reason,
-    v1::{self, campaign_service_client::CampaignServiceClient},
-};
+use andante_api::{reason, v1};
 use prost_types::FieldMask;
 use tonic::Status;
 use tonic_types::StatusExt as _;
@@ -194,7 +191,6 @@ fn observation(campaign: &v1::Campaign) -> Option<Observation> {
 
 /// The campaign as it was answered; `None`: it is gone.
 async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Status> {
-    let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
     let Edit { name, action, etag, request_id } = edit;
     let name = name.clone();
     let etag = etag.clone();
@@ -203,13 +199,11 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
         Action::Create { budget_micros, price_micros } => {
             let spec = v1::CampaignSpec { budget_micros, price_micros, ..campaigns::spec(client, &name, 1) };
             let request = v1::CreateCampaignRequest { request_id, spec: Some(spec) };
-            let answer = client.call(DEADLINE, request, async |request| service.create_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Read => {
             let request = v1::GetCampaignRequest { name, ..Default::default() };
-            let answer = client.call(DEADLINE, request, async |request| service.get_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Update { budget_micros, price_micros, .. } => {
             let named = [("budget_micros", budget_micros), ("price_micros", price_micros)];
@@ -226,28 +220,23 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
                 etag,
                 ..Default::default()
             };
-            let answer = client.call(DEADLINE, request, async |request| service.update_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Pause { .. } => {
             let request = v1::PauseCampaignRequest { name, etag, request_id };
-            let answer = client.call(DEADLINE, request, async |request| service.pause_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Resume { .. } => {
             let request = v1::ResumeCampaignRequest { name, etag, request_id };
-            let answer = client.call(DEADLINE, request, async |request| service.resume_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::End { .. } => {
             let request = v1::EndCampaignRequest { name, etag, request_id };
-            let answer = client.call(DEADLINE, request, async |request| service.end_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Delete { .. } => {
             let request = v1::DeleteCampaignRequest { name, etag, request_id, accepted_loss_micros: None };
-            let answer = client.call(DEADLINE, request, async |request| service.delete_campaign(request).await).await;
-            answer?.campaign
+            client.call(DEADLINE, &request).await?.campaign
         }
         Action::Claim { .. } => unreachable!("owners do not claim offers"),
     };

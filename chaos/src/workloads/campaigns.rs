@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{self, campaign_service_client::CampaignServiceClient};
+use andante_api::v1;
 use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
 use tonic::Code;
@@ -116,8 +116,7 @@ pub(super) async fn create(client: Arc<Client>) {
 pub(super) async fn create_one(client: &Client, spec: v1::CampaignSpec) {
     let request = v1::CreateCampaignRequest { request_id: format!("create-{}", spec.name), spec: Some(spec) };
     loop {
-        let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
-        let answer = client.call(DEADLINE, request.clone(), async |request| service.create_campaign(request).await);
+        let answer = client.call(DEADLINE, &request);
         match answer.await {
             Ok(_) => return,
             Err(status) if status.code() == Code::AlreadyExists => return,

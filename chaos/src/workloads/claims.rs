@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use andante_api::v1::{self, score_service_client::ScoreServiceClient};
+use andante_api::v1;
 use andante_campaign::quote::QUOTE_LIFE_MS;
 
 use super::{
@@ -122,8 +122,7 @@ impl Ranker {
         let listener_id = &*self.listener_id;
         let call = client.next_call();
         let called_ms = client.true_ms();
-        let mut service = ScoreServiceClient::new(client.channel(node));
-        let answer = client.call(DEADLINE, request.clone(), async |request| service.claim(request).await).await;
+        let answer = client.call_node(node, DEADLINE, request).await;
         let reply = answer.inspect_err(|status| scores::note_if_unanswered(client, node, called_ms, status)).ok();
         let position = client.position;
         let returned_ms = client.true_ms();

@@ -4,12 +4,16 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use andante_api::v1::{self, feed_service_client::FeedServiceClient};
+use andante_base::rpc::Method;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use crate::{
     events::ClientEvent,
-    world::client::{Client, Stage},
+    world::{
+        client::{Client, Stage},
+        rpc::Route,
+    },
 };
 
 /// How a reader behaves.
@@ -102,19 +106,18 @@ impl Reader<'_> {
         self.client.pause(RETRY_MS).await;
     }
 
-    fn service(&self) -> FeedServiceClient<Channel> {
-        FeedServiceClient::new(self.client.feed_channel(self.client.any_node()))
+    fn route(&self) -> Route {
+        Route { channel: self.client.feed_channel(self.client.any_node()), token: None }
     }
 
     /// Sets the limit first, so that it applies to all rows.
     async fn create(&self) -> Result<(), Status> {
         let client = self.client;
-        let mut service = self.service();
         let request = v1::SetFeedLimitRequest { limit_bytes: client.plan.load.feed_limit_bytes };
-        client.call(DEADLINE, request, async |request| service.set_feed_limit(request).await).await?;
+        client.call_by(self.route(), DEADLINE, &request).await?;
         let Habits { name, all_outcomes, .. } = *self.habits;
         let request = v1::CreateFeedReaderRequest { name: name.to_owned(), all_outcomes, ..Default::default() };
-        client.call(DEADLINE, request, async |request| service.create_feed_reader(request).await).await.map(drop)
+        client.call_by(self.route(), DEADLINE, &request).await.map(drop)
     }
 
     /// Reads one stream and acknowledges its rows.
@@ -126,7 +129,9 @@ impl Reader<'_> {
         let request = v1::ReadFeedRequest { reader: reader.to_owned(), cursors, follow, shards: Vec::new() };
         // A deadline in the request would end the stream.
         let silent = |_| Status::deadline_exceeded("no message came");
-        let mut stream = timeout(DEADLINE, self.service().read_feed(request)).await.map_err(silent)??.into_inner();
+        let mut service = FeedServiceClient::new(self.route().channel);
+        let mut stream = timeout(DEADLINE, service.read_feed(request)).await.map_err(silent)??.into_inner();
+        client.witness.answered(Method::ReadFeed);
         let mut due_ms = client.true_ms() + ACKNOWLEDGE_EVERY_MS;
         while let Some(message) = timeout(SILENCE, stream.message()).await.map_err(silent)?? {
             client.failures.lock().remove(reader);
@@ -153,8 +158,7 @@ impl Reader<'_> {
             return Ok(());
         }
         let request = v1::AcknowledgeFeedRequest { reader: self.habits.name.to_owned(), cursors: cursors.clone() };
-        let mut service = self.service();
-        self.client.call(DEADLINE, request, async |request| service.acknowledge_feed(request).await).await?;
+        self.client.call_by(self.route(), DEADLINE, &request).await?;
         self.acknowledged.extend(cursors.iter().map(|cursor| (cursor.shard, cursor.position)));
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{self, OutcomeStatus, campaign_service_client::CampaignServiceClient};
+use andante_api::v1::{self, OutcomeStatus};
 
 use super::{
     campaigns,
@@ -33,8 +33,7 @@ async fn serve(client: &Client, shard: u32) {
     let spec = Some(campaigns::spec(client, &name, DELIVERIES));
     let request = v1::CreateCampaignRequest { request_id: name.clone(), spec };
     loop {
-        let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
-        let answer = client.call(DEADLINE, request.clone(), async |request| service.create_campaign(request).await);
+        let answer = client.call(DEADLINE, &request);
         let Err(status) = answer.await else { break };
         client.failures.lock().insert(name.clone(), format!("create: {status}"));
         client.pause(POLL_EVERY_MS).await;

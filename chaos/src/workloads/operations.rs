@@ -4,9 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{
-    self, OperationKind, OperationSpec, OperationState, cluster_service_client::ClusterServiceClient,
-};
+use andante_api::v1::{self, OperationKind, OperationSpec, OperationState};
 use andante_cluster::directory::BYTES_PER_SECOND_MIN;
 use tonic::Status;
 
@@ -75,8 +73,7 @@ async fn start(client: &Client) -> Option<v1::Operation> {
 async fn start_stale_plan(client: &Client) {
     let plan = async |spec: OperationSpec| {
         let request = v1::PlanOperationRequest { spec: Some(spec.clone()), plan: None };
-        let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-        let answer = client.call(DEADLINE, request, async |request| service.plan_operation(request).await).await;
+        let answer = client.call(DEADLINE, &request).await;
         let plan = answer.ok()?.plan.filter(|plan| !plan.steps.is_empty())?;
         Some((spec, plan))
     };
@@ -133,23 +130,20 @@ pub(super) async fn begin(
 ) -> Result<Option<v1::Operation>, Status> {
     let request_id = format!("operation-{}", client.next_call());
     let request = v1::StartOperationRequest { request_id, spec: Some(spec), plan };
-    let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-    let answer = client.call(DEADLINE, request, async |request| service.start_operation(request).await).await;
+    let answer = client.call(DEADLINE, &request).await;
     Ok(answer?.operation)
 }
 
 /// The open operations, as far as a node answers.
 pub(super) async fn open(client: &Client) -> Vec<v1::Operation> {
     let request = v1::ListOperationsRequest { open_only: true };
-    let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-    let answer = client.call(DEADLINE, request, async |request| service.list_operations(request).await).await;
+    let answer = client.call(DEADLINE, &request).await;
     answer.map(|answer| answer.operations).unwrap_or_default()
 }
 
 async fn update(client: &Client, request: v1::UpdateOperationRequest) {
-    let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
     // An operation that has ended can't be changed.
-    let _ = client.call(DEADLINE, request, async |request| service.update_operation(request).await).await;
+    let _ = client.call(DEADLINE, &request).await;
 }
 
 /// Pauses, resumes, cancels or throttles an open operation.

@@ -6,9 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{
-    self, SelectionAction, cluster_service_client::ClusterServiceClient, opt_in_service_client::OptInServiceClient,
-};
+use andante_api::v1::{self, SelectionAction};
 use tonic::Status;
 
 use crate::{
@@ -55,8 +53,7 @@ async fn set_limit(client: &Client) -> Result<(), Status> {
     let mut request = v1::UpdateClusterSettingsRequest::default();
     request.settings.get_or_insert_default().listener_cost_limit = 0.01;
     request.update_mask.get_or_insert_default().paths.push("listener_cost_limit".into());
-    let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-    client.call(DEADLINE, request, async |request| service.update_cluster_settings(request).await).await.map(drop)
+    client.call(DEADLINE, &request).await.map(drop)
 }
 
 async fn keep_changing(client: &Client, owner: &str) {
@@ -97,11 +94,7 @@ async fn change(client: &Client, owner: &str) {
     };
     let request = v1::ChangeSelectionRequest { change: Some(change), tracks };
     let called_ms = true_now_ms();
-    let attempt = async || {
-        let mut service = OptInServiceClient::new(client.channel(client.any_node()));
-        let messages = futures::stream::iter([request.clone()]);
-        client.call(DEADLINE, messages, async |request| service.change_selection(request).await).await
-    };
+    let attempt = async || client.call(DEADLINE, &request).await;
     until_done(client, owner, attempt).await;
     let changed =
         SelectionChanged { owner, selected: &selected, from_next_month, called_ms, returned_ms: true_now_ms() };
@@ -113,9 +106,7 @@ async fn export(client: &Client) -> Result<v1::ExportOptInsResponse, Status> {
     let mut request = v1::ExportOptInsRequest { period: PERIOD.into(), ..Default::default() };
     let mut records = Vec::new();
     loop {
-        let mut service = OptInServiceClient::new(client.channel(client.any_node()));
-        let page =
-            client.call(DEADLINE, request.clone(), async |request| service.export_opt_ins(request).await).await?;
+        let page = client.call(DEADLINE, &request).await?;
         records.extend(page.records.iter().cloned());
         if page.next_page_token.is_empty() {
             return Ok(v1::ExportOptInsResponse { records, ..page });

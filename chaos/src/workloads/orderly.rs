@@ -3,9 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{
-    self, NodeStatus, OperationKind, OperationSpec, OperationState, cluster_service_client::ClusterServiceClient,
-};
+use andante_api::v1::{self, NodeStatus, OperationKind, OperationSpec, OperationState};
 use andante_cluster::placement::REPLICATION;
 
 use super::operations::begin;
@@ -59,9 +57,8 @@ pub(super) async fn operate(client: Arc<Client>) {
 async fn succeeds(client: &Client, choose: impl Fn(&v1::GetClusterStatusResponse) -> Option<OperationSpec>) -> bool {
     while client.stage.now() < Stage::Quiet {
         client.pause(POLL_EVERY_MS).await;
-        let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
         let status = v1::GetClusterStatusRequest::default();
-        let status = client.call(DEADLINE, status, async |request| service.get_cluster_status(request).await).await;
+        let status = client.call(DEADLINE, &status).await;
         let Ok(status) = status else { continue };
         let Some(spec) = choose(&status) else { return false };
         match begin(client, spec, None).await {
@@ -76,9 +73,8 @@ async fn succeeds(client: &Client, choose: impl Fn(&v1::GetClusterStatusResponse
 
 async fn ends_well(client: &Client, operation_id: u64) -> bool {
     loop {
-        let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
         let request = v1::GetOperationRequest { operation_id };
-        let answer = client.call(DEADLINE, request, async |request| service.get_operation(request).await).await;
+        let answer = client.call(DEADLINE, &request).await;
         match answer.ok().and_then(|answer| answer.operation).map(|operation| operation.state()) {
             Some(OperationState::Done) => return true,
             Some(OperationState::Cancelled | OperationState::Failed) => return false,

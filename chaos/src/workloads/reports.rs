@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use andante_api::v1::{self, OutcomeKind, OutcomeStatus, outcome_service_client::OutcomeServiceClient};
+use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 
 use super::campaigns;
 use crate::{events::ClientEvent, world::client::Client};
@@ -51,10 +51,9 @@ pub(super) async fn send(client: &Client, event: &v1::OutcomeEvent) -> Option<v1
 }
 
 async fn send_to(client: &Client, node: usize, event: &v1::OutcomeEvent, patient: bool) -> Option<v1::OutcomeResult> {
-    let mut service = OutcomeServiceClient::new(client.channel(node));
     let flush = !patient && client.dice.one_in(FLUSH_ONE_IN);
     let request = v1::ReportRequest { events: vec![event.clone()], patient, flush };
-    let answer = client.call(DEADLINE, request, async |request| service.report(request).await).await;
+    let answer = client.call_node(node, DEADLINE, &request).await;
     answer.ok().and_then(|reply| reply.results.into_iter().next())
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{self, backup_service_client::BackupServiceClient};
+use andante_api::v1;
 use andante_campaign::{
     backup::LedgersDigest,
     book::Book,
@@ -12,13 +12,16 @@ use andante_campaign::{
     token::campaign_key,
 };
 use prost::Message as _;
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::Status;
 
 use super::campaigns;
 use crate::{
     clock::epoch_ms,
     events::ClientEvent,
-    world::client::{Client, Stage},
+    world::{
+        client::{Client, Stage},
+        rpc::Rpc,
+    },
 };
 
 const POLL_EVERY_MS: u64 = 200;
@@ -77,7 +80,7 @@ async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) 
         campaigns: count,
         ..Default::default()
     };
-    if step(client, begin, async |mut service, request| service.begin_restore(request).await).await?.finished {
+    if step(client, &begin).await?.finished {
         return Ok(());
     }
     for campaigns in campaigns.chunks(AT_ONCE) {
@@ -88,26 +91,20 @@ async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) 
         };
         let times = 1 + u32::from(client.dice.chance(client.plan.load.duplicated));
         for _ in 0..times {
-            step(client, request.clone(), async |mut service, request| service.restore_campaigns(request).await)
-                .await?;
+            step(client, &request).await?;
         }
         client.pause(PAUSE_MS).await;
     }
     let finish = v1::FinishRestoreRequest { backup_id, campaigns: count, digest: digest.to_bytes().to_vec() };
-    step(client, finish, async |mut service, request| service.finish_restore(request).await).await.map(drop)
+    step(client, &finish).await.map(drop)
 }
 
 /// One step, by any node. Each may be repeated.
-async fn step<Q: Clone, R>(
-    client: &Client,
-    request: Q,
-    call: impl AsyncFn(BackupServiceClient<Channel>, Request<Q>) -> Result<Response<R>, Status>,
-) -> Result<R, Status> {
+async fn step<Q: Rpc>(client: &Client, request: &Q) -> Result<Q::Response, Status> {
     let mut tries = 0;
     loop {
         tries += 1;
-        let service = BackupServiceClient::new(client.channel(client.any_node()));
-        match client.call(DEADLINE, request.clone(), async |request| call(service, request).await).await {
+        match client.call(DEADLINE, request).await {
             Err(_) if tries < TRIES => client.pause(RETRY_MS).await,
             answer => return answer,
         }

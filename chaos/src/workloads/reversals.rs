@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use andante_api::v1::{self, ReversalStatus, outcome_service_client::OutcomeServiceClient};
+use andante_api::v1::{self, ReversalStatus};
 
 use super::{
     offline::{self, wake_after},
@@ -34,10 +34,9 @@ pub(super) async fn reverse(client: Arc<Client>, placement: v1::Placement) {
 async fn until_answered(client: &Client, token: &[u8]) {
     for _ in 0..TRIES_MAX {
         client.witness.client_event(&ClientEvent::Reversing(token));
-        let mut service = OutcomeServiceClient::new(client.channel(client.any_node()));
         let request =
             v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "fraud".to_owned(), placement_ids: Vec::new() };
-        let answer = client.call(DEADLINE, request, async |request| service.reverse(request).await).await;
+        let answer = client.call(DEADLINE, &request).await;
         let is_final = |result: &v1::ReversalResult| {
             !matches!(result.status(), ReversalStatus::Unknown | ReversalStatus::Unavailable)
         };

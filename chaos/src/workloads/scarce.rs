@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{self, campaign_service_client::CampaignServiceClient};
+use andante_api::v1;
 use andante_campaign::limits::HOLD_MIN_MS;
 
 use super::{
@@ -77,8 +77,7 @@ async fn sell(client: Arc<Client>) {
             update_mask: Some(prost_types::FieldMask { paths: vec!["owner".to_owned()] }),
             ..Default::default()
         };
-        let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
-        drop(client.call(DEADLINE, request, async |request| service.update_campaign(request).await).await);
+        drop(client.call(DEADLINE, &request).await);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{self, score_service_client::ScoreServiceClient};
+use andante_api::v1;
 use tonic::{Code, Status};
 
 use crate::{
@@ -22,8 +22,7 @@ pub(super) async fn score_once(
 ) -> Result<v1::ScoreResponse, Status> {
     let call = client.next_call();
     let called_ms = client.true_ms();
-    let mut service = ScoreServiceClient::new(client.channel(node));
-    let answer = client.call(deadline, request.clone(), async |request| service.score(request).await).await;
+    let answer = client.call_node(node, deadline, request).await;
     let reply = answer.as_ref().ok();
     let returned_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });

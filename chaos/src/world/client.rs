@@ -12,12 +12,18 @@ use std::{
 use andante_cluster::env::Network as _;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use prost::Message as _;
 use tonic::{
-    Request, Response, Status,
+    Status,
     transport::{Channel, Endpoint},
 };
 
-use super::{network::SimulatedNetwork, node::API_PORT, traffic::Traffic};
+use super::{
+    network::SimulatedNetwork,
+    node::API_PORT,
+    rpc::{self, Route, Rpc},
+    traffic::Traffic,
+};
 use crate::{
     clock::{Skew, SkewedClock, epoch_ms, true_elapsed},
     dice::Dice,
@@ -25,8 +31,6 @@ use crate::{
     witness::Witness,
 };
 
-/// How long after the deadline a client gives up if it can't connect or receives no error.
-const SLACK: Duration = Duration::from_millis(200);
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Longer than any run, and short enough that budgets are spent at a good pace.
 const FLIGHT_MS: u64 = 600_000;
@@ -197,7 +201,7 @@ impl Client {
     }
 
     /// The connection to a node; made when first used, and again when lost.
-    pub fn channel(&self, node: usize) -> Channel {
+    fn channel(&self, node: usize) -> Channel {
         let mut channels = self.channels.lock();
         channels[node].get_or_insert_with(|| self.connect(node)).clone()
     }
@@ -225,21 +229,20 @@ impl Client {
             }))
     }
 
-    /// Makes a call with a deadline. The answer may be lost; that is an error with the code DEADLINE_EXCEEDED.
-    ///
-    /// # Errors
-    /// The server's, or the deadline's.
-    pub async fn call<Q, R>(
-        &self,
-        within: Duration,
-        message: Q,
-        call: impl AsyncFnOnce(Request<Q>) -> Result<Response<R>, Status>,
-    ) -> Result<R, Status> {
-        let mut request = Request::new(message);
-        request.set_timeout(within);
-        match tokio::time::timeout(within + SLACK, call(request)).await {
-            Ok(answer) => answer.map(Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded("no answer came")),
-        }
+    /// Calls a random node. The answer may be lost, which is an error with the code DEADLINE_EXCEEDED.
+    pub async fn call<Q: Rpc>(&self, within: Duration, request: &Q) -> Result<Q::Response, Status> {
+        self.call_node(self.any_node(), within, request).await
+    }
+
+    /// Calls the node at a position.
+    pub async fn call_node<Q: Rpc>(&self, node: usize, within: Duration, request: &Q) -> Result<Q::Response, Status> {
+        self.call_by(Route { channel: self.channel(node), token: None }, within, request).await
+    }
+
+    /// Makes a call on a connection of the caller's choice.
+    pub async fn call_by<Q: Rpc>(&self, route: Route, within: Duration, request: &Q) -> Result<Q::Response, Status> {
+        let answer = rpc::send(route, Q::METHOD, within, request.encode_to_vec()).await?;
+        self.witness.answered(Q::METHOD);
+        Ok(Q::Response::decode(&answer[..]).expect("a node sends valid messages"))
     }
 }

@@ -5,6 +5,7 @@ pub mod client;
 pub mod disks;
 pub mod network;
 pub mod node;
+pub mod rpc;
 pub mod sabotage;
 pub mod threads;
 pub mod traffic;

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
-use andante_base::settings::Settings;
+use andante_base::{rpc::Method, settings::Settings};
 use andante_chaos::{
     faults, markers,
     plan::{Injection, Load, Plan},
@@ -65,6 +65,7 @@ pub(super) fn report() -> Report {
         settles: 1_500,
         faults: faults::kinds().map(|kind| (kind.name().to_owned(), counts(2))).collect(),
         markers: markers::ALL.iter().map(|(name, _)| ((*name).to_owned(), 2)).collect(),
+        rpcs: Method::ALL.iter().map(|method| method.name().to_owned()).collect(),
         trace: "00ff".to_owned(),
         events: 1_000,
         mutant_hits: None,

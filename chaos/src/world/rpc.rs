@@ -1,0 +1,146 @@
+//! Calls of `andante.v1`. All of them share one function that sends bytes, because each generated stub would be compiled
+//! and optimised separately.
+
+use std::time::Duration;
+
+use andante_api::v1;
+use andante_base::rpc::Method;
+use bytes::BufMut as _;
+use futures::future::BoxFuture;
+use prost::Message;
+use tonic::{
+    Request, Status,
+    client::Grpc,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codegen::http::uri::PathAndQuery,
+    transport::Channel,
+};
+
+/// How long after the deadline a client gives up if it can't connect or receives no error.
+const SLACK: Duration = Duration::from_millis(200);
+
+/// The request of an RPC.
+pub trait Rpc: Message {
+    /// The RPC.
+    const METHOD: Method;
+    /// Its response. The messages of a stream are merged into one.
+    type Response: Message + Default;
+}
+
+macro_rules! rpcs {
+    ($($method:ident($request:ident) -> $response:ident;)+) => {$(
+        impl Rpc for v1::$request {
+            const METHOD: Method = Method::$method;
+            type Response = v1::$response;
+        }
+    )+};
+}
+
+rpcs! {
+    AcknowledgeFeed(AcknowledgeFeedRequest) -> AcknowledgeFeedResponse;
+    BeginRestore(BeginRestoreRequest) -> BeginRestoreResponse;
+    ChangeSelection(ChangeSelectionRequest) -> ChangeSelectionResponse;
+    Claim(ClaimRequest) -> ClaimResponse;
+    CreateCampaign(CreateCampaignRequest) -> CreateCampaignResponse;
+    CreateFeedReader(CreateFeedReaderRequest) -> CreateFeedReaderResponse;
+    DeleteCampaign(DeleteCampaignRequest) -> DeleteCampaignResponse;
+    EndCampaign(EndCampaignRequest) -> EndCampaignResponse;
+    ExportOptIns(ExportOptInsRequest) -> ExportOptInsResponse;
+    FinishRestore(FinishRestoreRequest) -> FinishRestoreResponse;
+    GetCampaign(GetCampaignRequest) -> GetCampaignResponse;
+    GetClusterStatus(GetClusterStatusRequest) -> GetClusterStatusResponse;
+    GetOperation(GetOperationRequest) -> GetOperationResponse;
+    GetOwner(GetOwnerRequest) -> GetOwnerResponse;
+    ListOperations(ListOperationsRequest) -> ListOperationsResponse;
+    PauseCampaign(PauseCampaignRequest) -> PauseCampaignResponse;
+    PlanOperation(PlanOperationRequest) -> PlanOperationResponse;
+    ReadShard(ReadShardRequest) -> ReadShardResponse;
+    Report(ReportRequest) -> ReportResponse;
+    RestoreCampaigns(RestoreCampaignsRequest) -> RestoreCampaignsResponse;
+    ResumeCampaign(ResumeCampaignRequest) -> ResumeCampaignResponse;
+    Reverse(ReverseRequest) -> ReverseResponse;
+    Score(ScoreRequest) -> ScoreResponse;
+    SetCreditLimit(SetCreditLimitRequest) -> SetCreditLimitResponse;
+    SetFeedLimit(SetFeedLimitRequest) -> SetFeedLimitResponse;
+    StartOperation(StartOperationRequest) -> StartOperationResponse;
+    UpdateCampaign(UpdateCampaignRequest) -> UpdateCampaignResponse;
+    UpdateClusterSettings(UpdateClusterSettingsRequest) -> UpdateClusterSettingsResponse;
+    UpdateOperation(UpdateOperationRequest) -> UpdateOperationResponse;
+}
+
+/// Where a call goes.
+#[derive(Clone)]
+pub struct Route {
+    /// The connection.
+    pub channel: Channel,
+    /// The caller's access token, if the port requires one.
+    pub token: Option<String>,
+}
+
+/// Sends an encoded request, and returns all messages of the answer one after the other.
+pub(super) fn send(
+    route: Route,
+    method: Method,
+    within: Duration,
+    message: Vec<u8>,
+) -> BoxFuture<'static, Result<Vec<u8>, Status>> {
+    let mut request = Request::new(message);
+    request.set_timeout(within);
+    if let Some(token) = route.token {
+        request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().expect("a token is ASCII"));
+    }
+    let exchange = async move {
+        let mut grpc = Grpc::new(route.channel);
+        grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+        let path = PathAndQuery::from_static(method.path());
+        let mut parts = grpc.server_streaming(request, path, Raw).await?.into_inner();
+        let mut answer = parts.message().await?.ok_or_else(|| Status::internal("the answer has no message"))?;
+        while let Some(part) = parts.message().await? {
+            answer.extend(part);
+        }
+        Ok(answer)
+    };
+    Box::pin(async move {
+        let answer = tokio::time::timeout(within + SLACK, exchange).await;
+        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer came")))
+    })
+}
+
+/// Leaves messages encoded.
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Vec<u8>;
+    type Decode = Vec<u8>;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
+        let mut message = Vec::new();
+        message.put(buffer);
+        Ok(Some(message))
+    }
+}
