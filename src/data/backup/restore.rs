@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use andante_base::feature::{FEATURE_LEVEL, OWNER_TERMS};
+use andante_base::feature::{FEATURE_LEVEL, JOURNAL, OWNER_TERMS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use serde::Serialize;
@@ -37,6 +37,51 @@ pub enum LaterSpend {
     HeldBack,
     /// Campaigns are paused and locked, so that an operator can correct their budgets first.
     Paused,
+}
+
+/// Campaigns as a restore sends them.
+#[derive(Debug, Default)]
+pub struct Prepared {
+    /// The encoded campaigns.
+    pub campaigns: Vec<Vec<u8>>,
+    /// The money that is held back.
+    pub held_back_micros: u64,
+    /// The number of campaigns that were paused.
+    pub paused: u64,
+}
+
+impl LaterSpend {
+    /// Applies this choice to the encoded campaigns of a backup with this time and feature level.
+    ///
+    /// # Errors
+    /// A campaign is damaged.
+    pub fn apply(self, campaigns: Vec<Vec<u8>>, backup_ms: u64, feature_level: u32) -> Result<Prepared, String> {
+        let decoded = || campaigns.iter().map(|campaign| backup::decode(campaign)).collect::<Result<Vec<_>, _>>();
+        let encoded = |changed: Vec<CampaignBackup>| changed.iter().map(CampaignBackup::encode_to_vec).collect();
+        let mut prepared = Prepared::default();
+        prepared.campaigns = match self {
+            Self::Ignored => campaigns,
+            Self::HeldBack => {
+                let (changed, micros) = hold_back_backups(decoded()?, backup_ms, feature_level >= JOURNAL)?;
+                prepared.held_back_micros = micros;
+                encoded(changed)
+            }
+            Self::Paused => {
+                let mut changed = decoded()?;
+                let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
+                // The pause protects budgets. An opt-in has no budget, so it keeps running.
+                let ledgers =
+                    ledgers.filter(|campaign| campaign.spec.as_ref().is_some_and(|spec| spec.opt_in.is_none()));
+                for campaign in ledgers.filter(|campaign| matches!(campaign.state(), State::Active | State::Paused)) {
+                    prepared.paused += u64::from(campaign.state() == State::Active);
+                    campaign.set_state(State::Paused);
+                    campaign.pause_locked = feature_level >= OWNER_TERMS;
+                }
+                encoded(changed)
+            }
+        };
+        Ok(prepared)
+    }
 }
 
 /// The result of a restore or its dry run.
@@ -102,9 +147,8 @@ pub async fn restore(
     let dir = dir.to_owned();
     let manifest = restored.manifest.clone();
     let backup_ms = manifest.begun_ms;
-    let locks_pauses = manifest.feature_level >= OWNER_TERMS;
-    let has_journal = manifest.feature_level >= andante_base::feature::JOURNAL;
-    let reader = Reader { dir, later_spend, backup_ms, locks_pauses, has_journal, batches, totals: Totals::default() };
+    let feature_level = manifest.feature_level;
+    let reader = Reader { dir, later_spend, backup_ms, feature_level, batches, totals: Totals::default() };
     let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
     let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
@@ -145,10 +189,7 @@ struct Reader {
     dir: PathBuf,
     later_spend: LaterSpend,
     backup_ms: u64,
-    /// Whether the backup's feature level knows locked pauses.
-    locks_pauses: bool,
-    /// Whether the backup has the feature level that keeps a journal.
-    has_journal: bool,
+    feature_level: u32,
     batches: mpsc::Sender<RestoreCampaignsRequest>,
     totals: Totals,
 }
@@ -176,33 +217,13 @@ impl Reader {
     /// Applies [`LaterSpend`] to encoded campaigns.
     fn prepare(&mut self, campaigns: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
         let digest = |campaigns: &[Vec<u8>]| campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
-        let decoded = || campaigns.iter().map(|campaign| backup::decode(campaign)).collect::<Result<Vec<_>, _>>();
-        let encoded = |changed: Vec<CampaignBackup>| changed.iter().map(CampaignBackup::encode_to_vec).collect();
         let totals = &mut self.totals;
         totals.read = totals.read + digest(&campaigns);
-        let prepared: Vec<Vec<u8>> = match self.later_spend {
-            LaterSpend::Ignored => campaigns,
-            LaterSpend::HeldBack => {
-                let (changed, micros) = hold_back_backups(decoded()?, self.backup_ms, self.has_journal)?;
-                totals.held_back_micros = totals.held_back_micros.saturating_add(micros);
-                encoded(changed)
-            }
-            LaterSpend::Paused => {
-                let mut changed = decoded()?;
-                let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
-                // The pause protects budgets. An opt-in has no budget, so it keeps running.
-                let ledgers =
-                    ledgers.filter(|campaign| campaign.spec.as_ref().is_some_and(|spec| spec.opt_in.is_none()));
-                for campaign in ledgers.filter(|campaign| matches!(campaign.state(), State::Active | State::Paused)) {
-                    totals.paused += u64::from(campaign.state() == State::Active);
-                    campaign.set_state(State::Paused);
-                    campaign.pause_locked = self.locks_pauses;
-                }
-                encoded(changed)
-            }
-        };
-        totals.sent = totals.sent + digest(&prepared);
-        Ok(prepared)
+        let prepared = self.later_spend.apply(campaigns, self.backup_ms, self.feature_level)?;
+        totals.held_back_micros = totals.held_back_micros.saturating_add(prepared.held_back_micros);
+        totals.paused += prepared.paused;
+        totals.sent = totals.sent + digest(&prepared.campaigns);
+        Ok(prepared.campaigns)
     }
 }
 
