@@ -9,11 +9,12 @@ use std::{
 
 use andante_cluster::{
     NodeId, ShardId,
-    directory::{Directory, NodeInfo, OperationStep, Replicas},
+    directory::{Directory, NodeInfo, Operation, OperationKind, OperationState, OperationStep, Replicas, StepState},
     placement::{
         Observation, Place, PlanInput, Progress, REPLICATION,
         automatic::{FILLS_AT_ONCE, next_steps, turn_back},
         check::{check, check_change},
+        execute,
         load::Load,
         membership::{self, Electorate, Group, Members},
         plan::{Goal, Step, plan},
@@ -709,6 +710,37 @@ fn votes_for_the_directory_move_like_replicas() {
     for (moved, expected) in table {
         assert_eq!(moved, expected);
     }
+}
+
+#[test]
+fn a_transfer_to_a_node_that_has_become_unfit_ends_with_a_note() {
+    let step = OperationStep {
+        from_ids: vec![1, 2, 3],
+        to_ids: vec![2, 1, 3],
+        state: StepState::Moving.into(),
+        ..Default::default()
+    };
+    let operation = Operation {
+        operation_id: 1,
+        kind: OperationKind::Transfer.into(),
+        state: OperationState::Running.into(),
+        steps: vec![step],
+        step_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let mut directory = Directory::default();
+    directory.operations.insert(1, operation.into());
+    directory
+        .replicas
+        .insert(ShardId(0), Replicas { nodes: vec![1, 2, 3], target: vec![2, 1, 3], ..Default::default() });
+    let mut seen = Observation { leaders: [(ShardId(0), 1)].into(), ..Default::default() };
+    assert_eq!(execute::next(&directory, &seen), None);
+    seen.yielding.insert(2);
+    let command = format!("{:?}", execute::next(&directory, &seen));
+    assert!(
+        command.contains("Done") && command.contains("node 2 is unfit or in maintenance, so node 1 leads"),
+        "{command}"
+    );
 }
 
 #[test]
