@@ -15,9 +15,17 @@ const BEFORE_MONTH_END_MS: u64 = 50_000;
 /// Any other run begins 30 seconds before midnight in Los Angeles, so that a day and an hour end while faults come.
 static EPOCH_MS: AtomicU64 = AtomicU64::new(1_799_999_970_000);
 
-/// The simulation's first moment on a correct clock, UTC milliseconds.
+/// The time that the run has skipped.
+static SKIPPED_MS: AtomicU64 = AtomicU64::new(0);
+
+/// What a correct clock shows, less the simulated time. Until time is skipped, that is the run's first moment.
 pub fn epoch_ms() -> u64 {
-    EPOCH_MS.load(Ordering::Relaxed)
+    EPOCH_MS.load(Ordering::Relaxed) + SKIPPED_MS.load(Ordering::Relaxed)
+}
+
+/// Lets time pass at once on all wall clocks and monotonic clocks. Timers and messages do not notice it.
+pub fn skip(ms: u64) {
+    SKIPPED_MS.fetch_add(ms, Ordering::Relaxed);
 }
 
 /// Lets the run of this process begin shortly before [`MONTH_END_MS`].
@@ -113,6 +121,6 @@ impl Clock for SkewedClock {
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.start.elapsed().as_micros() as u64
+        self.start.elapsed().as_micros() as u64 + SKIPPED_MS.load(Ordering::Relaxed) * 1_000
     }
 }

@@ -5,11 +5,11 @@ use andante_base::settings::Settings;
 use crate::{
     dice::Dice,
     faults::{self, Fault, Shape},
-    plan::{Injection, Load, Plan},
+    plan::{Accounting, Injection, Load, Plan, UPGRADE, Upgrade},
 };
 
 /// Kinds of faults in one plan: a few at a time find more than all at once.
-const KINDS: std::ops::RangeInclusive<u64> = 3..=7;
+const KINDS: std::ops::RangeInclusive<u64> = 4..=7;
 /// Mean pause between two faults, milliseconds.
 const PAUSES_MS: &[u64] = &[800, 2_000, 2_000, 4_000, 6_000];
 /// Shares of score requests that ask for offers. Every plan has some.
@@ -20,6 +20,12 @@ const MISTAKES_ONE_IN: u64 = 3;
 const OCCASIONAL_ONE_IN: u64 = 4;
 /// Of the plans that can have a lasting fault, one in this many has one.
 const LASTING_ONE_IN: u64 = 2;
+/// One plan in this many does without the recommended set-up, and as many begin at the previous feature level.
+const OLDER_ONE_IN: u64 = 5;
+/// The accountant's visits in a drawn plan. One of them has a disaster.
+const VISITS: u64 = 3;
+/// The faults that may come during those visits.
+const OF_ACCOUNTING: &[&str] = &["crash", "partition", "one-way-partition", "power-loss", "sync-error", "slow-disk"];
 /// Time before a mistake or a lasting fault in which no other fault is left: the cluster has recovered by then.
 const CALM_MS: u64 = 12_000;
 /// Faults by which the latest data of nodes is lost.
@@ -34,12 +40,14 @@ impl Plan {
         let nodes = *dice.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7]);
         // Many shards cost much, and show little that a few don't.
         let shards = if dice.one_in(20) { 16 } else { *dice.pick(&[1, 2, 3, 4, 4, 6, 8]) };
-        let load = Load { offers: *Dice::new(seed, "offers").pick(OFFERS), ..load(&dice) };
+        let recommended = !Dice::new(seed, "set-up").one_in(OLDER_ONE_IN);
+        let load = Load { recommended, offers: *Dice::new(seed, "offers").pick(OFFERS), ..load(&dice) };
         let hosts = nodes + load.clients;
         let skewed = dice.one_in(3);
         let mut plan = Self {
             seed,
             nodes,
+            serve_only: recommended && !Dice::new(seed, "serve-only").one_in(3),
             shards,
             settings: settings(&dice, load.hold_ms),
             latency_ms: *dice.pick(&[(0, 2), (1, 5), (1, 10), (2, 40)]),
@@ -50,18 +58,17 @@ impl Plan {
             load,
             faults_ms: dice.within(60_000..=75_000),
             beyond: dice.one_in(20),
-            schedule: Vec::new(),
-            expects: Vec::new(),
+            ..Self::default()
         };
         if skewed {
             let most = (plan.settings.skew_margin_ms / 5) as i64;
             plan.skews_ms.iter_mut().for_each(|skew| *skew = dice.within(0..=2 * most as u64) as i64 - most);
         }
-        plan.schedule = schedule(&plan, &Dice::new(seed, "schedule"));
-        plan.load = with_accounting(&plan, &Dice::new(seed, "accounting"));
         let mistake = mistake(&plan);
-        let mut drawn = plan.schedule.iter().chain(&mistake);
-        let loses_disk = drawn.any(|injection| LOSE_DISKS.contains(&&*injection.fault));
+        plan.schedule = schedule(&plan, &Dice::new(seed, "schedule"), mistake.is_some());
+        plan.load = with_late_plays(&plan, &Dice::new(seed, "accounting"));
+        let is_mistake = |name: &str| mistake.as_ref().is_some_and(|(fault, _)| fault.name() == name);
+        let loses_disk = LOSE_DISKS.iter().any(|name| plan.has(name) || is_mistake(name));
         // Without them shards stay where they are, and faults hit the same replicas again and again. Mistakes in small
         // clusters need all nodes as they are.
         let is_free = mistake.is_none() || plan.nodes > 3;
@@ -80,19 +87,22 @@ impl Plan {
             plan.schedule.extend(inject(&plan, &dice, faults::OF_OPERATIONS));
         }
         plan.schedule.extend(occasional(&plan));
+        if plan.serve_only {
+            plan.schedule.extend(at_any_time(&plan, &Dice::new(seed, "autoscaler"), faults::OF_SERVE_ONLY));
+        }
+        add_upgrade(&mut plan);
         plan.schedule.sort_by_key(|injection| injection.at_ms);
         // Every node must take part in a restore. A node that has lost its disk never does again, until an operation
         // removes it.
         plan.load.restores = !loses_disk && Dice::new(seed, "restores").one_in(4);
-        if let Some(mistake) = mistake {
-            plan.schedule.retain(|other| {
-                !NOT_WITH_MISTAKES.contains(&&*other.fault) && other.at_ms + other.for_ms + CALM_MS <= mistake.at_ms
-            });
-            plan.schedule.push(mistake);
-        } else if let Some((fault, shape)) = lasting(&plan).filter(|_| !loses_disk) {
+        if let Some((fault, shape)) = mistake.or_else(|| lasting(&plan).filter(|_| !loses_disk)) {
             plan.faults_ms += CALM_MS + shape.for_ms;
             plan.schedule.push(last(fault, shape, plan.faults_ms));
+        } else {
+            plan.accounting = accounting(&plan);
         }
+        let knows_the_month = !plan.has_wrong_clocks() && !plan.may_lose_data();
+        plan.load.opt_ins = knows_the_month && Dice::new(seed, "selections").one_in(4);
         plan
     }
 
@@ -101,13 +111,17 @@ impl Plan {
         let fault = faults::by_name(name)?;
         let mut plan = Self::draw(seed);
         let dice = Dice::new(seed, "mistake");
+        let hold_ms = 10_000;
+        plan.load =
+            Load { hold_ms, operations: false, forgets_nodes: false, restores: false, opt_ins: false, ..plan.load };
+        plan.accounting = Accounting::default();
+        plan.upgrade = (name == UPGRADE).then_some(Upgrade::Rolling);
+        plan.serve_only |= name == faults::OF_SERVE_ONLY.name();
         // The largest cluster that can have each of them, and the one of two nodes.
         let shape = [3, 2].into_iter().find_map(|nodes| {
             plan.nodes = nodes;
             fault.draw(&plan, &dice)
         })?;
-        let hold_ms = 10_000;
-        plan.load = Load { hold_ms, operations: false, forgets_nodes: false, restores: false, ..plan.load };
         plan.settings.allowance_life_max_ms = hold_ms;
         (plan.shards, plan.queue_places, plan.beyond) = (plan.shards.min(4), 0, false);
         plan.skews_ms = vec![0; (plan.nodes + plan.load.clients) as usize];
@@ -129,23 +143,59 @@ fn lasting(plan: &Plan) -> Option<(&'static dyn Fault, Shape)> {
 fn occasional(plan: &Plan) -> Vec<Injection> {
     let dice = Dice::new(plan.seed, "occasional faults");
     let count = if dice.one_in(OCCASIONAL_ONE_IN) { dice.within(1..=2) } else { 0 };
-    let draw = |_| {
-        let fault = dice.pick(faults::OCCASIONAL);
-        let Shape { for_ms, on, amount } = fault.draw(plan, &dice)?;
-        let at_ms = dice.within(0..=plan.faults_ms - for_ms);
-        Some(Injection { fault: fault.name().to_owned(), at_ms, for_ms, on, amount })
-    };
-    (0..count).filter_map(draw).collect()
+    (0..count).filter_map(|_| at_any_time(plan, &dice, *dice.pick(faults::OCCASIONAL))).collect()
+}
+
+fn at_any_time(plan: &Plan, dice: &Dice, fault: &dyn Fault) -> Option<Injection> {
+    let Shape { for_ms, on, amount } = fault.draw(plan, dice)?;
+    let at_ms = dice.within(0..=plan.faults_ms - for_ms);
+    Some(Injection { fault: fault.name().to_owned(), at_ms, for_ms, on, amount })
+}
+
+/// In some plans, the nodes get the new program one after the other. In a held upgrade, the first of them goes back once.
+fn add_upgrade(plan: &mut Plan) {
+    let dice = Dice::new(plan.seed, "upgrade");
+    if !dice.one_in(OLDER_ONE_IN) {
+        return;
+    }
+    plan.upgrade = Some(*dice.pick(&[Upgrade::Rolling, Upgrade::Held]));
+    let order = dice.several(&Vec::from_iter(0..plan.nodes), plan.nodes as usize);
+    let mut steps: Vec<(u32, i64)> = Vec::new();
+    if plan.upgrade == Some(Upgrade::Held) {
+        steps.extend([(order[0], 0), (order[0], 1)]);
+    }
+    steps.extend(order.iter().map(|node| (*node, 0)));
+    // The level can then rise while faults still come.
+    let pause_ms = plan.faults_ms * 2 / 3 / steps.len() as u64;
+    for (number, (node, amount)) in (1..).zip(steps) {
+        let at_ms = number * pause_ms;
+        plan.schedule.push(Injection {
+            fault: UPGRADE.to_owned(),
+            at_ms,
+            for_ms: pause_ms / 2,
+            on: vec![node],
+            amount,
+        });
+    }
+}
+
+/// Half of the plans with several nodes and no more than they can survive have an accountant.
+fn accounting(plan: &Plan) -> Accounting {
+    let dice = Dice::new(plan.seed, "accountant");
+    if plan.nodes < 3 || plan.beyond || dice.one_in(2) {
+        return Accounting::default();
+    }
+    Accounting { visits: VISITS, faults: dice.several(OF_ACCOUNTING, 3).into_iter().map(str::to_owned).collect() }
 }
 
 /// A mistake of an operator, in some plans; one that their clusters can have.
-fn mistake(plan: &Plan) -> Option<Injection> {
+fn mistake(plan: &Plan) -> Option<(&'static dyn Fault, Shape)> {
     let dice = Dice::new(plan.seed, "mistake");
     if plan.beyond || !dice.one_in(MISTAKES_ONE_IN) {
         return None;
     }
     let mistakes = dice.several(faults::MISTAKES, faults::MISTAKES.len());
-    mistakes.into_iter().find_map(|fault| Some(last(fault, fault.draw(plan, &dice)?, plan.faults_ms)))
+    mistakes.into_iter().find_map(|fault| Some((fault, fault.draw(plan, &dice)?)))
 }
 
 /// A fault that ends together with the time for faults.
@@ -186,8 +236,8 @@ fn load(dice: &Dice) -> Load {
         // Of all clients together, one request in 10 to 20 ms, or fewer that place more: most runs bill some thousand
         // tokens, and requests are what a run costs.
         pause_ms: clients * dice.within(10..=20) * (1 + slots) / 2,
+        catches_up: true,
         slots: slots as u32,
-        offers: 0.0,
         // The pace is that of a flight of ten minutes.
         deliveries: *dice.pick(&[10_000, 40_000, 200_000]),
         hot: *dice.pick(&[0.0, 0.1, 0.6]),
@@ -195,21 +245,13 @@ fn load(dice: &Dice) -> Load {
         not_used: *dice.pick(&[0.0, 0.05, 0.2]),
         late: *dice.pick(&[0.0, 0.05, 0.2, 0.5]),
         lost: *dice.pick(&[0.0, 0.05, 0.2]),
-        late_window_ms: 0,
-        offline: 0.0,
-        reversed: 0.0,
-        feed_limit_bytes: 0,
         edit_pause_ms: dice.within(200..=2_000),
-        operations: true,
-        forgets_nodes: false,
-        balances: false,
-        restores: false,
-        opt_ins: false,
+        ..Load::default()
     }
 }
 
 /// The plan's load with late windows, reversals and readers of the feed.
-fn with_accounting(plan: &Plan, dice: &Dice) -> Load {
+fn with_late_plays(plan: &Plan, dice: &Dice) -> Load {
     Load {
         // An allowance moves to the archive after the retry window. Most windows outlast that and end within the run.
         late_window_ms: (plan.settings.retry_window_ms + 25_000).min(80_000),
@@ -221,12 +263,20 @@ fn with_accounting(plan: &Plan, dice: &Dice) -> Load {
     }
 }
 
-/// A few kinds of faults.
-fn schedule(plan: &Plan, dice: &Dice) -> Vec<Injection> {
-    let mut kinds: Vec<&dyn Fault> = dice.several(faults::ALL, dice.within(KINDS) as usize);
+/// A few kinds of faults, each of which comes at least once.
+fn schedule(plan: &Plan, dice: &Dice, has_mistake: bool) -> Vec<Injection> {
+    let mut possible = faults::ALL.to_vec();
+    possible.retain(|fault| !(has_mistake && NOT_WITH_MISTAKES.contains(&fault.name())));
+    let mut kinds = dice.several(&possible, dice.within(KINDS) as usize);
     // Where more may be lost than shards survive, it is.
     kinds.extend(faults::by_name("disk-lost").filter(|_| plan.beyond));
-    inject(plan, dice, &kinds)
+    let mut schedule = inject(plan, dice, &kinds);
+    for fault in kinds {
+        if schedule.iter().all(|injection| injection.fault != fault.name()) {
+            schedule.extend(at_any_time(plan, dice, fault));
+        }
+    }
+    schedule
 }
 
 /// Faults until the time for them is over: each may overlap the others, and there are quiet times.
@@ -272,7 +322,7 @@ mod tests {
             for injection in &plan.schedule {
                 assert!(faults::by_name(&injection.fault).is_some(), "{injection:?}");
                 assert!(injection.at_ms + injection.for_ms <= plan.faults_ms, "{injection:?}");
-                assert!(injection.on.iter().all(|host| *host < plan.nodes + plan.load.clients), "{injection:?}");
+                assert!(injection.on.iter().all(|host| *host < plan.hosts()), "{injection:?}");
             }
         }
     }
@@ -285,6 +335,7 @@ mod tests {
             let Some(mistake) = plan.schedule.iter().find(is_mistake) else { continue };
             seen.insert(mistake.fault.clone());
             assert_eq!(mistake.at_ms + mistake.for_ms, plan.faults_ms);
+            assert!(mistake.at_ms >= crate::report::FAULTS_MS_MIN + CALM_MS, "the other faults keep their time");
             let mut others = plan.schedule.iter().filter(|other| *other != mistake);
             assert!(others.all(|other| other.at_ms + other.for_ms + CALM_MS <= mistake.at_ms), "{plan:?}");
         }
@@ -295,6 +346,16 @@ mod tests {
             assert_eq!((plan.schedule.len(), &*plan.schedule[0].fault), (1, fault.name()));
         }
         assert_eq!(Plan::with_only(7, "no-such-fault"), None);
+    }
+
+    #[test]
+    fn most_plans_have_the_recommended_set_up_and_a_fifth_are_upgraded() {
+        let plans: Vec<Plan> = (0..2_000).map(Plan::draw).collect();
+        let percent = |has: fn(&Plan) -> bool| plans.iter().filter(|plan| has(plan)).count() / 20;
+        assert!((75..85).contains(&percent(|plan| plan.load.recommended)));
+        assert!((50..60).contains(&percent(|plan| plan.serve_only)));
+        assert!((17..23).contains(&percent(|plan| plan.upgrade.is_some())));
+        assert!((15..25).contains(&percent(|plan| plan.accounting.visits > 0)));
     }
 
     #[test]
@@ -311,6 +372,7 @@ mod tests {
                 assert!(faults::by_name(&injection.fault).is_some(), "{file:?}: {injection:?}");
                 assert!(injection.at_ms + injection.for_ms <= plan.faults_ms, "{file:?}: {injection:?}");
             }
+            assert!(!plan.expects.is_empty(), "{file:?} must name the situation that it is for");
             for situation in &plan.expects {
                 assert!(crate::markers::ALL.iter().any(|(name, _)| name == situation), "{file:?}: {situation}");
             }

@@ -7,6 +7,7 @@
 //! [`real`] plays the real program instead, on a network with real faults.
 
 pub mod clock;
+mod coverage;
 pub mod dice;
 mod draw;
 pub mod driver;

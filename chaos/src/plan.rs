@@ -11,17 +11,25 @@ use crate::dice::Dice;
 
 /// The name of the fault that gives a plan's nodes zones.
 pub const ZONE_OUTAGE: &str = "zone-outage";
+/// The name of the fault that gives a node another program.
+pub const UPGRADE: &str = "upgrade";
 /// The number of zones in a run that has any.
 pub const ZONES: u32 = 3;
 
 /// One run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
     /// Draws everything that is not written here: latencies, what clients do, what nodes draw.
     pub seed: u64,
     /// Nodes, 1 to 7.
     pub nodes: u32,
+    /// Whether there is also a serve-only node. Its position among the hosts follows those of the clients.
+    #[serde(default)]
+    pub serve_only: bool,
+    /// If this is set, the nodes begin at the previous feature level.
+    #[serde(default)]
+    pub upgrade: Option<Upgrade>,
     /// Shards, 1 to 16.
     pub shards: u32,
     /// Of all nodes.
@@ -45,23 +53,52 @@ pub struct Plan {
     pub beyond: bool,
     /// The faults, by the time they begin.
     pub schedule: Vec<Injection>,
+    /// The accountant's months, which follow the audit.
+    #[serde(default)]
+    pub accounting: Accounting,
     /// The marked situations that the plan is built to produce. A sweep fails if the run misses one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expects: Vec<String>,
 }
 
+/// When the feature level of an upgraded cluster rises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Upgrade {
+    /// It rises once all nodes run the new program.
+    Rolling,
+    /// It rises when the operator finalizes the upgrade. Until then, nodes can go back.
+    Held,
+}
+
+/// The work of the accountant.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Accounting {
+    /// The number of its visits, which are one to four months apart. With 0, there is no accountant.
+    pub visits: u64,
+    /// The kinds of faults that come meanwhile, one at a time.
+    pub faults: Vec<String>,
+}
+
 /// What clients do.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Load {
     /// Client processes.
     pub clients: u32,
+    /// The cluster has the recommended set-up, and most score requests state a slate length.
+    #[serde(default)]
+    pub recommended: bool,
     /// Permanent campaigns, which exist during the whole run.
     pub campaigns: u32,
     /// Hold time of their tokens, milliseconds.
     pub hold_ms: u64,
     /// Mean pause between two score requests of a client, milliseconds.
     pub pause_ms: u64,
+    /// Clients shorten that pause while the run has billed too little to count.
+    #[serde(default)]
+    pub catches_up: bool,
     /// Placements requested at once, as slots or as the quotes of one claim.
     pub slots: u32,
     /// Share of score requests that ask for offers. The others ask for slots.
@@ -130,13 +167,28 @@ pub struct Injection {
 impl Plan {
     /// The zone of the node at a position. Nodes have one in half of the plans, and in all with a zone outage.
     pub fn zone(&self, position: usize) -> String {
-        let has_zones = Dice::new(self.seed, "zones").one_in(2) || self.has_zone_outage();
+        let has_zones = Dice::new(self.seed, "zones").one_in(2) || self.has(ZONE_OUTAGE);
         if has_zones { format!("zone-{}", position as u32 % ZONES) } else { String::new() }
     }
 
-    /// Whether one of the faults takes a whole zone away.
-    pub fn has_zone_outage(&self) -> bool {
-        self.schedule.iter().any(|injection| injection.fault == ZONE_OUTAGE)
+    /// Whether the schedule has a fault of this name.
+    pub fn has(&self, fault: &str) -> bool {
+        self.schedule.iter().any(|injection| injection.fault == fault)
+    }
+
+    /// Whether a fault changes a clock.
+    pub fn has_wrong_clocks(&self) -> bool {
+        self.schedule.iter().any(|injection| injection.fault.starts_with("clock-"))
+    }
+
+    /// Whether acknowledged changes may be lost.
+    pub fn may_lose_data(&self) -> bool {
+        self.beyond || self.has("majority-lost")
+    }
+
+    /// The number of hosts at the start: the nodes, the clients and the serve-only node.
+    pub fn hosts(&self) -> u32 {
+        self.nodes + self.load.clients + u32::from(self.serve_only)
     }
 
     /// Reads a plan from a file.

@@ -141,6 +141,9 @@ impl Witness {
                 None => {}
             }
         }
+        if matches!(event, NodeEvent::Copied(Copied::Refused(_))) {
+            self.markers.hit("copy-refused");
+        }
         self.line(at_ms, &format!("node-{}: {event}", node + 1));
         self.observe(at_ms, Event::Node(node, event));
     }

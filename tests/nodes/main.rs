@@ -1,6 +1,5 @@
 //! Tests of whole nodes and clusters inside one process.
 
-mod accountant;
 mod allocation;
 mod api;
 mod audience;

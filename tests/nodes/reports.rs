@@ -21,8 +21,8 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// A clock that only the test moves. Its monotonic time jumps with it, so that the node trusts it.
 #[derive(Debug, Default)]
-pub(crate) struct Moved {
-    pub(crate) ahead_ms: AtomicU64,
+struct Moved {
+    ahead_ms: AtomicU64,
     base: VirtualClock,
 }
 

@@ -25,6 +25,9 @@ pub(super) struct Common {
     /// Print the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
+    /// In the totals of a sweep, list how often each marked situation came up.
+    #[arg(long)]
+    situations: bool,
     /// The simulation's program.
     #[arg(long, value_name = "PROGRAM", hide = true)]
     sim: Option<PathBuf>,
@@ -43,7 +46,9 @@ impl Common {
     }
 
     pub(super) fn output(&self) -> Output {
-        Output::new(self.json)
+        let mut output = Output::new(self.json);
+        output.with_situations = self.situations;
+        output
     }
 }
 

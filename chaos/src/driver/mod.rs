@@ -25,6 +25,7 @@ mod replay;
 mod seeds;
 mod shrink;
 mod sim;
+mod story;
 mod sweep;
 mod totals;
 

@@ -21,11 +21,13 @@ const NOTE_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Output {
     json: bool,
+    /// Whether the totals of a sweep list the marked situations.
+    pub(super) with_situations: bool,
 }
 
 impl Output {
     pub(super) fn new(json: bool) -> Self {
-        Self { json }
+        Self { json, with_situations: false }
     }
 
     /// Writes a result: as JSON on one line, or as text.

@@ -31,6 +31,12 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     for campaigns in fewer(plan.load.campaigns) {
         add(edited(plan, |plan| plan.load.campaigns = campaigns));
     }
+    add(edited(plan, |plan| plan.accounting.visits /= 2));
+    add(edited(plan, |plan| plan.accounting.faults.clear()));
+    add(edited(plan, |plan| plan.serve_only = false));
+    add(edited(plan, |plan| plan.upgrade = None));
+    add(edited(plan, |plan| plan.load.recommended = false));
+    add(edited(plan, |plan| plan.load.opt_ins = false));
     add(edited(plan, |plan| plan.queue_places = 0));
     add(edited(plan, |plan| plan.load.operations = false));
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
@@ -138,7 +144,7 @@ mod tests {
             forgets_nodes: false,
             balances: false,
             restores: false,
-            opt_ins: false,
+            ..Load::default()
         };
         Plan {
             seed: 1,
@@ -154,7 +160,7 @@ mod tests {
             faults_ms: 60_000,
             beyond: false,
             schedule: vec![fault(1_000, 8_000, &[0, 2]), fault(5_000, 1_000, &[3]), fault(7_000, 500, &[6])],
-            expects: Vec::new(),
+            ..Plan::default()
         }
     }
 

@@ -104,7 +104,7 @@ impl Sweep {
     /// Prints the totals; `seeds` describes what was played. Returns the exit code.
     pub(super) fn finish(self, seeds: String, needs: Needs) -> anyhow::Result<u8> {
         let summary = Summary::new(seeds, &self.totals, self.stopwatch.spent(), self.player.jobs, needs);
-        self.output.result(&summary, Summary::text)?;
+        self.output.result(&summary, |summary| summary.text(self.output.with_situations))?;
         Ok(summary.exit_code)
     }
 }

@@ -13,9 +13,10 @@ use super::{
     failure::{FAILED, NO_VERDICT},
     output::table,
     player::Source,
+    story,
 };
 use crate::{
-    faults, markers,
+    coverage, faults, markers,
     report::{FaultCount, Report},
 };
 
@@ -47,6 +48,11 @@ pub(super) struct Totals {
     pub(super) markers: BTreeMap<String, u64>,
     /// In how many runs each situation came up.
     pub(super) runs_by_marker: BTreeMap<String, u64>,
+    /// The RPCs of which a call succeeded.
+    pub(super) rpcs: BTreeSet<String>,
+    /// What happened in the latest run.
+    #[serde(skip)]
+    pub(super) story: Vec<String>,
     /// How often the chosen mutant's line ran.
     pub(super) mutant_hits: Option<u64>,
 }
@@ -78,7 +84,7 @@ pub(super) struct Broken {
 pub(super) struct Needs {
     /// Every marked situation came up.
     pub(super) markers: bool,
-    /// Every kind of fault had a visible effect.
+    /// Every kind of fault had a visible effect, and every required RPC succeeded.
     pub(super) faults: bool,
     /// At least this many seeds count.
     pub(super) counting: u64,
@@ -99,6 +105,8 @@ impl Totals {
             *self.markers.entry(marker.clone()).or_default() += count;
             *self.runs_by_marker.entry(marker.clone()).or_default() += u64::from(*count > 0);
         }
+        self.rpcs.extend(report.rpcs.iter().cloned());
+        self.story = story::lines(report);
         if let Some(hits) = report.mutant_hits {
             *self.mutant_hits.get_or_insert(0) += hits;
         }
@@ -154,6 +162,9 @@ impl Totals {
         if needs.faults && !unmet.is_empty() {
             wrong.push(format!("these faults never had an effect: {}", unmet.join(", ")));
         }
+        if needs.faults {
+            wrong.extend(coverage::gaps(&self.rpcs));
+        }
         let undecided = self.markers.get("history-not-decided").copied().unwrap_or_default();
         if needs.markers && undecided > self.run / RUNS_PER_UNDECIDED {
             wrong.push(format!("{undecided} histories were too hard to check"));
@@ -206,7 +217,7 @@ impl<'a> Summary<'a> {
     }
 
     /// As text for people.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn text(&self, with_situations: bool) -> String {
         let totals = self.totals;
         let mut faults = table(["fault", "begun", "with effect"]);
         for (fault, FaultCount { begun, seen }) in &totals.faults {
@@ -219,7 +230,11 @@ impl<'a> Summary<'a> {
             let count = if count == 0 { "never".to_owned() } else { count.to_string() };
             situations.add_row([*name, &count, &runs.to_string(), means]);
         }
-        let mut lines = vec![faults.trim_fmt(), String::new(), situations.trim_fmt(), String::new()];
+        let mut lines = if totals.run == 1 { totals.story.clone() } else { vec![faults.trim_fmt()] };
+        lines.push(String::new());
+        if with_situations {
+            lines.extend([situations.trim_fmt(), String::new()]);
+        }
         lines.extend(listed("does not count", &totals.not_counting));
         lines.extend(listed("has no verdict", &totals.harness_failures));
         lines.extend(totals.violations.iter().map(|broken| {
@@ -237,7 +252,8 @@ impl<'a> Summary<'a> {
             self.core_s_from,
             self.core_s,
         ));
-        lines.push(format!("settles    {} acknowledged", totals.settles));
+        lines.push(format!("billings   {} acknowledged", totals.settles));
+        lines.push(format!("calls      {} different RPCs", totals.rpcs.len()));
         if let Some(hits) = totals.mutant_hits {
             lines.push(format!("mutant     its line ran {hits} times"));
         }

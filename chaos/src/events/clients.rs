@@ -98,6 +98,8 @@ pub enum ClientEvent<'a> {
     Deleting(&'a str),
     /// An edit or a read of a campaign has ended: its outcome is known, or the client gave up.
     Operation(&'a Operation),
+    /// The operator is about to finalize the upgrade.
+    Finalizing,
     /// A change of a selection has succeeded.
     SelectionChanged(SelectionChanged<'a>),
     /// A client has received a whole export of the opt-ins.

@@ -26,6 +26,8 @@ impl Fault for ClockWrongAtStart {
             return None;
         }
         let before = permanent_campaigns(world);
+        let newest = |world: &World| world.running().map(|(_, node)| node.info().node_id).max();
+        let newest_before = newest(world);
         let by_ms = injection.amount;
         restart_all(world, by_ms);
         Some(Box::new(move |world| {
@@ -34,6 +36,10 @@ impl Fault for ClockWrongAtStart {
                 let what =
                     format!("{name} was purged during its flight, by a clock that jumped while the nodes were down");
                 world.witness.broken("purges", what, world.now_ms());
+            }
+            world.witness.markers.hit("wrong-clocks-purged-nothing");
+            if newest(world) > newest_before {
+                world.witness.markers.hit("joined-while-clocks-wrong");
             }
             restart_all(world, -by_ms);
             true

@@ -34,18 +34,23 @@ impl Fault for SlowDisks {
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
         let check = Check::begin(world)?;
-        let sync = Duration::from_millis(injection.amount.unsigned_abs());
+        slow_down(world, injection);
         let nodes = injection.on.clone();
-        for slot in nodes.iter().map(|node| &world.nodes[*node as usize]) {
-            // A real log takes one sync for a batch, or three if the batch has a vote.
-            slot.disks().set_sync_time(sync, 3 * sync, slot.dice.clone());
-            slot.pace.set(sync / 4, sync);
-        }
         Some(Box::new(move |world| {
             check(world);
             nodes.iter().for_each(|node| world.nodes[*node as usize].reset_speed());
             true
         }))
+    }
+}
+
+/// Lets each sync on the affected nodes take `amount` milliseconds.
+pub(super) fn slow_down(world: &World, injection: &Injection) {
+    let sync = Duration::from_millis(injection.amount.unsigned_abs());
+    for slot in injection.on.iter().map(|node| &world.nodes[*node as usize]) {
+        // A real log takes one sync for a batch, or three if the batch has a vote.
+        slot.disks().set_sync_time(sync, 3 * sync, slot.dice.clone());
+        slot.pace.set(sync / 4, sync);
     }
 }
 

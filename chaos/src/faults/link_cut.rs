@@ -60,4 +60,5 @@ fn check_connected(world: &World, [one, other]: [usize; 2]) {
             world.witness.broken("links", what, world.now_ms());
         }
     }
+    world.witness.markers.hit("cut-link-detoured");
 }

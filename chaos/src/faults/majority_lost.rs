@@ -1,5 +1,7 @@
 //! Most nodes are lost for good. One that had missed the last moments goes on without them, and new ones join it.
 
+use andante_actor::shard::Role;
+
 use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, any_node, disturb};
 
 pub(super) struct MajorityLost;
@@ -26,6 +28,7 @@ impl Fault for MajorityLost {
         if world.nodes.len() != 3 || !world.is_whole() || !world.is_spread(3) {
             return None;
         }
+        let has_led = world.replicas().iter().any(|(node, shard)| *node == left && shard.role() == Role::Leading);
         let links = across(world, &injection.on);
         let reconnect = disturb(
             world,
@@ -38,6 +41,9 @@ impl Fault for MajorityLost {
         Some(Box::new(move |world| {
             reconnect(world);
             (0..world.nodes.len()).for_each(|node| world.start(node));
+            if has_led && world.is_majority_lost() {
+                world.witness.markers.hit("isolated-leader-recovered");
+            }
             world.is_majority_lost()
         }))
     }

@@ -3,6 +3,7 @@
 //! [`MISTAKES`] if it is an operator's mistake.
 
 mod actor_panics;
+mod bad_disk;
 mod clock_drift;
 mod clock_jump;
 mod clock_wrong_at_start;
@@ -23,11 +24,14 @@ mod old_copy;
 mod one_way_partition;
 mod partition;
 mod power_loss;
+mod rolling_repair;
 mod second_node_off;
+mod serve_only_stop;
 mod shrinking;
 mod slow_disk;
 mod snapshot_crash;
 mod sync_error;
+mod upgrade;
 mod zone_outage;
 
 use turmoil::Sim;
@@ -89,6 +93,9 @@ pub const ALL: &[&dyn Fault] = &[
 /// Faults of clusters whose shards are moved.
 pub const OF_OPERATIONS: &[&dyn Fault] = &[&executor_crash::ExecutorCrash];
 
+/// The fault that each plan with a serve-only node has once.
+pub const OF_SERVE_ONLY: &dyn Fault = &serve_only_stop::ServeOnlyStop;
+
 /// Faults that come only once or twice in a run, in addition to the others.
 pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses, &link_cut::LinkCut, &zone_outage::ZoneOutage];
 
@@ -105,11 +112,18 @@ pub const MISTAKES: &[&dyn Fault] = &[
 ];
 
 /// Faults that do not heal before progress is checked. A plan has one at most, after all its other faults.
-pub const LASTING: &[&dyn Fault] = &[&lasting::SlowDisks, &lasting::SlowLinks];
+pub const LASTING: &[&dyn Fault] =
+    &[&lasting::SlowDisks, &lasting::SlowLinks, &bad_disk::BadDisk, &rolling_repair::RollingRepair];
 
 /// Every kind of fault, including the mistakes.
 pub fn kinds() -> impl Iterator<Item = &'static dyn Fault> {
-    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(LASTING).chain(MISTAKES).copied()
+    ALL.iter()
+        .chain(OF_OPERATIONS)
+        .chain(OCCASIONAL)
+        .chain(LASTING)
+        .chain(MISTAKES)
+        .copied()
+        .chain([OF_SERVE_ONLY, &upgrade::Upgrade])
 }
 
 /// The fault of this name.
@@ -163,7 +177,7 @@ fn sent(world: &World, links: &[Link]) -> u64 {
 
 /// Some hosts, at least one node among them and not all of them: one side of a partition. Clients are on either side.
 fn one_side(plan: &Plan, dice: &Dice) -> Vec<u32> {
-    let hosts: Vec<u32> = (0..plan.nodes + plan.load.clients).collect();
+    let hosts: Vec<u32> = (0..plan.hosts()).collect();
     let node = any_node(plan, dice);
     let others: Vec<u32> = hosts.iter().copied().filter(|host| *host != node).collect();
     let further = dice.within(0..=others.len() as u64 / 2) as usize;

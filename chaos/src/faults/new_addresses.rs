@@ -28,7 +28,7 @@ impl Fault for NewAddresses {
         }
         // Nobody looks for a node that is not a member, and it passes no addresses on. So if nodes may leave or lose
         // their disks, the operator restarts all of them with all addresses.
-        let loses_disks = world.plan.schedule.iter().any(|other| other.fault == "disk-lost");
+        let loses_disks = world.plan.has("disk-lost");
         let members_change = loses_disks || world.plan.load.forgets_nodes;
         let hints = if injection.amount == 1 && !members_change { Hints::Previous } else { Hints::All };
         let moves = |node: &usize| members_change || hints == Hints::Previous || injection.on.contains(&(*node as u32));
@@ -36,6 +36,8 @@ impl Fault for NewAddresses {
         // A node that another fault keeps down starts at its new address when that fault ends.
         let stopped: Vec<usize> = moved.iter().copied().filter(|node| !world.is_down(*node)).collect();
         stopped.iter().for_each(|node| world.crash(*node));
+        // The serve-only node needs the new addresses too.
+        world.crash_serve_only();
         for node in moved {
             world.addresses.change_port(node, &world.dice);
             world.addresses.set_hints(node, hints);

@@ -38,6 +38,7 @@ impl Fault for SecondNodeOff {
                 let what = format!("node-{} leads only {led} of {shards} shards without the second node", first + 1);
                 world.witness.broken("liveness", what, world.now_ms());
             }
+            world.witness.markers.hit("standby-switched-off");
             world.start(second);
             true
         }))

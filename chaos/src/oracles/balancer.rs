@@ -31,7 +31,7 @@ pub(super) struct Balancer {
 
 impl Balancer {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
-        let are_clocks_right = !plan.schedule.iter().any(|injection| injection.fault.starts_with("clock-"));
+        let are_clocks_right = !plan.has_wrong_clocks();
         Self { markers, are_clocks_right, running_ms: BTreeMap::new(), checked: 0, while_quiet: 0 }
     }
 

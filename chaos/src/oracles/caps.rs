@@ -16,7 +16,7 @@ use crate::{
     events::{Applied, Claimed, ClientEvent, Placed, QuoteId, TokenId},
     markers::Markers,
     plan::Plan,
-    workloads::campaigns::{self, CAP, CAP_WINDOW_MS},
+    workloads::campaigns,
     world::{World, client::Stage},
 };
 
@@ -40,6 +40,7 @@ struct Counted {
 pub(super) struct Caps {
     markers: Arc<Markers>,
     shards: u32,
+    is_recommended: bool,
     /// Clocks may step: windows can't be told.
     clocks_are_wrong: bool,
     /// Who hands out each allowance.
@@ -63,13 +64,14 @@ pub(super) struct Caps {
 
 impl Caps {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
-        let clocks_are_wrong = plan.schedule.iter().any(|injection| injection.fault.starts_with("clock-"));
+        let clocks_are_wrong = plan.has_wrong_clocks();
         let (holders, placed, played, finished, released, closed) = Default::default();
         let (counts_since_ms, led, calm_since_ms) = Default::default();
         let shards = plan.shards;
         Self {
             markers,
             shards,
+            is_recommended: plan.load.recommended,
             clocks_are_wrong,
             holders,
             placed,
@@ -85,6 +87,9 @@ impl Caps {
 
     fn placed(&mut self, placed: &Placed<'_>) -> Found {
         let Placed { listener_id, placement, called_ms, returned_ms, .. } = *placed;
+        let Some((cap, window_ms)) = campaigns::frequency_cap(self.is_recommended, &placement.campaign) else {
+            return Ok(());
+        };
         let Some(token) = placed.token() else { return Ok(()) };
         let Some(holder) = self.holders.get(&token.allowance()).copied() else {
             return Ok(());
@@ -102,14 +107,14 @@ impl Caps {
             };
             let is_pending = !self.released.contains(&placed.token) && !self.closed.contains(&placed.token.allowance());
             is_known
-                && returned_ms < placed.called_ms + CAP_WINDOW_MS - SLACK_MS
+                && returned_ms < placed.called_ms + window_ms - SLACK_MS
                 && (is_pending || self.played.contains(&placed.token))
         };
         let count = earlier.iter().filter(counts).count();
         earlier.push(Counted { token, holder, called_ms, returned_ms });
-        if count >= CAP as usize {
+        if count >= cap as usize {
             return Err(format!(
-                "{} got {} more than {CAP} times within {CAP_WINDOW_MS} ms: again at {called_ms} ms, with {token:?}",
+                "{} got {} more than {cap} times within {window_ms} ms: again at {called_ms} ms, with {token:?}",
                 listener_id, placement.campaign
             ));
         }
@@ -180,7 +185,7 @@ impl Oracle for Caps {
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
             _ if self.clocks_are_wrong => {}
-            ClientEvent::Placed(placed) if campaigns::is_capped(&placed.placement.campaign) => self.placed(placed)?,
+            ClientEvent::Placed(placed) => self.placed(placed)?,
             ClientEvent::Claimed(claimed) => self.mark_refusals(claimed),
             _ => {}
         }
@@ -196,7 +201,7 @@ impl Oracle for Caps {
         if world.stage.now() == Stage::Recovered {
             self.calm_since_ms.get_or_insert(now_ms);
         }
-        for (_, node) in world.running() {
+        for (_, node) in world.serving() {
             let process = (node.info().node_id, node.info().boot_id);
             for shard in node.shards() {
                 if shard.hosts_actors() || shard.local.knows_listeners() {

@@ -7,15 +7,19 @@ use std::{
 };
 
 use andante_api::v1::{self, ClaimStatus};
-use andante_campaign::{book::Effect, proto::State, quote::QUOTE_LIFE_MS, token::campaign_key};
+use andante_campaign::{
+    book::Effect,
+    proto::{Spec, State},
+    quote::QUOTE_LIFE_MS,
+    token::campaign_key,
+};
 
-use super::{Found, Oracle, holders, tracks};
+use super::{Found, Oracle, holders, money, tracks};
 use crate::{
     events::{Applied, Claimed, ClientEvent, QuoteId, TokenId},
     linearizability::Version,
     markers::Markers,
     plan::Plan,
-    workloads::campaigns,
     world::TICK,
 };
 
@@ -24,7 +28,7 @@ const ROUNDING_MS: u64 = 1_000;
 
 /// One version of a campaign.
 struct Terms {
-    price_micros: u64,
+    spec: Arc<Spec>,
     is_active: bool,
     /// When a node first applied the next version, or the campaign's removal.
     replaced_ms: Option<u64>,
@@ -88,14 +92,21 @@ impl Claims {
     fn check_offer(&self, request: &v1::ScoreRequest, offer: &v1::Offer) -> Result<QuoteId, String> {
         let v1::Offer { track_id, campaign, price_micros, .. } = offer;
         let is_candidate = tracks(request).nth(offer.candidate as usize) == Some(track_id);
-        if !request.offers || !is_candidate || campaigns::of_track(track_id) != Some(campaign) {
+        if !request.offers || !is_candidate {
             return Err(format!("{campaign} made an offer for {track_id}, which the request did not ask for"));
         }
         let id = QuoteId::read(&offer.quote).filter(|id| id.campaign == campaign_key(campaign));
         let id = id.ok_or_else(|| format!("an offer of {campaign} has a quote that does not name that campaign"))?;
         match self.versions.get(&(id.campaign, id.version)) {
-            Some(terms) if terms.price_micros == *price_micros => Ok(id),
-            _ => Err(format!("{campaign} offered {price_micros} micros, but never had that price at {}", id.version)),
+            Some(Terms { spec, .. })
+                if money(spec, spec.price_micros) == *price_micros && spec.tracks.contains(track_id) =>
+            {
+                Ok(id)
+            }
+            _ => Err(format!(
+                "{campaign} offered {track_id} for {price_micros} micros, which are not its terms at {}",
+                id.version
+            )),
         }
     }
 
@@ -210,7 +221,7 @@ impl Claims {
             ClaimStatus::Unavailable => self.markers.hit("claim-unavailable"),
             ClaimStatus::Expired | ClaimStatus::NotRunning if is_time_unsure => {}
             ClaimStatus::NotRunning if is_new || !terms.is_active => {}
-            ClaimStatus::FrequencyCap if campaigns::is_capped(&offer.campaign) => {}
+            ClaimStatus::FrequencyCap if terms.spec.frequency_cap > 0 => {}
             _ => {
                 return Err(format!(
                     "an offer of {} {} from {} ms was claimed at node-{} at {} ms and answered {}, which is not true",
@@ -255,10 +266,10 @@ impl Oracle for Claims {
             };
             self.replace(key, incarnation, applied.at_ms);
             if let Some(campaign) = applied.book.campaign(key).filter(|found| found.incarnation == incarnation) {
-                let price_micros = campaign.spec.price_micros;
+                let spec = campaign.spec.clone();
                 let is_active = campaign.state == State::Active;
                 let version = Version { incarnation, revision: campaign.revision };
-                self.versions.insert((key, version), Terms { price_micros, is_active, replaced_ms: None });
+                self.versions.insert((key, version), Terms { spec, is_active, replaced_ms: None });
                 self.created_ms.entry((key, incarnation)).or_insert(applied.at_ms);
             }
         }
@@ -268,7 +279,8 @@ impl Oracle for Claims {
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match *event {
             ClientEvent::Scored { node, request, reply: Some(reply), called_ms, returned_ms } => {
-                for offer in &reply.offers {
+                // The oracle `slates` checks the protections.
+                for offer in reply.offers.iter().filter(|offer| !offer.protects || request.slate_length == 0) {
                     let id = self.check_offer(request, offer)?;
                     let offered = Offered { offer: offer.clone(), id, node, called_ms, returned_ms, is_placed: false };
                     self.offers.insert(offer.quote.clone(), offered);

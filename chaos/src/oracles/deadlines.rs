@@ -74,7 +74,8 @@ impl Oracle for Deadlines {
             let sound_ms = world.link_sound_since_ms(client, node);
             // A node that has to stop accepts no connections. Calls then queue at the client, which tries them one
             // after the other.
-            let stops = world.running().any(|(at, one)| at == node && one.host().fatal().borrow().is_some());
+            let has_failed = world.serving().any(|(at, one)| at == node && one.host().fatal().borrow().is_some());
+            let stops = has_failed || world.slots().any(|slot| slot.position == node && slot.is_stopping());
             if sound_ms + RECONNECTED_MS < called_ms && !stops {
                 let client = client + 1;
                 let node = node + 1;

@@ -1,4 +1,4 @@
-//! No task panics, and a process stops only when its disks fail or the cluster has removed its node. Without this
+//! No task panics, and a process stops only on request, when its disks fail, or when its node is removed. Without this
 //! oracle such a failure would stay hidden, because the process starts again within seconds.
 
 use std::panic;
@@ -6,12 +6,17 @@ use std::panic;
 use parking_lot::Mutex;
 
 use super::{Found, Oracle};
-use crate::{events::NodeEvent, world::World};
+use crate::{
+    events::NodeEvent,
+    world::{World, node::STOPPED},
+};
 
 /// Accepted reasons for the end of a process.
 const REASONS: &[&str] = &[
     "Input/output error",
     "No space left on device",
+    STOPPED,
+    "the cluster has forgotten this serve-only node",
     "taken out of the cluster",
     // `liveness` checks that it joins once that is possible.
     "no node admitted this node",

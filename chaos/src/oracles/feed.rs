@@ -16,7 +16,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
-use super::{Found, Oracle, bills, windows::Windows};
+use super::{Found, Oracle, bills, money, windows::Windows};
 use crate::{
     events::{Applied, ClientEvent, TokenId},
     markers::Markers,
@@ -215,7 +215,9 @@ impl Feed {
     fn check_ledgers(&self, book: &Book, received: &Received) -> Found {
         for stored in book.histories_after(&[], "", usize::MAX).0 {
             let campaign = stored.read().0.campaign;
-            let ledger = (campaign.settled_micros, campaign.counters.unwrap_or_default().credited_micros);
+            let spec = campaign.spec.unwrap_or_default();
+            let credited_micros = campaign.counters.unwrap_or_default().credited_micros;
+            let ledger = (money(&spec, campaign.settled_micros), money(&spec, credited_micros));
             if let Some(totals) = received.totals((campaign.key, campaign.incarnation)).filter(|read| *read != ledger) {
                 return Err(format!("its rows of {} add up to {totals:?}, but the ledger has {ledger:?}", stored.name));
             }
@@ -259,7 +261,7 @@ impl Oracle for Feed {
         }
         for (outcome, status) in applied.outcomes() {
             let token = TokenId::from(outcome);
-            let price_micros = self.windows.terms(token).map_or(0, |terms| terms.price_micros.cast_signed());
+            let price_micros = self.windows.terms(token).map_or(0, |terms| terms.cost_micros.cast_signed());
             let (kind, amount_micros) = match status {
                 _ if bills(status) => (Kind::Billing, price_micros),
                 OutcomeStatus::Reversed => (Kind::Reversal, -price_micros),

@@ -28,8 +28,10 @@ mod reservations;
 mod restores;
 mod reversals;
 mod situations;
+mod slates;
 mod statements;
 mod told;
+mod upgrades;
 mod windows;
 
 use std::sync::Arc;
@@ -62,6 +64,11 @@ fn tracks(request: &v1::ScoreRequest) -> impl Iterator<Item = &str> {
 fn is_long_play(event: &v1::OutcomeEvent) -> bool {
     let has_length = event.kind() == v1::OutcomeKind::Stream || event.last && event.kind() != v1::OutcomeKind::NotUsed;
     has_length && event.stream_ms >= 30_000
+}
+
+/// What clients see of an amount in a campaign's ledger. The ledger of an opt-in counts plays, which cost nothing.
+fn money(spec: &proto::Spec, amount: u64) -> u64 {
+    if spec.counts_plays { 0 } else { amount }
 }
 
 /// Whether an outcome with this status has billed, on time or late.
@@ -121,6 +128,18 @@ impl Oracles {
         Self(Mutex::new(all(plan, markers)))
     }
 
+    /// Keeps only the oracles that need neither the clients' calls nor a steady time.
+    pub fn begin_accounting(&self) {
+        const KEPT: [&str; 5] = ["overspend", "digests", "raft", "endings", "identities"];
+        self.0.lock().retain(|oracle| KEPT.contains(&oracle.name()));
+    }
+
+    /// Forgets everything about the former cluster, after the accountant has lost it.
+    pub fn begin_new_cluster(&self, plan: &Plan, markers: &Arc<Markers>) {
+        *self.0.lock() = all(plan, markers);
+        self.begin_accounting();
+    }
+
     /// Shows an event to each oracle.
     pub fn judge(&self, event: Event<'_>) -> Verdict {
         match event {
@@ -166,6 +185,8 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(late::Late::new(markers.clone())),
         Box::new(reversals::Reversals::new(markers.clone())),
         Box::new(feed::Feed::new(plan, markers.clone())),
+        Box::new(slates::Slates::new(plan, markers.clone())),
+        Box::new(upgrades::Upgrades::new(plan, markers.clone())),
         Box::new(told::Told::default()),
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),

@@ -19,6 +19,8 @@ use crate::{markers::Markers, world::World};
 
 /// Checks happen at this interval, because reading all directories takes time.
 const CHECK_EVERY_MS: u64 = 20;
+/// The other nodes hear within this time that a node is fit again.
+const HEARD_WITHIN_MS: u64 = 5_000;
 
 /// The state of the oracle.
 pub(super) struct Operations {
@@ -29,8 +31,10 @@ pub(super) struct Operations {
     ended: BTreeMap<(u64, usize), StepState>,
     /// Steps that only hand over a leadership, and whose new leader has led since they began.
     led: BTreeSet<(u64, usize)>,
-    /// The nodes that may have been unfit or in maintenance at some time in this run.
-    hindered: BTreeSet<NodeId>,
+    /// When each node was last unfit or in maintenance.
+    hindered_ms: BTreeMap<NodeId, u64>,
+    /// When each step was first seen after it had begun.
+    begun_ms: BTreeMap<(u64, usize), u64>,
     /// The last observed state of each operation.
     states: BTreeMap<u64, OperationState>,
 }
@@ -52,7 +56,10 @@ fn is_led(world: &World, step: &OperationStep) -> bool {
 /// The nodes that may be unfit or in maintenance, according to what this node has measured or stored.
 fn hindered(node: &Node, directory: &Directory) -> impl Iterator<Item = NodeId> {
     let host = node.host();
-    let is_ailing = host.sync_time() >= SLOW_SYNC || host.disk_full() || host.standing() == Standing::CutOff;
+    let is_ailing = host.unfit().is_some()
+        || host.sync_time() >= SLOW_SYNC
+        || host.disk_full()
+        || host.standing() == Standing::CutOff;
     let maintained = directory.nodes.iter().filter(|(_, info)| info.is_in_maintenance()).map(|(id, _)| *id);
     let damaged = host.differing().into_iter().map(|(id, _)| id);
     maintained.chain(damaged).chain(is_ailing.then(|| host.identity().node_id))
@@ -68,8 +75,8 @@ fn members_on(nodes: &[NodeId]) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
 
 impl Operations {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
-        let (directories, ended, led, hindered, states) = Default::default();
-        Self { markers, directories, ended, led, hindered, states }
+        let (directories, ended, led, hindered_ms, begun_ms, states) = Default::default();
+        Self { markers, directories, ended, led, hindered_ms, begun_ms, states }
     }
 
     fn check(&mut self, world: &World, directory: &Directory) -> Found {
@@ -137,8 +144,10 @@ impl Operations {
                 operation.node_id
             ));
         }
-        for (at, step) in operation.steps.iter().enumerate().filter(|(_, step)| !step.is_open()) {
-            if self.ended.insert((id, at), step.state()).is_some() {
+        for (at, step) in operation.steps.iter().enumerate().filter(|(_, step)| step.is_under_way() || !step.is_open())
+        {
+            let begun_ms = *self.begun_ms.entry((id, at)).or_insert(world.now_ms());
+            if step.is_open() || self.ended.insert((id, at), step.state()).is_some() {
                 continue;
             }
             // A node may receive the end of a step together with later changes: only a shard that no later step moves
@@ -146,6 +155,8 @@ impl Operations {
             let here = &directory.replicas[&ShardId(step.shard)];
             let is_untouched = here.target == step.to_ids
                 && directory.operation_on(ShardId(step.shard)).is_none_or(|(_, next)| !next.is_under_way());
+            let hindered_ms = step.to_ids.first().and_then(|heir| self.hindered_ms.get(heir));
+            let was_hindered = hindered_ms.is_some_and(|at_ms| at_ms + HEARD_WITHIN_MS >= begun_ms);
             match step.state() {
                 StepState::Done if is_untouched && !here.settled() => {
                     return Err(format!(
@@ -155,9 +166,14 @@ impl Operations {
                 }
                 StepState::Done if moves(step) => self.markers.hit("replica-moved"),
                 // A finished step with a note does not claim that the leadership has moved.
-                StepState::Done if !step.note.is_empty() && self.hindered.contains(&step.to_ids[0]) => {}
+                StepState::Done if !step.note.is_empty() && was_hindered => {
+                    self.markers.hit("transfer-to-unfit-node-skipped")
+                }
                 StepState::Done if !self.led.contains(&(id, at)) && !is_led(world, step) => {
                     return Err(format!("operation {id} reports a leadership as transferred, but it is not: {step:?}"));
+                }
+                StepState::Done if world.running().all(|(_, node)| node.host().sync_time() >= SLOW_SYNC) => {
+                    self.markers.hit("transferred-on-slow-disks");
                 }
                 StepState::Cancelled | StepState::Failed if step.begun_ms != 0 && moves(step) => {
                     self.markers.hit("move-taken-back");
@@ -189,7 +205,7 @@ impl Oracle for Operations {
                 self.led.extend(led.map(|(at, _)| (operation.operation_id, at)));
             }
             if checks {
-                self.hindered.extend(hindered(&node, &directory));
+                self.hindered_ms.extend(hindered(&node, &directory).map(|id| (id, world.now_ms())));
             }
             let is_new = || self.directories.get(&position).is_none_or(|known| !Arc::ptr_eq(known, &directory));
             if checks && directory.cluster.is_some() && is_new() {

@@ -12,7 +12,7 @@ use andante_campaign::{
     proto::{self, command::Kind as Command},
 };
 
-use super::{Found, Oracle, is_long_play};
+use super::{Found, Oracle, is_long_play, money};
 use crate::{
     events::{AllowanceId, Applied, ClientEvent, Placed, TokenId},
     markers::Markers,
@@ -107,6 +107,7 @@ impl Plays {
             Recorded if play.hold_out && is_long => self.markers.hit("hold-out-streamed"),
             _ if play.hold_out => {}
             Billed if !is_long => return broken("the play is too short to bill"),
+            Billed if play.price_micros == 0 => self.markers.hit("opt-in-played"),
             Billed if event.last => self.markers.hit("last-report-billed"),
             Recorded | Duplicate if is_long && !play.is_billed => return broken("the token has not billed"),
             Recorded | Duplicate if event.last && !play.is_billed && is_open => {
@@ -136,8 +137,11 @@ impl Oracle for Plays {
         for effect in &applied.book.last_effects().events {
             match *effect {
                 Effect::Granted { key, incarnation, number } => {
-                    let allowance = applied.book.campaign(key).and_then(|campaign| campaign.open.get(&number));
-                    self.prices.extend(allowance.map(|allowance| ((key, incarnation, number), allowance.price_micros)));
+                    if let Some(campaign) = applied.book.campaign(key)
+                        && let Some(allowance) = campaign.open.get(&number)
+                    {
+                        self.prices.insert((key, incarnation, number), money(&campaign.spec, allowance.price_micros));
+                    }
                 }
                 Effect::Closed { key, incarnation, number, .. } => drop(self.closed.insert((key, incarnation, number))),
                 _ => {}

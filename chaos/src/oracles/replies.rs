@@ -191,7 +191,7 @@ impl Oracle for Replies {
             }
         }
         // The margin is for the difference of any two clocks, and a bit of it is spent on the way.
-        let is_untrusted = world.running().any(|(_, node)| !node.clock_trusted());
+        let is_untrusted = world.serving().any(|(_, node)| !node.clock_trusted());
         if is_untrusted {
             self.markers.hit("clock-not-trusted");
         }

@@ -11,13 +11,12 @@ use std::{
 };
 
 use andante_api::v1::{self, ClaimStatus};
-use andante_campaign::{book::Effect, token::campaign_key};
+use andante_campaign::book::Effect;
 
 use super::{Found, Oracle, tracks};
 use crate::{
     events::{AllowanceId, Applied, Claimed, ClientEvent, QuoteId},
     markers::Markers,
-    workloads::campaigns,
     world::World,
 };
 
@@ -43,13 +42,21 @@ pub(super) struct Reservations {
     allowances: BTreeMap<AllowanceId, Issued>,
     /// The calls that may have lost one token each, by the campaign's key.
     losses: BTreeMap<u64, Vec<Span>>,
+    /// The key of the campaign that has each track.
+    keys: BTreeMap<String, u64>,
     /// The seconds in which a node was down or the network was disturbed.
     disturbed_s: BTreeSet<u64>,
 }
 
 impl Reservations {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
-        Self { markers, allowances: BTreeMap::new(), losses: BTreeMap::new(), disturbed_s: BTreeSet::new() }
+        Self {
+            markers,
+            allowances: BTreeMap::new(),
+            losses: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            disturbed_s: BTreeSet::new(),
+        }
     }
 
     fn is_calm(&self, span: &Span) -> bool {
@@ -66,8 +73,8 @@ impl Reservations {
                     && reply.placements.iter().all(|placement| placement.track_id != *track)
             })
         };
-        for name in tracks(request).filter(is_unplaced).filter_map(campaigns::of_track) {
-            self.losses.entry(campaign_key(name)).or_default().push(span.clone());
+        for key in tracks(request).filter(is_unplaced).filter_map(|track| self.keys.get(track)) {
+            self.losses.entry(*key).or_default().push(span.clone());
         }
     }
 
@@ -117,6 +124,10 @@ impl Oracle for Reservations {
         let at_ms = applied.at_ms;
         for effect in &applied.book.last_effects().events {
             match *effect {
+                Effect::Changed { key, .. } => {
+                    let tracks = applied.book.campaign(key).into_iter().flat_map(|campaign| &campaign.spec.tracks);
+                    self.keys.extend(tracks.map(|track| (track.clone(), key)));
+                }
                 Effect::Granted { key, incarnation, number } => {
                     let issued = Issued { granted_ms: at_ms, tokens: BTreeMap::new() };
                     self.allowances.insert((key, incarnation, number), issued);

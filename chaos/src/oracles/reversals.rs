@@ -68,7 +68,11 @@ impl Reversals {
             ReversalStatus::Forgotten | ReversalStatus::UnknownCampaign if !self.windows.is_running(token) => {}
             _ => return broken("the shard must know the token"),
         }
-        let due_micros = credit.filter(|_| status == ReversalStatus::Reversed).unwrap_or(0);
+        let due_micros = self
+            .windows
+            .terms(token)
+            .filter(|_| status == ReversalStatus::Reversed)
+            .map_or(0, |terms| terms.cost_micros);
         if result.credited_micros != due_micros {
             return broken(&format!("it states {} credited micros instead of {due_micros}", result.credited_micros));
         }

@@ -9,6 +9,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 
+use super::money;
 use crate::events::{AllowanceId, Applied, TokenId};
 
 /// The archive rounds the end of a window up to a second.
@@ -16,7 +17,10 @@ const ROUNDING_MS: u64 = 1_000;
 
 /// An allowance as it was granted.
 pub(super) struct Terms {
+    /// What a play adds to the ledger.
     pub(super) price_micros: u64,
+    /// What a play costs its owner.
+    pub(super) cost_micros: u64,
     /// The campaign's late window at the time of the grant.
     pub(super) window_ms: u64,
     /// The day on which the allowance begins. With a daily cap, all its tokens belong to this day.
@@ -80,6 +84,7 @@ impl Windows {
         let Some(campaign) = applied.book.campaign(id.0) else { return };
         let terms = campaign.open.get(&id.2).map(|allowance| Terms {
             price_micros: allowance.price_micros,
+            cost_micros: money(&campaign.spec, allowance.price_micros),
             window_ms: campaign.spec.late_window_ms,
             day: allowance.first_day().number,
             closed_ms: None,

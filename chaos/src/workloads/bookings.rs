@@ -23,6 +23,10 @@ const DEADLINE: Duration = Duration::from_secs(3);
 const PAUSE_MS: u64 = 3_000;
 const RETRY_MS: u64 = 500;
 
+pub(super) fn names() -> Vec<String> {
+    (1..=CAMPAIGNS).map(|number| format!("booked-{number}")).collect()
+}
+
 pub(super) async fn book(client: Arc<Client>) {
     let mut is_limited = false;
     while client.stage.now() < Stage::Quiet {
@@ -56,7 +60,7 @@ async fn book_once(client: &Client) {
     let Some(owner) = read.ok().and_then(|read| read.owner).filter(|owner| owner.credit_limit_micros.is_some()) else {
         return;
     };
-    let name = format!("booked-{}", client.dice.within(1..=CAMPAIGNS));
+    let name = client.dice.pick(&names()).clone();
     let spec = campaigns::spec(client, &name, client.dice.within(1..=PLAYS_MAX));
     let spec = Some(v1::CampaignSpec { owner: owner.name, end_ms: spec.end_ms + FLIGHT_MS, ..spec });
     let request_id = format!("book-{}", client.next_call());

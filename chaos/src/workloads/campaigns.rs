@@ -15,11 +15,15 @@ pub const PRICE_MICROS: u64 = 1_000;
 pub const MIN_STREAM_MS: u64 = 5_000;
 /// Tracks of a campaign.
 pub const TRACKS: u64 = 3;
-/// Placements per listener and window of campaigns with a frequency cap.
-pub const CAP: u32 = 1;
-/// The shortest window.
-pub const CAP_WINDOW_MS: u64 = 60_000;
-/// One permanent campaign in so many has a cap.
+/// The owner of most campaigns.
+pub(super) const OWNER: &str = "label";
+/// The owner whose opt-in is played. Its tracks are named like those of a campaign of this name.
+pub(super) const OPTED_IN: &str = "indie";
+/// The strictest frequency cap with the shortest window.
+const STRICT_CAP: (u32, u64) = (1, 60_000);
+/// The frequency cap of the recommended terms.
+const RECOMMENDED_CAP: (u32, u64) = (3, 86_400_000);
+/// One permanent campaign in so many has the strict cap.
 const CAPPED_ONE_IN: u32 = 4;
 /// The daily cap of as many other permanent campaigns.
 const DAILY_CAP_MICROS: u64 = 12 * PRICE_MICROS;
@@ -42,6 +46,11 @@ pub fn track(campaign: &str, number: u64) -> String {
     format!("{campaign}-track-{}", number % TRACKS)
 }
 
+/// All tracks of a campaign.
+pub(super) fn tracks(campaign: &str) -> impl Iterator<Item = String> {
+    (0..TRACKS).map(|number| track(campaign, number))
+}
+
 /// The campaign that has this track.
 pub fn of_track(track: &str) -> Option<&str> {
     track.rsplit_once("-track-").map(|(campaign, _)| campaign)
@@ -52,8 +61,16 @@ pub fn is_permanent(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Whether a campaign has a frequency cap.
-pub fn is_capped(name: &str) -> bool {
+/// The placements per listener that a permanent campaign allows, and their window in milliseconds.
+pub fn frequency_cap(is_recommended: bool, name: &str) -> Option<(u32, u64)> {
+    if has_strict_cap(name) {
+        Some(STRICT_CAP)
+    } else {
+        (is_recommended && is_permanent(name)).then_some(RECOMMENDED_CAP)
+    }
+}
+
+pub(super) fn has_strict_cap(name: &str) -> bool {
     number(name).is_some_and(|number| number % CAPPED_ONE_IN == 1)
 }
 
@@ -76,16 +93,16 @@ pub fn shard_of(campaign: &str, shards: u32) -> u32 {
 
 /// The settings of a campaign.
 pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
-    let capped = is_capped(name);
+    let (frequency_cap, frequency_window_ms) = frequency_cap(client.plan.load.recommended, name).unwrap_or_default();
     let has_daily_cap = number(name).is_some_and(|number| number % CAPPED_ONE_IN == 2);
     v1::CampaignSpec {
         daily_cap_micros: if has_daily_cap { DAILY_CAP_MICROS } else { 0 },
         time_zone: if has_daily_cap { TIME_ZONE.0.to_owned() } else { String::new() },
-        frequency_cap: if capped { CAP } else { 0 },
-        frequency_window_ms: if capped { CAP_WINDOW_MS } else { 0 },
+        frequency_cap,
+        frequency_window_ms,
         name: name.to_owned(),
-        owner: "label".to_owned(),
-        track_ids: (0..TRACKS).map(|number| track(name, number)).collect(),
+        owner: OWNER.to_owned(),
+        track_ids: tracks(name).collect(),
         end_ms: client.flight_end_ms(),
         budget_micros: deliveries * PRICE_MICROS,
         price_micros: PRICE_MICROS,
@@ -120,7 +137,10 @@ pub(super) async fn create_one(client: &Client, spec: v1::CampaignSpec) {
         match answer.await {
             Ok(_) => return,
             Err(status) if status.code() == Code::AlreadyExists => return,
-            Err(_) => client.pause(RETRY_MS).await,
+            Err(status) => {
+                client.failures.lock().insert("an earlier creation".into(), status.message().to_owned());
+                client.pause(RETRY_MS).await;
+            }
         }
     }
 }

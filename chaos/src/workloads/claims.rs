@@ -26,7 +26,7 @@ const FORGED_ONE_IN: u64 = 10;
 const LISTED_TWICE_ONE_IN: u64 = 20;
 /// One ranker in this many reports a quote as a token, and one token in this many is claimed as a quote.
 const CONFUSED_ONE_IN: u64 = 60;
-/// After the play of a campaign with a frequency cap, one quote in this many is claimed again.
+/// After the play of a campaign with the strict frequency cap, one quote in this many is claimed again.
 const AGAIN_ONE_IN: u64 = 2;
 
 /// Where a claim goes, and for whom it is.
@@ -107,7 +107,10 @@ impl Ranker {
             self.claim(&only(placement.token.clone())).await;
         }
         outcomes::follow_up(client, &placement).await;
-        if campaigns::is_capped(&placement.campaign) && dice.one_in(AGAIN_ONE_IN) && client.stage.now().has_new_work() {
+        if campaigns::has_strict_cap(&placement.campaign)
+            && dice.one_in(AGAIN_ONE_IN)
+            && client.stage.now().has_new_work()
+        {
             for placement in self.claim(&only(quote)).await.into_iter().flatten() {
                 outcomes::follow_up(client, &placement).await;
             }
@@ -134,6 +137,9 @@ impl Ranker {
         let placements: Vec<_> =
             results.map(|(quote, result)| result.placement.filter(|_| seen.insert(quote))).collect();
         for placement in placements.iter().flatten() {
+            if node >= client.plan.nodes as usize {
+                client.witness.markers.hit("serve-only-node-placed");
+            }
             let placed =
                 Placed { listener_id, call, placement, has_own_hold: request.hold_ms > 0, called_ms, returned_ms };
             client.witness.client_event(&ClientEvent::Placed(placed));

@@ -35,6 +35,10 @@ pub fn is_fully_observed(name: &str) -> bool {
     name.starts_with(TEMPORARY)
 }
 
+pub(super) fn names() -> Vec<String> {
+    (0..NAMES).map(|number| format!("{TEMPORARY}{number}")).collect()
+}
+
 /// A track of a temporary campaign.
 pub(super) fn track(dice: &Dice) -> String {
     campaigns::track(&format!("{TEMPORARY}{}", dice.within(0..=SCORED - 1)), dice.within(0..=9))

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use crate::{
     events::ClientEvent,
     world::{
-        client::{Client, Stage},
+        client::{Client, Purpose, Stage},
         rpc::Route,
     },
 };
@@ -107,7 +107,7 @@ impl Reader<'_> {
     }
 
     fn route(&self) -> Route {
-        Route { channel: self.client.feed_channel(self.client.any_node()), token: None }
+        Route { channel: self.client.channel(self.client.any_node(), Purpose::Feed), token: None }
     }
 
     /// Sets the limit first, so that it applies to all rows.

@@ -20,16 +20,19 @@ pub(super) async fn serve_all_shards(client: Arc<Client>) {
     if client.position > 0 {
         return;
     }
-    while client.stage.now() < Stage::Healed {
-        client.pause(POLL_EVERY_MS).await;
-    }
+    client.until(Stage::Healed).await;
     let shards = (0..client.plan.shards).map(|shard| serve(&client, shard));
     futures::future::join_all(shards).await;
 }
 
-async fn serve(client: &Client, shard: u32) {
+/// The name of the new campaign in one of so many shards.
+pub(super) fn name(shard: u32, shards: u32) -> String {
     let mut names = (0..).map(|number: u32| format!("fresh-{shard}-{number}"));
-    let name = names.find(|name| campaigns::shard_of(name, client.plan.shards) == shard).unwrap_or_default();
+    names.find(|name| campaigns::shard_of(name, shards) == shard).unwrap_or_default()
+}
+
+async fn serve(client: &Client, shard: u32) {
+    let name = name(shard, client.plan.shards);
     let spec = Some(campaigns::spec(client, &name, DELIVERIES));
     let request = v1::CreateCampaignRequest { request_id: name.clone(), spec };
     loop {

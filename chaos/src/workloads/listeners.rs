@@ -8,7 +8,11 @@ use super::{
     campaigns, claims, edits, outcomes,
     scores::{DEADLINE, hold_ms, note_if_unanswered, score_once},
 };
-use crate::world::client::{Client, Stage};
+use crate::{
+    dice::Dice,
+    report::SETTLES_MIN,
+    world::client::{Client, Stage},
+};
 
 const LISTENERS: u64 = 500;
 /// After the faults some new ones come back all the time: all nodes together must count them.
@@ -17,13 +21,18 @@ const LATE_LISTENERS: u64 = 10;
 /// and other runs find more than additional requests in this one.
 const BILLED_PLENTY: u64 = 2_000;
 const THINNED: u64 = 3;
+/// While a drawn run bills less than one token in this time, clients send requests more often. Runs with long outages
+/// then bill enough to count.
+const BILLING_EVERY_MS: u64 = 60;
+const HASTENED_MAX: u64 = 4;
+const SLATE_LENGTH: u32 = 10;
+/// With the recommended set-up, one request in this many comes from an older ranker.
+const WITHOUT_SLATE_ONE_IN: u64 = 8;
 
 /// Requests scores, claims offers, and reports the outcomes of all placements.
 pub(super) async fn score(client: Arc<Client>) {
-    let load = &client.plan.load;
     loop {
-        let has_plenty = client.witness.settles.load(Ordering::Relaxed) >= BILLED_PLENTY;
-        client.pause(load.pause_ms * if has_plenty { THINNED } else { 1 }).await;
+        client.pause(pause_ms(&client)).await;
         if client.stage.now().has_new_work() {
             let under_way = client.begin();
             let client = client.clone();
@@ -32,6 +41,19 @@ pub(super) async fn score(client: Arc<Client>) {
                 request_scores(&client).await;
             });
         }
+    }
+}
+
+fn pause_ms(client: &Client) -> u64 {
+    let usual_ms = client.plan.load.pause_ms;
+    let billed = client.witness.settles.load(Ordering::Relaxed);
+    let must_count = client.plan.load.catches_up && billed < SETTLES_MIN;
+    if billed >= BILLED_PLENTY {
+        usual_ms * THINNED
+    } else if must_count {
+        usual_ms / client.true_ms().div_ceil((billed + 1) * BILLING_EVERY_MS).clamp(1, HASTENED_MAX)
+    } else {
+        usual_ms
     }
 }
 
@@ -48,10 +70,11 @@ async fn request_scores(client: &Arc<Client>) {
 async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
     let node = client.any_node();
     let called_ms = client.true_ms();
-    let reply = match score_once(client, node, request, DEADLINE).await {
+    let mut reply = match score_once(client, node, request, DEADLINE).await {
         Ok(reply) => reply,
         Err(status) => return note_if_unanswered(client, node, called_ms, &status),
     };
+    reply.offers.retain(|offer| !offer.protects);
     if !reply.offers.is_empty() {
         tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), reply.offers));
     }
@@ -74,14 +97,20 @@ fn request(client: &Client) -> v1::ScoreRequest {
     } else {
         format!("listener-{}", dice.within(1..=LISTENERS))
     };
-    let request = v1::ScoreRequest {
+    let mut request = v1::ScoreRequest {
         listener_id,
         surface: dice.pick(&["radio", "autoplay", "mix"]).to_string(),
         market: dice.pick(&["DE", "SE", "BR"]).to_string(),
         offers: dice.chance(load.offers),
         ..Default::default()
     };
-    let candidates = candidates(client);
+    let mut candidates = candidates(client);
+    if load.recommended && !dice.one_in(WITHOUT_SLATE_ONE_IN) {
+        request.slate_length = SLATE_LENGTH;
+        request.model = "slates".to_owned();
+        request.skipped_track_ids.extend(dice.one_in(10).then(|| dice.pick(&candidates).track_id.clone()));
+        add_slate(dice, &mut candidates);
+    }
     if !request.offers {
         let slots = load.slots.min(candidates.len() as u32);
         v1::ScoreRequest { slots, hold_ms: hold_ms(client), candidates, ..request }
@@ -90,6 +119,19 @@ fn request(client: &Client) -> v1::ScoreRequest {
     } else {
         let (track_ids, relevances) = candidates.into_iter().map(|each| (each.track_id, each.relevance)).unzip();
         v1::ScoreRequest { track_ids, relevances, ..request }
+    }
+}
+
+/// Adds an opted-in track and enough tracks without a campaign for a slate. Most other candidates then just miss that
+/// slate, and a few are in it.
+fn add_slate(dice: &Dice, candidates: &mut Vec<v1::Candidate>) {
+    let track_id = campaigns::track(campaigns::OPTED_IN, dice.within(0..=9));
+    candidates.push(v1::Candidate { track_id, relevance: dice.unit() });
+    for candidate in candidates.iter_mut() {
+        candidate.relevance = 0.85 + 0.06 * candidate.relevance;
+    }
+    for number in 0..SLATE_LENGTH {
+        candidates.push(v1::Candidate { track_id: format!("organic-{number}"), relevance: 0.9 + 0.05 * dice.unit() });
     }
 }
 

@@ -1,9 +1,12 @@
 //! What clients do. One file each; a new one is a file and a line in [`run`].
 
+mod accountant;
+mod advice;
 mod backups;
 mod balancing;
 pub mod bookings;
 mod call;
+mod caller;
 pub mod campaigns;
 mod claims;
 mod edits;
@@ -13,6 +16,7 @@ mod fresh;
 mod listeners;
 mod offline;
 mod operations;
+mod operator;
 mod opt_ins;
 mod orderly;
 mod outcomes;
@@ -22,6 +26,9 @@ mod restores;
 mod reversals;
 mod scarce;
 mod scores;
+mod sellers;
+mod setup;
+mod upkeep;
 
 use std::sync::Arc;
 
@@ -33,13 +40,13 @@ use crate::world::client::Client;
 /// # Errors
 /// None: a client reports its failures to the witness.
 pub async fn run(client: Arc<Client>) -> turmoil::Result {
-    // Campaigns are created only after the backup, if there is one, is restored.
     let creators = async {
-        restores::restored(&client).await;
+        setup::prepared(&client).await;
         tokio::join!(
             campaigns::create(client.clone()),
             bookings::book(client.clone()),
             opt_ins::select(client.clone()),
+            sellers::sell(client.clone()),
             edits::edit(client.clone()),
             reads::read(client.clone()),
             scarce::deliver(client.clone()),
@@ -52,7 +59,9 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         forger::forge(client.clone()),
         operations::operate(client.clone()),
         balancing::turn_on(client.clone()),
-        orderly::operate(client.clone()),
+        operator::obey(client.clone()),
+        upkeep::work(client.clone()),
+        Box::pin(accountant::work(client.clone())),
         backups::back_up(client.clone()),
         feed::read(client.clone()),
         std::future::pending::<()>(),

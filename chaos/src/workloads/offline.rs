@@ -34,8 +34,13 @@ pub(super) async fn play(client: Arc<Client>, placement: v1::Placement, delay_ms
             report(&client, &stream).await;
         }
     }
-    if let Some(_under_way) = wake_after(&client, dice.within(0..=REPEATED_MS)).await {
-        report(&client, &stream).await;
+    repeat(client.clone(), stream, dice.within(0..=REPEATED_MS)).await;
+}
+
+/// Reports an event again after this delay.
+pub(super) async fn repeat(client: Arc<Client>, event: v1::OutcomeEvent, delay_ms: u64) {
+    if let Some(_under_way) = wake_after(&client, delay_ms).await {
+        report(&client, &event).await;
     }
 }
 

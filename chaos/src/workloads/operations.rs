@@ -2,7 +2,10 @@
 //! them, and cancels what it has begun. Impossible requests and stale plans must be refused; nothing that has begun may
 //! hang.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use andante_api::v1::{self, OperationKind, OperationSpec, OperationState};
 use andante_cluster::directory::BYTES_PER_SECOND_MIN;
@@ -34,6 +37,8 @@ pub(super) async fn operate(client: Arc<Client>) {
         let _under_way = client.begin();
         match client.stage.now() {
             Stage::Setup => {}
+            Stage::Accounting => return,
+            Stage::Faults if client.desk.is_paged.load(Ordering::Relaxed) => resume_paused(&client).await,
             Stage::Faults if client.dice.one_in(3) => change(&client).await,
             Stage::Faults if client.dice.one_in(4) => start_stale_plan(&client).await,
             Stage::Faults => drop(start(&client).await),

@@ -9,9 +9,11 @@ use std::{sync::Arc, time::Duration};
 use andante_api::v1::{self, SelectionAction};
 use tonic::Status;
 
+use super::operator;
 use crate::{
     clock::true_now_ms,
     events::{ClientEvent, SelectionChanged},
+    plan::Load,
     world::client::{Client, Stage},
 };
 
@@ -24,13 +26,25 @@ const DEADLINE: Duration = Duration::from_secs(3);
 const PAUSE_MS: u64 = 2_000;
 const RETRY_MS: u64 = 300;
 
+/// The owner of each client, and then the shared one.
+pub(super) fn owners(load: &Load) -> Vec<String> {
+    let own = (0..load.clients).map(|position| format!("label-{position}"));
+    if load.opt_ins { own.chain([SHARED_OWNER.to_owned()]).collect() } else { Vec::new() }
+}
+
+/// The tracks of the client at a position.
+pub(super) fn tracks(position: usize) -> Vec<String> {
+    (0..TRACKS).map(|number| format!("opted-{position}-{number}")).collect()
+}
+
 pub(super) async fn select(client: Arc<Client>) {
     if !client.plan.load.opt_ins {
         return;
     }
     let _under_way = client.begin();
-    until_done(&client, "listener cost", async || set_limit(&client).await).await;
-    let own = format!("label-{}", client.position);
+    until_done(&client, "listener cost", async || client.call(DEADLINE, &operator::limit_listener_cost(0.01)).await)
+        .await;
+    let own = owners(&client.plan.load).swap_remove(client.position);
     tokio::join!(keep_changing(&client, SHARED_OWNER), keep_changing(&client, &own));
     let export = until_done(&client, "export", async || export(&client).await).await;
     client.witness.client_event(&ClientEvent::OptInsExported(&export));
@@ -47,13 +61,6 @@ async fn until_done<T>(client: &Client, what: &str, attempt: impl AsyncFn() -> R
         };
         client.pause(RETRY_MS).await;
     }
-}
-
-async fn set_limit(client: &Client) -> Result<(), Status> {
-    let mut request = v1::UpdateClusterSettingsRequest::default();
-    request.settings.get_or_insert_default().listener_cost_limit = 0.01;
-    request.update_mask.get_or_insert_default().paths.push("listener_cost_limit".into());
-    client.call(DEADLINE, &request).await.map(drop)
 }
 
 async fn keep_changing(client: &Client, owner: &str) {
@@ -73,7 +80,7 @@ async fn change(client: &Client, owner: &str) {
     let dice = &client.dice;
     let from_next_month = client.dice.one_in(2);
     let action = *dice.pick(if owner == SHARED_OWNER { &[Add, Add, Remove] } else { &[Replace, Add, Remove] });
-    let all: Vec<String> = (0..TRACKS).map(|number| format!("opted-{}-{number}", client.position)).collect();
+    let all = tracks(client.position);
     let first = dice.pick(&all);
     let named = all.iter().filter(|track| *track == first || dice.one_in(if action == Replace { 2 } else { 6 }));
     let entry = |track: &String| v1::OptInTrack {

@@ -1,7 +1,7 @@
 //! After the faults have ended, operations succeed one after the other. No node stays cordoned, replicas are balanced,
 //! and a leadership is handed over. A node is drained if the others have the capacity for its replicas.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use andante_api::v1::{self, NodeStatus, OperationKind, OperationSpec, OperationState};
 use andante_cluster::placement::REPLICATION;
@@ -12,13 +12,9 @@ use crate::world::client::{Client, Stage};
 const POLL_EVERY_MS: u64 = 300;
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// The task of the first client.
-pub(super) async fn operate(client: Arc<Client>) {
-    if client.position > 0 || !client.plan.load.operations {
+pub(super) async fn operate(client: &Client) {
+    if !client.plan.load.operations {
         return;
-    }
-    while client.stage.now() < Stage::Healed {
-        client.pause(POLL_EVERY_MS).await;
     }
     let _under_way = client.begin();
     // Operations that were requested before may still begin.
@@ -28,10 +24,10 @@ pub(super) async fn operate(client: Arc<Client>) {
         let cordoned = status.nodes.iter().find(|node| node.cordon.is_some())?;
         Some(OperationSpec { node_id: cordoned.node_id, ..spec(OperationKind::Uncordon) })
     };
-    let answers = |node: &&NodeStatus| node.error.is_empty();
-    while succeeds(&client, uncordon).await {}
-    succeeds(&client, |_| Some(spec(OperationKind::Rebalance))).await;
-    succeeds(&client, |status| {
+    let answers = |node: &&NodeStatus| node.error.is_empty() && !node.serve_only;
+    while succeeds(client, uncordon).await {}
+    succeeds(client, |_| Some(spec(OperationKind::Rebalance))).await;
+    succeeds(client, |status| {
         // The second of two replicas is a standby.
         let shards = status.shards.iter().filter(|shard| shard.target.len() > 2);
         let mut next = shards.filter_map(|shard| Some((shard.shard, *shard.target.get(1)?)));
@@ -40,14 +36,14 @@ pub(super) async fn operate(client: Arc<Client>) {
         Some(OperationSpec { shard, node_id, ..spec(OperationKind::Transfer) })
     })
     .await;
-    succeeds(&client, |status| {
+    succeeds(client, |status| {
         let most = status.nodes.iter().filter(answers).max_by_key(|node| node.replicas);
         let can_spare = status.nodes.iter().filter(answers).count() > REPLICATION;
         let node_id = most.filter(|_| can_spare)?.node_id;
         Some(OperationSpec { node_id, ..spec(OperationKind::Drain) })
     })
     .await;
-    while succeeds(&client, uncordon).await {}
+    while succeeds(client, uncordon).await {}
     if client.stage.now() < Stage::Quiet {
         client.count("operations succeeded");
     }
@@ -71,7 +67,8 @@ async fn succeeds(client: &Client, choose: impl Fn(&v1::GetClusterStatusResponse
     false
 }
 
-async fn ends_well(client: &Client, operation_id: u64) -> bool {
+/// Waits for the end of an operation, and returns whether it has succeeded.
+pub(super) async fn ends_well(client: &Client, operation_id: u64) -> bool {
     loop {
         let request = v1::GetOperationRequest { operation_id };
         let answer = client.call(DEADLINE, &request).await;

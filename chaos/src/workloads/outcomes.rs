@@ -64,7 +64,7 @@ pub(super) async fn follow_up(client: &Arc<Client>, placement: &v1::Placement) {
 }
 
 /// Reports a play in order, and never says that it is over.
-async fn play(client: &Client, token: &[u8]) {
+async fn play(client: &Arc<Client>, token: &[u8]) {
     let dice = &client.dice;
     report(client, &event(token, OutcomeKind::Impression, 0)).await;
     match dice.within(0..=9) {
@@ -76,8 +76,8 @@ async fn play(client: &Client, token: &[u8]) {
                 report(client, &event(token, OutcomeKind::Save, 0)).await;
             }
             if billed && dice.one_in(6) {
-                client.pause(if dice.one_in(2) { 1_000 } else { 60_000 }).await;
-                report(client, &long_stream(token)).await;
+                let delay_ms = dice.within(if dice.one_in(2) { 250..=1_750 } else { 15_000..=105_000 });
+                tokio::spawn(offline::repeat(client.clone(), long_stream(token), delay_ms));
             }
         }
     }

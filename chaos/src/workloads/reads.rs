@@ -60,6 +60,10 @@ async fn change(client: &Client) {
     }
 }
 
+pub(super) fn names() -> Vec<String> {
+    (0..NAMES).map(name).collect()
+}
+
 fn name(number: u64) -> String {
     format!("read-{number}")
 }

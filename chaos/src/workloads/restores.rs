@@ -24,7 +24,6 @@ use crate::{
     },
 };
 
-const POLL_EVERY_MS: u64 = 200;
 const RETRY_MS: u64 = 500;
 /// For one step.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -47,15 +46,7 @@ pub(super) async fn restored(client: &Client) {
     if !client.plan.load.restores {
         return;
     }
-    if client.position > 0 {
-        while !client.stage.is_restored() {
-            client.pause(POLL_EVERY_MS).await;
-        }
-        return;
-    }
-    while client.stage.now() < Stage::Faults {
-        client.pause(POLL_EVERY_MS).await;
-    }
+    client.until(Stage::Faults).await;
     let campaigns: Vec<_> = (0..client.plan.load.campaigns).map(|number| campaign(client, number)).collect();
     let digest: LedgersDigest = campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
     client.witness.client_event(&ClientEvent::Restoring { campaigns: campaigns.len() as u64, digest });
@@ -66,7 +57,6 @@ pub(super) async fn restored(client: &Client) {
     }
     client.witness.line(client.true_ms(), "the backup is restored");
     client.witness.client_event(&ClientEvent::Restored);
-    client.stage.set_restored();
 }
 
 async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) -> Result<(), Status> {
@@ -118,7 +108,8 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
     let deliveries = campaigns::deliveries(client) + SET_ASIDE + EARLIER_DAYS;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);
-    let capped = campaigns::is_capped(&name);
+    let (frequency_cap, frequency_window_ms) =
+        campaigns::frequency_cap(client.plan.load.recommended, &name).unwrap_or_default();
     let late_window_ms = campaigns::late_window_ms(client, &name);
     let campaign = campaign_key(&name);
     let spec = proto::Spec {
@@ -132,8 +123,8 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         min_stream_ms: 30_000,
         hold_ms,
         late_window_ms,
-        frequency_cap: if capped { campaigns::CAP } else { 0 },
-        frequency_window_ms: if capped { campaigns::CAP_WINDOW_MS } else { 0 },
+        frequency_cap,
+        frequency_window_ms,
         boost_cap: 1.0,
         expected_billable_share: 0.8,
         ..Default::default()

@@ -28,6 +28,8 @@ const CAMPAIGNS: [(&str, u64, u64); 6] = [
     ("scarce-4", 1_000, 8),
     ("scarce-5", 1_000, 16),
 ];
+/// Their second owner.
+pub(super) const BUYER: &str = "buyer";
 /// This leaves time after midnight for tokens to expire and be replaced.
 const FLIGHT_MS: u64 = 85_000;
 /// Mean pause between two score requests.
@@ -36,14 +38,16 @@ const PAUSE_MS: u64 = 300;
 const SALE_PAUSE_MS: u64 = 8_000;
 const OFFLINE_ONE_IN: u64 = 3;
 
+pub(super) fn names() -> Vec<String> {
+    CAMPAIGNS.iter().map(|(name, ..)| name.to_string()).collect()
+}
+
 /// The task of the last client, in plans with late windows.
 pub(super) async fn deliver(client: Arc<Client>) {
     if client.position + 1 < client.plan.load.clients as usize || client.plan.load.late_window_ms == 0 {
         return;
     }
-    while client.stage.now() < Stage::Faults {
-        client.pause(PAUSE_MS).await;
-    }
+    client.until(Stage::Faults).await;
     let end_ms = true_now_ms() + FLIGHT_MS;
     let specs = CAMPAIGNS.map(|(name, plays, daily_plays)| v1::CampaignSpec {
         end_ms,
@@ -73,7 +77,7 @@ async fn sell(client: Arc<Client>) {
         }
         let _under_way = client.begin();
         let request = v1::UpdateCampaignRequest {
-            spec: Some(v1::CampaignSpec { name: name.to_owned(), owner: "buyer".to_owned(), ..Default::default() }),
+            spec: Some(v1::CampaignSpec { name: name.to_owned(), owner: BUYER.to_owned(), ..Default::default() }),
             update_mask: Some(prost_types::FieldMask { paths: vec!["owner".to_owned()] }),
             ..Default::default()
         };

@@ -11,7 +11,8 @@ const FIRST_PORT: u16 = 7500;
 /// Each node uses one of this many ports. They are few, so that a node sometimes returns to an earlier address.
 const PORTS: u16 = 3;
 
-/// The addresses of all nodes. A process reads them once, when it starts.
+/// The addresses of the nodes that the plan counts. A process reads them once, when it starts. Any further node keeps its
+/// port, and is given all of them.
 #[derive(Debug)]
 pub struct Addresses(Mutex<Vec<Entry>>);
 
@@ -42,14 +43,9 @@ impl Addresses {
         Self(Mutex::new(hosts.iter().enumerate().map(entry).collect()))
     }
 
-    /// The name of a node's host.
-    pub fn host(&self, node: usize) -> Arc<str> {
-        self.0.lock()[node].host.clone()
-    }
-
     /// The port on which a node listens for its peers.
     pub fn port(&self, node: usize) -> u16 {
-        self.0.lock()[node].port
+        self.0.lock().get(node).map_or(FIRST_PORT, |entry| entry.port)
     }
 
     /// Gives a node another port.
@@ -61,14 +57,16 @@ impl Addresses {
 
     /// Chooses the hints for a node's next starts.
     pub fn set_hints(&self, node: usize, hints: Hints) {
-        self.0.lock()[node].hints = hints;
+        if let Some(entry) = self.0.lock().get_mut(node) {
+            entry.hints = hints;
+        }
     }
 
     /// The addresses for a node's `join` setting. `None` means that the node does not have this setting.
     pub fn join(&self, node: usize) -> Option<Vec<String>> {
         let entries = self.0.lock();
         let address = |other: usize| format!("{}:{}", entries[other].host, entries[other].port);
-        match entries[node].hints {
+        match entries.get(node).map_or(Hints::All, |entry| entry.hints) {
             Hints::All => Some((0..entries.len()).filter(|other| *other != node).map(address).collect()),
             Hints::Previous => node.checked_sub(1).map(|previous| vec![address(previous)]),
         }

@@ -19,8 +19,9 @@ use tonic::{
 };
 
 use super::{
+    desk::Desk,
     network::SimulatedNetwork,
-    node::API_PORT,
+    node::{API_PORT, LABEL_PORT, name_of},
     rpc::{self, Route, Rpc},
     traffic::Traffic,
 };
@@ -31,6 +32,7 @@ use crate::{
     witness::Witness,
 };
 
+const POLL_EVERY_MS: u64 = 200;
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Longer than any run, and short enough that budgets are spent at a good pace.
 const FLIGHT_MS: u64 = 600_000;
@@ -51,6 +53,8 @@ pub enum Stage {
     Quiet = 4,
     /// Clients report nothing more, and readers read the rest of the feed.
     Finished = 5,
+    /// The audit is over, and only the accountant works.
+    Accounting = 6,
 }
 
 impl Stage {
@@ -64,7 +68,7 @@ impl Stage {
 #[derive(Debug, Default)]
 pub struct StageClock {
     stage: AtomicU8,
-    is_restored: AtomicBool,
+    is_set_up: AtomicBool,
 }
 
 impl StageClock {
@@ -76,7 +80,8 @@ impl StageClock {
             2 => Stage::Healed,
             3 => Stage::Recovered,
             4 => Stage::Quiet,
-            _ => Stage::Finished,
+            5 => Stage::Finished,
+            _ => Stage::Accounting,
         }
     }
 
@@ -85,15 +90,27 @@ impl StageClock {
         self.stage.store(stage as u8, Ordering::Relaxed);
     }
 
-    /// Whether the cluster has the backup with which it begins.
-    pub fn is_restored(&self) -> bool {
-        self.is_restored.load(Ordering::Relaxed)
+    /// Whether the cluster has the backup and the set-up with which it begins.
+    pub fn is_set_up(&self) -> bool {
+        self.is_set_up.load(Ordering::Relaxed)
     }
 
-    /// From now on it has it.
-    pub fn set_restored(&self) {
-        self.is_restored.store(true, Ordering::Relaxed);
+    /// From now on it has them.
+    pub fn finish_set_up(&self) {
+        self.is_set_up.store(true, Ordering::Relaxed);
     }
+}
+
+/// A client has one connection to a node for each purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// Ordinary calls.
+    Calls,
+    /// The feed. The simulated network never sends a lost segment again, so only keepalive ends a connection that has
+    /// lost a request. A stream of rows would keep it from noticing.
+    Feed,
+    /// Calls with a label's access token.
+    Label,
 }
 
 /// A client's process.
@@ -118,10 +135,12 @@ pub struct Client {
     pub failures: Mutex<BTreeMap<String, String>>,
     under_way: Arc<()>,
     calls: AtomicU64,
-    nodes: Vec<Arc<str>>,
+    /// The positions of the nodes that it calls.
+    pub nodes: Vec<usize>,
+    /// What it knows about the machines, and orders.
+    pub desk: Arc<Desk>,
     traffic: Arc<Traffic>,
-    channels: Mutex<Vec<Option<Channel>>>,
-    feed_channels: Mutex<BTreeMap<usize, Channel>>,
+    channels: Mutex<BTreeMap<(usize, Purpose), Channel>>,
 }
 
 impl Client {
@@ -129,12 +148,14 @@ impl Client {
     pub fn new(
         position: usize,
         plan: Arc<Plan>,
-        nodes: Vec<Arc<str>>,
+        desk: Arc<Desk>,
         traffic: Arc<Traffic>,
         witness: Arc<Witness>,
         stage: Arc<StageClock>,
     ) -> Self {
         let name: Arc<str> = format!("client-{}", position + 1).into();
+        let serve_only = plan.serve_only.then(|| plan.hosts() as usize - 1);
+        let nodes = (0..plan.nodes as usize).chain(serve_only).collect();
         Self {
             position,
             dice: Dice::new(plan.seed, &name),
@@ -147,8 +168,8 @@ impl Client {
             failures: Mutex::default(),
             under_way: Arc::default(),
             calls: AtomicU64::new(0),
-            channels: Mutex::new(vec![None; nodes.len()]),
-            feed_channels: Mutex::default(),
+            channels: Mutex::default(),
+            desk,
             nodes,
             traffic,
         }
@@ -172,7 +193,7 @@ impl Client {
 
     /// The position of a random node.
     pub fn any_node(&self) -> usize {
-        self.dice.below(self.nodes.len())
+        *self.dice.pick(&self.nodes)
     }
 
     /// A number for a call, different for all calls of all clients.
@@ -200,24 +221,35 @@ impl Client {
         tokio::time::sleep(Duration::from_millis(self.dice.within(mean_ms / 4..=mean_ms * 7 / 4).max(1))).await;
     }
 
+    /// Waits until the run has reached a stage.
+    pub async fn until(&self, stage: Stage) {
+        while self.stage.now() < stage {
+            self.pause(POLL_EVERY_MS).await;
+        }
+    }
+
+    /// Tells the witness if a check that the client has made itself has failed.
+    pub fn judge(&self, oracle: &str, found: Result<(), String>) {
+        if let Err(what) = found {
+            self.witness.broken(oracle, what, self.true_ms());
+        }
+    }
+
     /// The connection to a node; made when first used, and again when lost.
-    fn channel(&self, node: usize) -> Channel {
-        let mut channels = self.channels.lock();
-        channels[node].get_or_insert_with(|| self.connect(node)).clone()
+    pub fn channel(&self, node: usize, purpose: Purpose) -> Channel {
+        let port = if purpose == Purpose::Label { LABEL_PORT } else { API_PORT };
+        self.channels.lock().entry((node, purpose)).or_insert_with(|| self.connect(node, port)).clone()
     }
 
-    /// The connection for the feed. The simulated network never sends a lost segment again, so only keepalive ends a
-    /// connection that has lost a request. A stream of rows would keep it from noticing.
-    pub fn feed_channel(&self, node: usize) -> Channel {
-        self.feed_channels.lock().entry(node).or_insert_with(|| self.connect(node)).clone()
-    }
-
-    fn connect(&self, node: usize) -> Channel {
-        let address = format!("{}:{API_PORT}", self.nodes[node]);
+    fn connect(&self, node: usize, port: u16) -> Channel {
+        let address = format!("{}:{port}", name_of(node));
         let host = self.name.clone();
         let traffic = self.traffic.clone();
         Endpoint::from_shared(format!("http://{address}"))
             .expect("a host's name and a port")
+            // A node takes the default agent for that of an old program, and refuses its backups.
+            .user_agent("andante-chaos")
+            .expect("a valid header")
             .connect_timeout(Duration::from_secs(1))
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
@@ -236,7 +268,7 @@ impl Client {
 
     /// Calls the node at a position.
     pub async fn call_node<Q: Rpc>(&self, node: usize, within: Duration, request: &Q) -> Result<Q::Response, Status> {
-        self.call_by(Route { channel: self.channel(node), token: None }, within, request).await
+        self.call_by(Route { channel: self.channel(node, Purpose::Calls), token: None }, within, request).await
     }
 
     /// Makes a call on a connection of the caller's choice.

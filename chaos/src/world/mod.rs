@@ -2,7 +2,9 @@
 
 pub mod addresses;
 pub mod client;
+pub mod desk;
 pub mod disks;
+mod extras;
 pub mod network;
 pub mod node;
 pub mod rpc;
@@ -19,15 +21,18 @@ use std::{
 };
 
 use andante_actor::shard::Shard;
+use andante_base::feature::FEATURE_LEVEL;
 use andante_cluster::directory::{Directory, StepState};
 use andante_server::node::Node;
 use turmoil::Sim;
 
 use self::{
-    addresses::Addresses,
+    addresses::{Addresses, Hints},
     client::{Client, Stage, StageClock},
+    desk::{Desk, Order},
     disks::Image,
-    node::{Errand, NodeSlot},
+    extras::Extra,
+    node::{Errand, NodeSlot, name_of},
     sabotage::Sabotage,
     traffic::Traffic,
     trap::ExecutorTrap,
@@ -48,6 +53,8 @@ const SIMULATED_MAX: Duration = Duration::from_secs(3_600);
 pub const TICK: Duration = Duration::from_millis(2);
 /// How long it takes until a process that ended by itself is started again.
 const RESTART_MS: std::ops::RangeInclusive<u64> = 500..=5_000;
+/// The interval at which the world informs the operator and takes its orders.
+const DESK_EVERY_MS: u64 = 100;
 /// Bytes of a TCP connection under way.
 const TCP_CAPACITY: usize = 65_536;
 
@@ -72,8 +79,11 @@ pub struct World {
     pub witness: Arc<Witness>,
     /// Counts the messages between hosts.
     pub traffic: Arc<Traffic>,
-    /// The nodes.
+    /// The nodes that the plan counts.
     pub nodes: Vec<Arc<NodeSlot>>,
+    extras: Vec<Extra>,
+    /// What the clients know about the machines, and order.
+    pub desk: Arc<Desk>,
     /// The nodes' peer addresses.
     pub addresses: Arc<Addresses>,
     /// The clients.
@@ -136,7 +146,7 @@ impl World {
             .repair_rate(0.05)
             .enable_random_order()
             .build();
-        let names: Vec<Arc<str>> = (1..=plan.nodes).map(|number| format!("node-{number}").into()).collect();
+        let names: Vec<Arc<str>> = (0..plan.nodes as usize).map(name_of).collect();
         let sabotage = Arc::new(Sabotage::default());
         let addresses = Arc::new(Addresses::new(&names));
         let nodes: Vec<_> = (0..names.len())
@@ -148,11 +158,12 @@ impl World {
             })
             .collect();
         let stage = Arc::new(StageClock::default());
+        let desk = Arc::new(Desk::default());
         let clients: Vec<_> = (0..plan.load.clients as usize)
             .map(|position| {
                 let traffic = traffic.clone();
                 let witness = witness.clone();
-                Arc::new(Client::new(position, plan.clone(), names.clone(), traffic, witness, stage.clone()))
+                Arc::new(Client::new(position, plan.clone(), desk.clone(), traffic, witness, stage.clone()))
             })
             .collect();
         let skews = nodes.iter().map(|node| &node.skew).chain(clients.iter().map(|client| &client.skew));
@@ -163,7 +174,9 @@ impl World {
             let node = node.clone();
             sim.host(&*node.name.clone(), move || node.clone().run_process());
         }
-        Self {
+        let mut world = Self {
+            extras: Vec::new(),
+            desk,
             dice: Dice::new(plan.seed, "faults at work"),
             restart_ms: vec![None; nodes.len()],
             disks_lost: 0,
@@ -189,7 +202,11 @@ impl World {
             disturbed_groups: Vec::new(),
             disturbed_ms: BTreeMap::new(),
             root,
+        };
+        if world.plan.serve_only {
+            world.add_node();
         }
+        world
     }
 
     /// Simulated milliseconds.
@@ -241,7 +258,7 @@ impl World {
 
     /// Whether all nodes run and no fault disturbs the network.
     pub fn is_calm(&self) -> bool {
-        self.disturbed_groups.is_empty() && self.running().count() == self.nodes.len()
+        self.disturbed_groups.is_empty() && self.slots().all(|slot| slot.running().is_some())
     }
 
     /// Advances the simulation by one tick.
@@ -259,6 +276,10 @@ impl World {
             action(self);
         }
         self.check_executor_trap();
+        self.restart_extras();
+        if now_ms.is_multiple_of(DESK_EVERY_MS) {
+            self.attend_desk();
+        }
         for node in 0..self.nodes.len() {
             self.check_snapshot_trap(node);
             let runs = self.sim.is_host_running(&*self.nodes[node].name);
@@ -282,6 +303,14 @@ impl World {
         }
     }
 
+    fn attend_desk(&mut self) {
+        *self.desk.node_ids.lock() = self.members().map(|slot| Some(slot.running()?.info().node_id)).collect();
+        let order = self.desk.order.lock().take_if(|order| *order == Order::AddNode);
+        if order.is_some() {
+            self.add_node();
+        }
+    }
+
     /// Does something after a time, unless all faults end before.
     pub fn later(&mut self, after_ms: u64, action: impl FnOnce(&mut Self) + 'static) {
         self.agenda.push((self.now_ms() + after_ms, Box::new(action)));
@@ -290,12 +319,13 @@ impl World {
     /// The names of hosts, nodes first.
     pub fn hosts(&self) -> Vec<Arc<str>> {
         let clients = self.clients.iter().map(|client| client.name.clone());
-        self.nodes.iter().map(|node| node.name.clone()).chain(clients).collect()
+        let extras = self.extras.iter().map(|extra| extra.slot.name.clone());
+        self.nodes.iter().map(|node| node.name.clone()).chain(clients).chain(extras).collect()
     }
 
-    /// Nodes whose processes have started, with their positions.
+    /// The running nodes that can hold shards, with their positions.
     pub fn running(&self) -> impl Iterator<Item = (usize, Arc<Node>)> {
-        self.nodes.iter().filter_map(|slot| Some((slot.position, slot.running()?)))
+        self.members().filter_map(|slot| Some((slot.position, slot.running()?)))
     }
 
     /// The replicas of all shards on running nodes, with the nodes' positions.
@@ -347,7 +377,7 @@ impl World {
         let running: Vec<_> = self.running().map(|(_, node)| node).collect();
         let reaches_all =
             |node: &Arc<Node>| running.iter().all(|other| node.host().away(other.info().node_id).is_none());
-        running.len() == self.nodes.len() && running.iter().all(|node| node.ready().is_ok() && reaches_all(node))
+        running.len() == self.members().count() && running.iter().all(|node| node.ready().is_ok() && reaches_all(node))
     }
 
     /// Whether each shard is on this many nodes at least, and stays so, as far as every running node knows.
@@ -385,11 +415,15 @@ impl World {
         self.down[node] = true;
         self.restart_ms[node] = None;
         let slot = self.nodes[node].clone();
+        self.cut_power(&slot);
+    }
+
+    fn cut_power(&mut self, slot: &NodeSlot) {
         slot.release();
         let crash = slot.disks().crash(&self.dice);
         self.sim.crash(&*slot.name);
         let now_ms = self.now_ms();
-        self.witness.node_event(node, &NodeEvent::Crashed(crash), now_ms);
+        self.witness.node_event(slot.position, &NodeEvent::Crashed(crash), now_ms);
     }
 
     /// Stops a node's machine, once, shortly after the node has next written a snapshot or begun to receive one, and
@@ -460,15 +494,41 @@ impl World {
     /// Stops all machines. The disks of all nodes but one are lost for good, and that one is to go on without the
     /// others.
     pub fn lose_all_but(&mut self, left: usize) {
+        self.crash_all();
+        self.is_majority_lost = true;
+        self.witness.majority_lost(self.now_ms());
+        (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
+        self.nodes[left].send(Errand::GoOn { lost_ms: epoch_ms() + self.now_ms() });
+    }
+
+    /// Stops all machines and loses all disks. At their next start, the nodes form a new cluster.
+    pub fn lose_cluster(&mut self) {
+        self.crash_all();
+        (0..self.nodes.len()).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
+        self.addresses.set_hints(0, Hints::Previous);
+    }
+
+    fn crash_all(&mut self) {
         for node in 0..self.nodes.len() {
             if !self.down[node] {
                 self.crash(node);
             }
         }
-        self.is_majority_lost = true;
-        self.witness.majority_lost(self.now_ms());
-        (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
-        self.nodes[left].send(Errand::GoOn { lost_ms: epoch_ms() + self.now_ms() });
+        self.crash_serve_only();
+    }
+
+    /// Gives a node the program of this feature level, and restarts the node unless it is down.
+    pub fn install(&mut self, node: usize, level: u32) {
+        let slot = self.nodes[node].clone();
+        if slot.program_level.swap(level, Ordering::Relaxed) == level {
+            return;
+        }
+        if slot.running().is_some() {
+            slot.stop();
+        } else if self.sim.is_host_running(&*slot.name) && !slot.is_stopping() {
+            self.crash(node);
+            self.start(node);
+        }
     }
 
     /// Whether most nodes were lost for good, so that one went on.
@@ -514,7 +574,7 @@ impl World {
         }
     }
 
-    /// Ends all remaining faults: resets links, clocks and disks, and starts all nodes.
+    /// Ends all remaining faults: resets links, clocks and disks, and starts all nodes with the new program.
     pub fn heal(&mut self) {
         let hosts = self.hosts();
         for (at, one) in hosts.iter().enumerate() {
@@ -530,6 +590,7 @@ impl World {
             self.nodes[node].skew.heal();
             self.nodes[node].disks().set_full(false);
             self.nodes[node].reset_speed();
+            self.install(node, FEATURE_LEVEL);
             self.start(node);
         }
         for client in &self.clients {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use andante_backup::recover::{Options, Recovery};
-use andante_base::settings::Settings;
+use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
 use andante_cluster::{
     env::Env,
     host::{FatalReason, Join},
@@ -23,7 +23,7 @@ use andante_server::{
 };
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::sleep};
 
 use super::{
     addresses::{Addresses, Hints},
@@ -37,12 +37,16 @@ use crate::{
     clock::{Skew, SkewedClock, true_elapsed},
     dice::Dice,
     events::{Copied, NodeEvent},
-    plan::Plan,
+    plan::{Plan, Upgrade},
     witness::{NodeWitness, Witness},
 };
 
 /// Where nodes serve clients.
 pub const API_PORT: u16 = 7400;
+/// In plans with an accountant, nodes also serve on this port, where each call needs an access token.
+pub const LABEL_PORT: u16 = 7410;
+/// The reason with which a process ends after it was asked to.
+pub const STOPPED: &str = "an operator has stopped it";
 const HTTP_PORT: u16 = 7480;
 const DRAIN: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: u32 = 256;
@@ -71,8 +75,18 @@ pub enum Errand {
 
 /// The part of a node that outlives its process, and access to the running process.
 pub struct NodeSlot {
-    /// Position among the nodes, from 0.
+    /// Position among the hosts, from 0.
     pub position: usize,
+    /// Whether it holds no shards.
+    pub is_serve_only: bool,
+    /// The feature level of the program that it starts next.
+    pub program_level: AtomicU32,
+    /// The feature level of the program that it started last.
+    pub running_level: AtomicU32,
+    holds_upgrade: bool,
+    serves_labels: bool,
+    is_stopping: AtomicBool,
+    stop: Notify,
     /// Its host's name.
     pub name: Arc<str>,
     /// Its clock's error.
@@ -123,11 +137,20 @@ impl NodeSlot {
         witness: Arc<Witness>,
         sabotage: Arc<Sabotage>,
     ) -> Self {
-        let name = addresses.host(position);
+        let name = name_of(position);
+        let is_old = plan.upgrade.is_some() && position < plan.nodes as usize;
+        let level = FEATURE_LEVEL - u32::from(is_old);
         let root = root.join(&*name);
         let disks = Disks::new(root.join("disk-0"), NodeWitness { node: position, witness: witness.clone() });
         let slot = Self {
             position,
+            is_serve_only: plan.serve_only && position + 1 == plan.hosts() as usize,
+            program_level: AtomicU32::new(level),
+            running_level: AtomicU32::new(level),
+            holds_upgrade: plan.upgrade == Some(Upgrade::Held),
+            serves_labels: plan.accounting.visits > 0,
+            is_stopping: AtomicBool::new(false),
+            stop: Notify::new(),
             dice: Arc::new(Dice::new(plan.seed, &name)),
             root,
             name,
@@ -164,6 +187,17 @@ impl NodeSlot {
         *self.running.lock() = None;
     }
 
+    /// Asks the running process to stop, as SIGTERM does.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.stop.notify_waiters();
+    }
+
+    /// Whether its latest process was asked to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
     /// Its disks.
     pub fn disks(&self) -> Arc<Disks> {
         self.disks.lock().clone()
@@ -176,9 +210,10 @@ impl NodeSlot {
         self.reset_speed();
     }
 
-    /// Loses its disks, and gets empty ones. It will need the addresses of all other nodes to join them.
+    /// Loses its disks, and gets empty ones with the new program. It will need the addresses of all other nodes to join them.
     pub fn lose_disks(&self) {
         self.addresses.set_hints(self.position, Hints::All);
+        self.program_level.store(FEATURE_LEVEL, Ordering::Relaxed);
         let lost = self.lost_disks.fetch_add(1, Ordering::Relaxed) + 1;
         self.mount(Arc::new(Disks::new(self.root.join(format!("disk-{lost}")), self.observer())));
     }
@@ -214,7 +249,12 @@ impl NodeSlot {
     /// The configuration of a process on a host.
     fn config(&self, host: &str, data_dir: &Path) -> NodeConfig {
         let port = self.addresses.port(self.position);
+        let feature_level = self.program_level.load(Ordering::Relaxed);
         NodeConfig {
+            feature_level,
+            hold_upgrade: self.holds_upgrade && feature_level == FEATURE_LEVEL,
+            serve_only: self.is_serve_only,
+            client_port: API_PORT,
             shards: Some(self.shards),
             settings: self.settings.clone(),
             peers: PeerConfig {
@@ -267,6 +307,7 @@ impl NodeSlot {
             Options { data_dir: old.dir.clone(), others: Vec::new(), lost_ms: Some(lost_ms), preferred: None };
         Recovery::inspect(&env, options, || ())?.force_single_node()?;
         self.mount(new);
+        self.witness.markers.hit("recovered-without-majority");
         Ok(())
     }
 
@@ -275,6 +316,7 @@ impl NodeSlot {
     /// # Errors
     /// None: a process that ends is no error of the simulation.
     pub async fn run_process(self: Arc<Self>) -> turmoil::Result {
+        self.is_stopping.store(false, Ordering::Relaxed);
         let ended = self.run().await;
         self.release();
         let is_removed_from_cluster =
@@ -282,7 +324,7 @@ impl NodeSlot {
         let is_removed = ended.as_ref().is_err_and(is_removed_from_cluster);
         let ended = ended.map_or_else(|error| format!("{error:#}"), |()| "it stopped serving".to_owned());
         self.is_removed.store(is_removed, Ordering::Relaxed);
-        self.exits.fetch_add(u64::from(!is_removed), Ordering::Relaxed);
+        self.exits.fetch_add(u64::from(!is_removed && ended != STOPPED), Ordering::Relaxed);
         self.witness.node_event(self.position, &NodeEvent::Ended(ended), true_elapsed().as_millis() as u64);
         Ok(())
     }
@@ -305,6 +347,7 @@ impl NodeSlot {
         let env = self.env(&self.name, disks.clone());
         let listeners = Listeners::bind(&env, any(API_PORT), any(HTTP_PORT)).await?;
         let config = NodeConfig { observer: Some(Arc::new(self.observer())), ..self.config(&self.name, &disks.dir) };
+        self.running_level.store(config.feature_level, Ordering::Relaxed);
         let node = Arc::new(Node::start(env.clone(), config).await.context("the node can't start")?);
         self.takes_over.store(false, Ordering::Relaxed);
         let node_id = node.info().node_id;
@@ -317,19 +360,40 @@ impl NodeSlot {
         *self.running.lock() = Some(node.clone());
         let (send_reason, reason) = tokio::sync::oneshot::channel();
         let stop = async {
-            let _ = send_reason.send(node.fatal().await);
+            tokio::select! {
+                reason = node.fatal() => drop(send_reason.send(reason)),
+                () = self.stop.notified() => {}
+            }
         };
         let serving = serve(node.clone(), &env, listeners, ServeConfig::plain(CONNECTIONS_MAX, DRAIN), Box::pin(stop));
         let served = tokio::select! {
             served = serving => served,
+            served = serve_labels(&node, &env), if self.serves_labels => served,
             () = self.sabotage.apply_to(&node) => Ok(()),
             () = self.sabotage.report_status(self.position, &node) => Ok(()),
         };
         if let Ok(reason) = reason.await {
             return Err(anyhow::Error::new(reason).context("the node had to stop"));
         }
-        served
+        served?;
+        if self.is_stopping() {
+            self.release();
+            node.shutdown().await?;
+            anyhow::bail!(STOPPED);
+        }
+        Ok(())
     }
+}
+
+async fn serve_labels(node: &Arc<Node>, env: &Env) -> anyhow::Result<()> {
+    let listeners = Listeners::bind(env, any(LABEL_PORT), any(LABEL_PORT + 1)).await?;
+    let config = ServeConfig { auth: true, ..ServeConfig::plain(CONNECTIONS_MAX, DRAIN) };
+    serve(node.clone(), env, listeners, config, Box::pin(std::future::pending())).await
+}
+
+/// The name of the node's host at this position.
+pub fn name_of(position: usize) -> Arc<str> {
+    format!("node-{}", position + 1).into()
 }
 
 /// A port on all addresses of a host.

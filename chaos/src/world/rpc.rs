@@ -28,44 +28,84 @@ pub trait Rpc: Message {
 }
 
 macro_rules! rpcs {
-    ($($method:ident($request:ident) -> $response:ident;)+) => {$(
-        impl Rpc for v1::$request {
+    ($($method:ident($request:ident) -> $response:ident;)+) => {
+        /// The RPCs that the workloads call. The readers of the feed keep their stream open, so they use a generated stub.
+        pub const CALLED: &[Method] = &[Method::ReadFeed, $(Method::$method,)+];
+
+        $(impl Rpc for v1::$request {
             const METHOD: Method = Method::$method;
             type Response = v1::$response;
-        }
-    )+};
+        })+
+    };
 }
 
 rpcs! {
     AcknowledgeFeed(AcknowledgeFeedRequest) -> AcknowledgeFeedResponse;
+    AddOwner(AddOwnerRequest) -> AddOwnerResponse;
     BeginRestore(BeginRestoreRequest) -> BeginRestoreResponse;
+    BlockTrack(BlockTrackRequest) -> BlockTrackResponse;
+    BookAdjustment(BookAdjustmentRequest) -> BookAdjustmentResponse;
     ChangeSelection(ChangeSelectionRequest) -> ChangeSelectionResponse;
+    CheckImport(CheckImportRequest) -> CheckImportResponse;
     Claim(ClaimRequest) -> ClaimResponse;
+    ConfirmClock(ConfirmClockRequest) -> ConfirmClockResponse;
     CreateCampaign(CreateCampaignRequest) -> CreateCampaignResponse;
     CreateFeedReader(CreateFeedReaderRequest) -> CreateFeedReaderResponse;
+    CreateToken(CreateTokenRequest) -> CreateTokenResponse;
     DeleteCampaign(DeleteCampaignRequest) -> DeleteCampaignResponse;
+    DeleteFeedReader(DeleteFeedReaderRequest) -> DeleteFeedReaderResponse;
+    DescribeCluster(DescribeClusterRequest) -> DescribeClusterResponse;
     EndCampaign(EndCampaignRequest) -> EndCampaignResponse;
+    Explain(ExplainRequest) -> ExplainResponse;
+    ExplainCampaign(ExplainCampaignRequest) -> ExplainCampaignResponse;
     ExportOptIns(ExportOptInsRequest) -> ExportOptInsResponse;
+    FinalizeUpgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
     FinishRestore(FinishRestoreRequest) -> FinishRestoreResponse;
     GetCampaign(GetCampaignRequest) -> GetCampaignResponse;
+    GetClusterSettings(GetClusterSettingsRequest) -> GetClusterSettingsResponse;
     GetClusterStatus(GetClusterStatusRequest) -> GetClusterStatusResponse;
+    GetFeedStatus(GetFeedStatusRequest) -> GetFeedStatusResponse;
     GetOperation(GetOperationRequest) -> GetOperationResponse;
     GetOwner(GetOwnerRequest) -> GetOwnerResponse;
+    GetReport(GetReportRequest) -> GetReportResponse;
+    GetSelection(GetSelectionRequest) -> GetSelectionResponse;
+    GetServerInfo(GetServerInfoRequest) -> GetServerInfoResponse;
+    GetSetup(GetSetupRequest) -> GetSetupResponse;
+    GetTracks(GetTracksRequest) -> GetTracksResponse;
+    ImportCampaigns(ImportCampaignsRequest) -> ImportCampaignsResponse;
+    ListBlockedTracks(ListBlockedTracksRequest) -> ListBlockedTracksResponse;
+    ListCampaignChanges(ListCampaignChangesRequest) -> ListCampaignChangesResponse;
+    ListCampaigns(ListCampaignsRequest) -> ListCampaignsResponse;
+    ListJournal(ListJournalRequest) -> ListJournalResponse;
     ListOperations(ListOperationsRequest) -> ListOperationsResponse;
+    ListOwners(ListOwnersRequest) -> ListOwnersResponse;
+    ListSelectedArtists(ListSelectedArtistsRequest) -> ListSelectedArtistsResponse;
+    ListSelectedTracks(ListSelectedTracksRequest) -> ListSelectedTracksResponse;
+    ListTokens(ListTokensRequest) -> ListTokensResponse;
+    ListTracks(ListTracksRequest) -> ListTracksResponse;
     PauseCampaign(PauseCampaignRequest) -> PauseCampaignResponse;
     PlanOperation(PlanOperationRequest) -> PlanOperationResponse;
+    PutTracks(PutTracksRequest) -> PutTracksResponse;
     ReadShard(ReadShardRequest) -> ReadShardResponse;
+    RecordPayment(RecordPaymentRequest) -> RecordPaymentResponse;
+    RemoveTracks(RemoveTracksRequest) -> RemoveTracksResponse;
     Report(ReportRequest) -> ReportResponse;
     RestoreCampaigns(RestoreCampaignsRequest) -> RestoreCampaignsResponse;
     ResumeCampaign(ResumeCampaignRequest) -> ResumeCampaignResponse;
     Reverse(ReverseRequest) -> ReverseResponse;
+    RevokeToken(RevokeTokenRequest) -> RevokeTokenResponse;
+    RotateTokenKeys(RotateTokenKeysRequest) -> RotateTokenKeysResponse;
     Score(ScoreRequest) -> ScoreResponse;
     SetCreditLimit(SetCreditLimitRequest) -> SetCreditLimitResponse;
     SetFeedLimit(SetFeedLimitRequest) -> SetFeedLimitResponse;
+    SetSuspension(SetSuspensionRequest) -> SetSuspensionResponse;
+    SetTerms(SetTermsRequest) -> SetTermsResponse;
     StartOperation(StartOperationRequest) -> StartOperationResponse;
+    UnblockTrack(UnblockTrackRequest) -> UnblockTrackResponse;
     UpdateCampaign(UpdateCampaignRequest) -> UpdateCampaignResponse;
     UpdateClusterSettings(UpdateClusterSettingsRequest) -> UpdateClusterSettingsResponse;
     UpdateOperation(UpdateOperationRequest) -> UpdateOperationResponse;
+    WithdrawTracks(WithdrawTracksRequest) -> WithdrawTracksResponse;
 }
 
 /// Where a call goes.

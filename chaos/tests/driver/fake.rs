@@ -34,7 +34,7 @@ pub(super) fn plan() -> Plan {
         forgets_nodes: false,
         balances: false,
         restores: false,
-        opt_ins: false,
+        ..Load::default()
     };
     let fault = |fault: &str, at_ms| Injection { fault: fault.to_owned(), at_ms, for_ms: 800, on: vec![0], amount: 1 };
     Plan {
@@ -51,7 +51,7 @@ pub(super) fn plan() -> Plan {
         faults_ms: 60_000,
         beyond: false,
         schedule: (1..=12).map(|i| fault(["crash", "slow", "torn"][i as usize % 3], i * 1_000)).collect(),
-        expects: Vec::new(),
+        ..Plan::default()
     }
 }
 

@@ -32,6 +32,17 @@ fn a_sweep_sums_up_the_reports_of_its_seeds() {
 }
 
 #[test]
+fn one_seed_is_told_in_25_lines_and_its_situations_only_on_request() {
+    // The report has every kind of fault.
+    let fake = Fake::new("say $held");
+    let (code, text, _) = fake.run("sim --seeds 7..8");
+    assert!(code == 0 && text.lines().count() <= 25, "{text}");
+    assert!(text.starts_with("cluster    3 nodes with 4 shards\n") && text.ends_with("all held\n"), "{text}");
+    assert!(text.contains("2 × crash") && !text.contains("torn-tail-cut"), "{text}");
+    assert!(fake.run("sim --seeds 7..8 --situations").1.contains("torn-tail-cut"));
+}
+
+#[test]
 fn a_sweep_fails_if_a_situation_never_came_up_or_too_few_seeds_count() {
     let mut held = report();
     held.markers.insert("torn-tail-cut".to_owned(), 0);

@@ -1,27 +1,27 @@
 //! One run: the cluster forms, faults come and end, and then the cluster must recover.
 
+mod accounting;
+mod conditions;
+
 use std::{
-    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{Arc, atomic::Ordering},
 };
 
-use andante_actor::{
-    cell::HolderState,
-    shard::{Role, Shard},
-};
-use andante_campaign::book::CampaignState;
-use andante_cluster::{ShardId, env::limit_queues, placement::REPLICATION};
-use andante_server::node::Node;
+use andante_cluster::env::limit_queues;
 
+use self::conditions::{
+    are_in_sync, deliverable, describe_open, done, granted_since, is_feed_read, is_spread_again, no_operations,
+    nothing_open, only_standbys_open, recovered,
+};
 use crate::{
-    clock::{begin_before_month_end, epoch_ms},
+    clock::begin_before_month_end,
     faults,
     oracles::{self, Oracles},
-    plan::{Plan, ZONES},
+    plan::{Injection, Plan},
     report::Report,
     witness::Witness,
-    workloads::{self, campaigns, feed},
+    workloads,
     world::{End, World, client::Stage},
 };
 
@@ -31,6 +31,8 @@ const SETUP_MS: u64 = 60_000;
 const RECOVERED_MS: u64 = 60_000;
 /// Time limit until each kind of operation that the cluster has nodes for has succeeded once.
 const OPERATED_MS: u64 = 90_000;
+/// Time limit until the status is healthy. A node that was cut off repeatedly stays out of service for up to 90 seconds.
+const HEALTHY_MS: u64 = 180_000;
 /// How long the cluster serves new work after that.
 const WORK_MS: u64 = 8_000;
 /// Time limit for everything that clients have under way. Clients report the latest outcomes a minute and a half after
@@ -38,8 +40,6 @@ const WORK_MS: u64 = 8_000;
 const CLIENTS_FINISHED_MS: u64 = 300_000;
 /// Time until the effects of the last answer have reached all replicas.
 const PROPAGATED_MS: u64 = 10_000;
-/// With a longer healing delay, a run ends before the cluster heals.
-const HEALS_WITHIN_RUN_MS: u64 = 10_000;
 /// Time for ticks, elections and syncs, added to the longest lifetime of an allowance.
 const SLACK_MS: u64 = 20_000;
 /// The architecture page allows a quiet follower to report its last traffic 50 seconds late. The leader may then keep a
@@ -181,29 +181,32 @@ impl Run {
         while self.world.now_ms() < began_ms + plan.faults_ms {
             let now_ms = self.world.now_ms();
             while let Some(injection) = schedule.next_if(|next| began_ms + next.at_ms <= now_ms) {
-                let Some(fault) = faults::by_name(&injection.fault) else {
-                    let what = format!("there is no fault named {}", injection.fault);
-                    return self.world.witness.broken("plan", what, now_ms);
-                };
-                if let Some(end) = fault.begin(&mut self.world, injection) {
-                    let end = match fault.disturbs_network() {
-                        true => self.world.disturb_links(&injection.on, end),
-                        false => end,
-                    };
-                    self.world.faults.entry(injection.fault.clone()).or_default().begun += 1;
-                    let on = &injection.on;
-                    let amount = injection.amount;
-                    let for_ms = injection.for_ms;
-                    self.world
-                        .witness
-                        .line(now_ms, &format!("{} on {on:?}, {amount}, for {for_ms} ms", injection.fault));
-                    self.ends.push((now_ms + injection.for_ms, injection.fault.clone(), end));
-                }
+                self.inject(injection);
             }
             self.end_faults(now_ms);
             if !self.step() {
                 return;
             }
+        }
+    }
+
+    fn inject(&mut self, injection: &Injection) {
+        let now_ms = self.world.now_ms();
+        let Some(fault) = faults::by_name(&injection.fault) else {
+            let what = format!("there is no fault named {}", injection.fault);
+            return self.world.witness.broken("plan", what, now_ms);
+        };
+        if let Some(end) = fault.begin(&mut self.world, injection) {
+            let end = match fault.disturbs_network() {
+                true => self.world.disturb_links(&injection.on, end),
+                false => end,
+            };
+            self.world.faults.entry(injection.fault.clone()).or_default().begun += 1;
+            let on = &injection.on;
+            let amount = injection.amount;
+            let for_ms = injection.for_ms;
+            self.world.witness.line(now_ms, &format!("{} on {on:?}, {amount}, for {for_ms} ms", injection.fault));
+            self.ends.push((now_ms + injection.for_ms, injection.fault.clone(), end));
         }
     }
 
@@ -245,6 +248,10 @@ impl Run {
         if !self.until(OPERATED_MS, "operations succeeded", operated) {
             return;
         }
+        let is_healthy = |world: &World| done(world, "healthy") == 1;
+        if !self.until(HEALTHY_MS, "the advice of the status had made the cluster healthy", is_healthy) {
+            return;
+        }
         self.world.enter(Stage::Quiet);
         let plan = self.world.plan.clone();
         let settings = &plan.settings;
@@ -267,6 +274,7 @@ impl Run {
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
         {
             self.oracles.inspect(&self.world, |oracle, world| oracle.audit(world));
+            self.let_accountant_work();
         }
     }
 
@@ -283,161 +291,4 @@ impl Run {
         self.oracles.inspect(&self.world, |oracle, _| oracle.clients_finished());
         self.world.witness.violation().is_none()
     }
-}
-
-/// How much a workload has done, on all clients.
-fn done(world: &World, workload: &str) -> u64 {
-    world.clients.iter().filter_map(|client| client.done.lock().get(workload).copied()).sum()
-}
-
-/// Whether each reader has read and acknowledged all its rows.
-fn is_feed_read(world: &World) -> bool {
-    world.plan.load.feed_limit_bytes == 0 || done(world, "feed") == feed::READERS.len() as u64
-}
-
-/// Whether every node runs and is ready, and every shard has one leader. If not, what is missing.
-fn recovered(world: &World) -> Result<(), String> {
-    let mut leaders: BTreeMap<ShardId, usize> = BTreeMap::new();
-    for slot in &world.nodes {
-        let Some(node) = slot.running() else { return Err(format!("{} is not running", slot.name)) };
-        node.ready().map_err(|why| format!("{} is not ready: {why}", slot.name))?;
-    }
-    for (_, shard) in world.replicas() {
-        *leaders.entry(shard.id).or_default() += usize::from(shard.role() == Role::Leading);
-    }
-    let count = leaders.values().filter(|leaders| **leaders == 1).count();
-    if count == world.plan.shards as usize { Ok(()) } else { Err(format!("leaders by shard: {leaders:?}")) }
-}
-
-/// By shard, campaigns with the number of the next allowance of each.
-type NextAllowances = BTreeMap<ShardId, BTreeMap<u64, u32>>;
-
-/// The permanent campaigns that can deliver, according to the leaders of their shards.
-fn deliverable(world: &World) -> NextAllowances {
-    let mut deliverable = NextAllowances::new();
-    for shard in leading(world) {
-        for campaign in shard.book().campaigns() {
-            if campaigns::is_permanent(&campaign.spec.name) && can_deliver(&shard, campaign) {
-                deliverable.entry(shard.id).or_default().insert(campaign.key, campaign.next_allowance);
-            }
-        }
-    }
-    deliverable
-}
-
-/// Whether each of these shards has a leader, and one of these campaigns has received an allowance since. A shard whose
-/// campaigns can't deliver any more needs no new allowance.
-fn granted_since(world: &World, before: &NextAllowances) -> bool {
-    let leading = leading(world);
-    before.iter().all(|(id, campaigns)| {
-        let Some(shard) = leading.iter().find(|shard| shard.id == *id) else { return false };
-        let book = shard.book();
-        let now = || campaigns.iter().filter_map(|(key, next)| Some((book.campaign(*key)?, *next)));
-        now().any(|(campaign, next)| campaign.next_allowance > next)
-            || !now().any(|(campaign, _)| can_deliver(shard, campaign))
-    })
-}
-
-/// The replicas that lead their shards.
-fn leading(world: &World) -> Vec<Arc<Shard>> {
-    let replicas = world.replicas().into_iter().map(|(_, shard)| shard);
-    replicas.filter(|shard| shard.role() == Role::Leading).collect()
-}
-
-/// Whether a campaign has money for a delivery and is not quarantined. A pause does not count: the client that paused
-/// the campaign resumes it within moments. A campaign with a daily cap may have to wait for the next day. The reserve
-/// for late plays is not available for deliveries.
-fn can_deliver(shard: &Shard, campaign: &CampaignState) -> bool {
-    campaign.free_micros() >= campaign.spec.price_micros
-        && campaign.spec.daily_cap_micros == 0
-        && shard.cell(campaign.key).is_none_or(|cell| cell.state() != HolderState::Quarantined)
-}
-
-/// The open allowances on the first replica that has any, for error messages.
-fn describe_open(world: &World) -> String {
-    let now_ms = epoch_ms() + world.now_ms();
-    let describe = |shard: &Shard| {
-        let book = shard.book();
-        let described: Vec<_> = book
-            .campaigns()
-            .flat_map(|campaign| campaign.open.values().map(move |allowance| (campaign, allowance)))
-            .take(5)
-            .map(|(campaign, allowance)| {
-                let name = &campaign.spec.name;
-                let number = allowance.number;
-                let granted_ms = now_ms as i64 - allowance.granted_ms as i64;
-                let until_ms = allowance.issue_until_ms as i64 - now_ms as i64;
-                let left = allowance.outstanding();
-                let n = allowance.n;
-                format!(
-                    "{name}/{number} {left} of {n}, granted {granted_ms} ms ago, to be handed out for {until_ms} ms"
-                )
-            })
-            .collect();
-        (!described.is_empty()).then(|| format!("; open: {}", described.join("; ")))
-    };
-    world.replicas().iter().find_map(|(_, shard)| describe(shard)).unwrap_or_default()
-}
-
-/// Whether no running node knows of an open operation, no node is still to be taken out, and each shard has settled on
-/// its target nodes, with as many replicas as the cluster allows.
-fn no_operations(world: &World) -> bool {
-    let most = REPLICATION.min(world.nodes.len());
-    let is_over = |(_, node): (usize, Arc<Node>)| {
-        let directory = node.host().directory().borrow().clone();
-        let mut shards = directory.replicas.values();
-        directory.open_operations().next().is_none() && shards.all(|here| here.settled() && here.nodes.len() >= most)
-    };
-    world.sabotage.leaving.lock().is_empty() && world.running().all(is_over)
-}
-
-/// Whether healing has spread each shard over all zones, if it can do so within a run.
-fn is_spread_again(world: &World) -> bool {
-    let Some((_, node)) = world.running().next() else { return false };
-    let directory = node.host().directory().borrow().clone();
-    let zones: BTreeSet<_> = directory.nodes.values().map(|node| &node.zone).collect();
-    let can_heal = (1..=HEALS_WITHIN_RUN_MS).contains(&world.plan.settings.heal_after_ms)
-        && zones.len() == ZONES as usize
-        && directory.nodes.iter().all(|(id, info)| info.cordon.is_none() && node.host().away(*id).is_none());
-    let is_spread = world.is_spread_over_zones();
-    if can_heal && is_spread && world.plan.has_zone_outage() {
-        world.witness.markers.hit("zones-spread-again");
-    }
-    is_spread || !can_heal
-}
-
-/// Whether no money is set aside on any replica. Allowances granted by a clock that was ahead do not count: a node
-/// can't know at its start that its clock is ahead. Such an allowance stays valid until the clocks reach its time,
-/// which may be an hour later. A cluster that has lost its majority holds money back until the flights end.
-fn nothing_open(world: &World) -> bool {
-    if world.is_majority_lost() {
-        return true;
-    }
-    let now_ms = epoch_ms() + world.now_ms();
-    let is_returned = |campaign: &CampaignState| {
-        campaign.ledger.open_micros() == 0 || campaign.open.values().all(|allowance| allowance.granted_ms > now_ms)
-    };
-    world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(is_returned))
-}
-
-/// Whether all that is still open is unused, and was granted after the traffic had ended at this time.
-fn only_standbys_open(world: &World, traffic_ms: u64) -> bool {
-    let has_only_standbys = |campaign: &CampaignState| {
-        campaign.open.values().all(|open| open.granted_ms > epoch_ms() + traffic_ms && open.outstanding() == open.n)
-    };
-    nothing_open(world) || world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(has_only_standbys))
-}
-
-/// Whether all replicas of each shard have applied the same commands. Replicas expire old state by commands, also
-/// without load. The directory is small enough to be compared as a whole.
-fn are_in_sync(world: &World) -> bool {
-    let mut applied: BTreeMap<ShardId, Option<u64>> = BTreeMap::new();
-    let directories: Vec<_> = world.running().map(|(_, node)| node.host().directory().borrow().clone()).collect();
-    directories.windows(2).all(|pair| pair[0] == pair[1])
-        && world.running().all(|(_, node)| {
-            world.replicas_on(&node).iter().all(|shard| {
-                let index = node.host().status(shard.id).applied;
-                *applied.entry(shard.id).or_insert(index) == index
-            })
-        })
 }

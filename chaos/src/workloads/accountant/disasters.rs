@@ -1,0 +1,104 @@
+//! Loses the cluster together with its latest payment, and brings it back from a backup or from one node's disks.
+
+use andante_api::v1;
+use andante_backup::LaterSpend;
+use andante_campaign::backup::LedgersDigest;
+
+use super::{Accountant, books::UNIT_MICROS};
+use crate::{
+    clock::true_now_ms,
+    workloads::caller::{Checked, equal},
+    world::desk::Order,
+};
+
+/// How the cluster comes back. `None` stands for a forced recovery.
+const WAYS: [Option<LaterSpend>; 4] =
+    [None, Some(LaterSpend::Ignored), Some(LaterSpend::HeldBack), Some(LaterSpend::Paused)];
+
+/// A backup in memory. The product's own functions for backups need files and threads.
+struct Backup {
+    begin: v1::BeginRestoreRequest,
+    shards: Vec<v1::ReadShardResponse>,
+}
+
+impl Accountant<'_> {
+    pub(super) async fn suffer_disaster(&mut self) -> Checked {
+        let client = self.client;
+        // The first node has all shards only in a cluster of three.
+        let ways = if client.plan.nodes == 3 { &WAYS[..] } else { &WAYS[1..] };
+        let before = self.earlier.iter().filter(|visit| visit.had_disaster).count();
+        let way = ways[((client.plan.seed % 12) as usize + before) % ways.len()];
+        self.visit.had_disaster = true;
+        let reference = self.new_name("lost");
+        let paid_ms;
+        if let Some(later_spend) = way {
+            let backup = self.back_up().await?;
+            paid_ms = self.pay_in_vain(&reference).await?;
+            client.desk.order(Order::FormNewCluster).await;
+            self.restore(backup, later_spend).await?;
+            self.lose_late_plays().await?;
+            client.witness.markers.hit("accounts-restored");
+        } else {
+            client.desk.order(Order::StopFirstNode).await;
+            paid_ms = self.pay_in_vain(&reference).await?;
+            client.desk.order(Order::RecoverFirstNode).await;
+            client.witness.markers.hit("accounts-recovered");
+        }
+        let journal = self.read_journal(0).await?;
+        equal(
+            "whether the lost payment is in the journal",
+            &journal.entries.iter().any(|entry| entry.id == reference),
+            &false,
+        )?;
+        if !journal.missing_times.iter().any(|time| (time.from_ms..=time.until_ms).contains(&paid_ms)) {
+            return Err(format!("a payment was lost at {paid_ms}, but the journal names {:?}", journal.missing_times));
+        }
+        self.repeat_payments().await?;
+        self.pay(0, &reference, UNIT_MICROS).await
+    }
+
+    /// Records a payment that will be lost, and returns its time.
+    async fn pay_in_vain(&mut self, reference: &str) -> Checked<u64> {
+        self.pay(0, reference, UNIT_MICROS).await?;
+        self.books.accounts[0].payments.remove(reference);
+        Ok(true_now_ms())
+    }
+
+    async fn back_up(&self) -> Checked<Backup> {
+        let cluster = self.caller.get(&v1::DescribeClusterRequest {}).await?;
+        let mut shards = Vec::new();
+        for shard in 0..cluster.shards {
+            shards.push(self.caller.get(&v1::ReadShardRequest { shard }).await?);
+        }
+        let summaries = || shards.iter().flat_map(|shard| &shard.summary);
+        let begin = v1::BeginRestoreRequest {
+            backup_id: u128::from(cluster.now_ms).to_be_bytes().to_vec(),
+            incarnation: cluster.incarnation,
+            feature_level: cluster.feature_level,
+            settings: cluster.settings,
+            next_incarnation: summaries().map(|summary| summary.next_incarnation).max().unwrap_or(1),
+            campaigns: summaries().map(|summary| summary.campaigns).sum(),
+            backup_ms: cluster.now_ms,
+            dry_run: false,
+            blocked_tracks: self.caller.get(&v1::ListBlockedTracksRequest::default()).await?.tracks,
+        };
+        Ok(Backup { begin, shards })
+    }
+
+    async fn restore(&self, Backup { begin, shards }: Backup, later_spend: LaterSpend) -> Checked {
+        self.caller.get(&begin).await?;
+        let mut digest = LedgersDigest::default();
+        let empty = v1::RestoreCampaignsRequest { backup_id: begin.backup_id.clone(), ..Default::default() };
+        for v1::ReadShardResponse { campaigns, final_ledgers, .. } in shards {
+            let campaigns = later_spend.apply(campaigns, begin.backup_ms, begin.feature_level)?.campaigns;
+            digest = digest + campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
+            self.caller.get(&v1::RestoreCampaignsRequest { campaigns, ..empty.clone() }).await?;
+            self.caller.get(&v1::RestoreCampaignsRequest { final_ledgers, ..empty.clone() }).await?;
+        }
+        let digest = digest.to_bytes().to_vec();
+        self.caller
+            .get(&v1::FinishRestoreRequest { backup_id: begin.backup_id, campaigns: begin.campaigns, digest })
+            .await
+            .map(drop)
+    }
+}

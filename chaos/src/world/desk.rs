@@ -1,0 +1,42 @@
+//! What the simulated people know about the machines, and what they order to be done to them.
+
+use std::{collections::BTreeSet, sync::atomic::AtomicBool, time::Duration};
+
+use andante_cluster::NodeId;
+use parking_lot::Mutex;
+
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Something that no RPC can do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// Starts a node on a new machine.
+    AddNode,
+    /// Stops the first node at a moment when it has all data, and keeps it down.
+    StopFirstNode,
+    /// Loses the disks of all other nodes, and lets the first one go on alone.
+    RecoverFirstNode,
+    /// Loses all disks, and forms a new cluster on the same machines.
+    FormNewCluster,
+}
+
+/// It is shared by the world and all clients.
+#[derive(Debug, Default)]
+pub struct Desk {
+    /// The order that has not been carried out yet.
+    pub order: Mutex<Option<Order>>,
+    /// Whether a fault waits for the operator.
+    pub is_paged: AtomicBool,
+    /// The ids of all nodes that still have a machine. They are known only while all machines run.
+    pub node_ids: Mutex<Option<BTreeSet<NodeId>>>,
+}
+
+impl Desk {
+    /// Gives an order, and waits until it has been carried out.
+    pub async fn order(&self, order: Order) {
+        *self.order.lock() = Some(order);
+        while self.order.lock().is_some() {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+}
