@@ -46,21 +46,6 @@ pub async fn wait_a_moment() {
     sleep(Duration::from_millis(5)).await;
 }
 
-/// Awaits work that streams files through tokio's blocking pool, as a backup does.
-///
-/// Tokio holds a paused clock while such a thread runs, even if the thread waits for the network. This function advances
-/// the clock meanwhile, but never faster than real time.
-pub async fn with_file_threads<T>(work: impl Future<Output = T>) -> T {
-    let ticking = tokio::spawn(async {
-        while tokio::task::spawn_blocking(|| std::thread::sleep(LATENCY)).await.is_ok() {
-            tokio::time::advance(LATENCY).await;
-        }
-    });
-    let result = work.await;
-    ticking.abort();
-    result
-}
-
 /// The time of this test's [`VirtualClock`], or the machine's time if the test has not created one.
 pub fn now_ms() -> u64 {
     match STARTED.with(|started| started.get().copied()) {

@@ -1,6 +1,7 @@
 //! Backs up in-process clusters, verifies the backups and restores them. The tests with real processes are in the
 //! repository's `tests/program`.
 
+mod file_threads;
 mod releases;
 
 use std::{
@@ -24,8 +25,10 @@ use andante_testkit::{
     served::{self, Served},
     trio::{NODES, Trio, request, streamed},
 };
-use andante_virtual_time::{caller_env, with_file_threads};
+use andante_virtual_time::caller_env;
 use tonic_types::StatusExt as _;
+
+use crate::file_threads::with_file_threads;
 
 const SHARDS: u32 = 5;
 /// Campaigns that do not change during the backup.

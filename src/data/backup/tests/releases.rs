@@ -18,7 +18,7 @@ use andante_backup::{self as backup, BackupError, LaterSpend};
 use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
 use andante_testkit::served::{Served, channel_to, endpoint, why};
-use andante_virtual_time::{PipeListener, Pipes, with_file_threads};
+use andante_virtual_time::{PipeListener, Pipes};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{
     Request, Response, Status,
@@ -29,6 +29,7 @@ use tonic::{
 };
 
 use super::client;
+use crate::file_threads::with_file_threads;
 
 /// Bytes that no message of this release could hold.
 const CAMPAIGN: &[u8] = b"\xff a campaign of the next release";
