@@ -3,17 +3,27 @@
 # The name of what is checked out. Uncommitted changes get a name of their own, so they never count for their commit.
 checked_out() {
     local commit changes
-    commit=$(git --git-dir=.git rev-parse --short=12 HEAD 2>/dev/null) || { echo "without-git-$$" && return; }
+    if ! commit=$(git --git-dir=.git rev-parse --short=12 HEAD 2>/dev/null); then
+        changes=$(find Cargo.* README.md .ci .cargo chaos cluster deploy src tests -type f ! -name '*.pyc' -print0 |
+            sort -z | xargs -0 sha256sum)
+        echo "without-git-$(sha256sum <<<"$changes" | cut -c 1-8)"
+        return
+    fi
     changes=$(git diff --binary HEAD && git ls-files -z --others --exclude-standard | xargs -0r sha256sum)
     if [ -z "$changes" ]; then echo "$commit"; else echo "$commit-changed-$(sha256sum <<<"$changes" | cut -c 1-8)"; fi
 }
 
+# A hash of the commit and of the changes to its files. New files do not count, because a running step may create some.
+edits() { (git --git-dir=.git rev-parse HEAD && git --no-optional-locks diff-index --binary HEAD || true) 2>/dev/null | sha256sum; }
+
 revision=$(checked_out)
+edits_at_start=$(edits)
 # The file STEP has a step's result, its seconds and its CPU seconds. STEP.log has its output.
 results=$target/ci-logs/$revision
 mkdir -p "$results"
 
-has_passed() { grep -qs '^passed ' "$results/$1"; }
+# An earlier run may have been allowed to skip checks that this one must not.
+has_passed() { grep -qs '^passed ' "$results/$1" && [ -z "$(forbidden_skips "$1")" ]; }
 
 # Prints each distinct line of a step's log that reports a skipped check. The test harness may have begun the line.
 skips() { grep -sao 'SKIPPED[ :].*' "$results/$1.log" | sort -u || true; }
@@ -41,6 +51,10 @@ record() {
     [ "$code" = 0 ] || result=FAILED
     if [ -n "$(forbidden_skips "$name")" ]; then
         printf 'This machine must not skip these checks:\n%s\n' "$(forbidden_skips "$name")" | tee -a "$results/$name.log"
+        result=FAILED
+    fi
+    if [ "$(edits)" != "$edits_at_start" ]; then
+        echo "The sources have changed during the run, so this result does not count." | tee -a "$results/$name.log"
         result=FAILED
     fi
     read -r wall user system < <(tail -1 "$results/$name.time")
