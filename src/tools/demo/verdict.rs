@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use andante_api::v1::{ClaimStatus, MissingReason};
+use andante_base::words::counted;
 use andante_files::value::{money_text, percent, rounded_micros};
 use serde::Serialize;
 
@@ -228,7 +229,8 @@ impl Verdict {
         let node = match self.nodes {
             1 => format!("The node was restarted and was down for {restart_ms} ms."),
             _ => {
-                format!("A node that led {shards_left} shards crashed. It caught up {restart_ms} ms after its restart.")
+                let shards = counted(*shards_left, "shard");
+                format!("A node that led {shards} crashed. It caught up {restart_ms} ms after its restart.")
             }
         };
         let [cost, limit] = [self.listener_cost, self.listener_cost_limit].map(percent::<2>);
