@@ -152,7 +152,8 @@ fn at_any_time(plan: &Plan, dice: &Dice, fault: &dyn Fault) -> Option<Injection>
     Some(Injection { fault: fault.name().to_owned(), at_ms, for_ms, on, amount })
 }
 
-/// In some plans, the nodes get the new program one after the other. In a held upgrade, the first of them goes back once.
+/// Some plans upgrade the nodes one after the other. If the upgrade is held at the old feature level, the first
+/// upgraded node is also rolled back once.
 fn add_upgrade(plan: &mut Plan) {
     let dice = Dice::new(plan.seed, "upgrade");
     if !dice.one_in(OLDER_ONE_IN) {
