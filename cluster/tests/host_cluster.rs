@@ -376,7 +376,7 @@ async fn a_hand_over_to_voters_that_have_fallen_silent_ends_as_soon_as_a_majorit
         for node in &offered[..silent] {
             trio.wires.isolate(*node, (0..3).filter(|other| other != node));
         }
-        // The leader heard from them just now, so it tries. Consensus never takes back a transfer that has begun.
+        // The leader heard from them just now, so it tries. It does not stand again, because it is leaving.
         let left = trio.host(leader).hand_over().await;
         assert!(silent == 1 || left > 0, "nobody is there to take over");
         if silent == 1 {

@@ -37,7 +37,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{RPCError, StreamingError},
     network::RPCOption,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest},
+    raft::{AppendEntriesRequest, VoteRequest},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -211,7 +211,7 @@ async fn concurrent_appends_arrive_in_the_order_in_which_they_began() {
         });
     let answers: FuturesOrdered<_> = appends.collect();
     let answers: Vec<_> = answers.collect().await;
-    assert!(answers.iter().all(AppendEntriesResponse::is_success), "{answers:?}");
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -604,7 +604,7 @@ async fn a_stalled_snapshot_fails_at_either_end_and_the_next_try_succeeds() {
 /// After a broken link a leader may send a snapshot of entries that have already arrived.
 /// This test runs on real time, because a read of the snapshot blocks its thread.
 #[tokio::test]
-async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues() {
+async fn a_snapshot_that_the_log_covers_loses_no_entry_and_the_log_continues() {
     let nodes = peers::linked_nodes_on(Arc::new(OsThreads), 2, None).await;
     let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
     let stores = MemoryStores::default();
@@ -617,7 +617,7 @@ async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues()
         let entries = indexes.map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank }).collect();
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
         let answer = transport.append(&follower_peer, request, patient()).await.expect("answered");
-        assert!(answer.is_success(), "{answer:?}");
+        assert!(answer.is_ok(), "{answer:?}");
     };
 
     // The log grows past the snapshot during the transfer. Nothing is committed yet, else consensus would detect by
@@ -631,15 +631,78 @@ async fn a_snapshot_that_the_log_covers_is_not_installed_and_the_log_continues()
     let (response, ()) = tokio::join!(transport.snapshot(&follower_peer, vote, snapshot, patient()), passed);
     assert_eq!(response.expect("answered").vote, vote);
 
-    // The log already covers it: it is not even transferred.
+    // The leader repeats it.
     let (vote, snapshot) = big_snapshot(&stores, 100);
     let response = transport.snapshot(&follower_peer, vote, snapshot, patient()).await;
     assert_eq!(response.expect("answered").vote, vote);
-    assert_eq!(nodes[1].handler.installs.load(Ordering::SeqCst), 1);
 
-    assert!(follower.storage.stores.snapshots.current(GROUP).expect("works").is_none());
+    assert_eq!(follower.storage.log.last(), Some(id(149)));
     append(150..200, Some(id(199))).await;
     until("all is applied", || follower.storage.replica.applied().last == Some(id(199))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_slow_disk_answers_heartbeats_but_confirms_only_what_is_flushed() {
+    let nodes = linked_nodes(2, None).await;
+    let follower = nodes[1].add(GROUP, nodes[1].peers.transport(), MANY).await;
+    let transport = nodes[0].peers.transport();
+    let to = peer(2, GROUP);
+    let (vote, snapshot) = big_snapshot(&MemoryStores::default(), 7);
+    let id = |index| LogId { leader_id: vote.leader_id, index };
+    let request = |indexes: std::ops::Range<u64>| AppendEntriesRequest {
+        vote,
+        prev_log_id: indexes.start.checked_sub(1).map(id),
+        leader_commit: Some(id(indexes.end - 1)),
+        entries: indexes.map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank }).collect(),
+    };
+    assert_eq!(transport.append(&to, request(0..5), patient()).await, Ok(Ok(Some(id(4)))));
+    follower.stores.log.hold_flushes();
+    assert!(matches!(transport.append(&to, request(5..9), patient()).await, Err(RPCError::Timeout(_))));
+
+    assert_eq!(transport.heartbeat(&to, request(5..5), patient()).await, Ok(Ok(Some(id(4)))));
+    assert!(matches!(transport.heartbeat(&to, request(9..9), patient()).await, Err(RPCError::Timeout(_))));
+
+    let mut sent = transport.snapshot(&to, vote, snapshot, patient());
+    let early = tokio::time::timeout(Duration::from_secs(3), &mut sent).await;
+    assert!(early.is_err(), "the leader would count on entries that a crash takes away: {early:?}");
+    follower.stores.log.release_flushes();
+    assert_eq!(sent.await.expect("answered").vote, vote);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_counts_although_it_comes_after_the_election_timeout() {
+    let nodes = linked_nodes(2, None).await;
+    for node in &nodes {
+        node.add(GROUP, node.peers.transport(), MANY).await;
+    }
+    form(&nodes, GROUP).await;
+    agree(&nodes, GROUP).await;
+    nodes.iter().for_each(|node| node.replica(GROUP).raft.runtime_config().elect(false));
+    let leader = nodes[0].replica(GROUP);
+    leader.stores.log.hold_flushes();
+    leader.raft.trigger().transfer_leader(2).await.expect("runs");
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(!nodes[1].replica(GROUP).raft.is_leader());
+    leader.stores.log.release_flushes();
+    until("the successor leads without a second election", || nodes[1].replica(GROUP).raft.is_leader()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_stands_again_if_its_successor_does_not_take_over() {
+    let nodes = linked_nodes(3, None).await;
+    for node in &nodes {
+        node.add(GROUP, node.peers.transport(), MANY).await;
+    }
+    form(&nodes, GROUP).await;
+    agree(&nodes, GROUP).await;
+    nodes[1].replica(GROUP).raft.runtime_config().elect(false);
+    nodes[2].replica(GROUP).raft.shutdown().await.expect("stops");
+    let leader = nodes[0].replica(GROUP);
+    let term = || leader.storage.log.last().map(|id| id.leader_id.term);
+    let before = term();
+    leader.raft.trigger().transfer_leader(3).await.expect("runs");
+    until("the leader has begun a new term", || term() > before).await;
+    led(&leader.raft, 1).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,7 +21,7 @@ use andante_cluster::{
     raft::{
         config,
         network::{GroupNetwork, Peer, Rpc, Transport},
-        types::{Command, LogId, Member, Raft, Snapshot, TypeConfig, Vote},
+        types::{Command, Member, Raft, Snapshot, TypeConfig, Vote},
     },
     security::{Authority, MutualTls, NodeCertificate, PeerSecurity},
     storage::{SnapshotInstall, memory::MemoryStores},
@@ -35,8 +35,8 @@ use openraft::{
     errors::StreamingError,
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -83,11 +83,6 @@ impl PeerHandler for Handler {
 
     fn votes(&self, _: GroupId) -> bool {
         !self.abstains.load(Ordering::SeqCst)
-    }
-
-    async fn covers(&self, group: GroupId, snapshot: LogId) -> io::Result<bool> {
-        let replica = self.replicas.lock().get(&group).cloned().expect("asked for before");
-        replica.storage.log.covers(snapshot).await
     }
 
     fn begin_install(&self, group: GroupId) -> io::Result<Box<dyn SnapshotInstall>> {
@@ -328,7 +323,7 @@ impl Transport for Counting {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         self.transport.heartbeat(peer, request, option).await
     }
 
@@ -337,10 +332,10 @@ impl Transport for Counting {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let answer = self.transport.append(peer, request, option).await;
         match &answer {
-            Ok(AppendEntriesResponse::Conflict) => drop(self.conflicts.fetch_add(1, Ordering::SeqCst)),
+            Ok(Err(AppendError::Conflict { .. })) => drop(self.conflicts.fetch_add(1, Ordering::SeqCst)),
             Err(_) => drop(self.failures.fetch_add(1, Ordering::SeqCst)),
             Ok(_) => {}
         }

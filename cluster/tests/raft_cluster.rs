@@ -24,7 +24,7 @@ use openraft::{
     errors::{StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, Precondition, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, AppendResult, Precondition, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -81,7 +81,7 @@ impl Transport for End {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         Ok(self.peer(peer)?.append_entries(request).await.map_err(unreachable)?)
     }
 

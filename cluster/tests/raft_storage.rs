@@ -168,27 +168,6 @@ async fn a_snapshot_file_is_never_newer_than_the_durable_records() {
     assert!(crashed.marker() >= Some(8), "also after a crash");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_log_covers_a_snapshot_up_to_an_entry_that_it_has_once_that_is_flushed() {
-    let memory = MemoryStores::default();
-    let mut log = Storage::in_memory(&memory, None).log.clone();
-    log.append((0..5).map(entry), IOFlushed::noop()).await.expect("queued");
-    let id = |index| entry(index).log_id;
-    let others = LogId { leader_id: LeaderId { term: 2, node_id: 2 }, index: 3 };
-    for (snapshot, expected) in [(id(0), true), (id(4), true), (id(5), false), (others, false)] {
-        assert_eq!(log.covers(snapshot).await.expect("readable"), expected, "{snapshot}");
-    }
-
-    memory.log.hold_flushes();
-    log.append((5..9).map(entry), IOFlushed::noop()).await.expect("queued");
-    let on_task = log.clone();
-    let covers = tokio::spawn(async move { on_task.covers(id(7)).await });
-    wait_a_moment().await;
-    assert!(!covers.is_finished(), "its leader would count on what a crash takes away");
-    memory.log.release_flushes();
-    assert!(covers.await.expect("runs").expect("readable"));
-}
-
 /// Notes the groups whose snapshots are published.
 #[derive(Default)]
 struct Order(Mutex<Vec<GroupId>>);

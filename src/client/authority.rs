@@ -147,6 +147,7 @@ impl ServerCertVerifier for Onlooker {
         Err(refused())
     }
 
+    #[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
     }

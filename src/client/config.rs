@@ -293,6 +293,7 @@ pub(super) fn tls(pem: &[u8]) -> Result<Arc<rustls::ClientConfig>, ConfigError> 
 }
 
 /// TLS without a decision whom to trust.
+#[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
 pub(super) fn tls_builder() -> Result<ConfigBuilder<rustls::ClientConfig, WantsVerifier>, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()

@@ -292,7 +292,7 @@ fn tls_channel(served: &Served, name: &'static str, authorities_pem: &str) -> Ch
     for certificate in CertificateDer::pem_slice_iter(authorities_pem.as_bytes()) {
         roots.add(certificate.expect("PEM")).expect("an authority");
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = andante_cluster::security::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")

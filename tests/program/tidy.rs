@@ -323,7 +323,6 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("cluster/src/peer/relay.rs", 1, "one connection"),
     ("cluster/src/peer/server.rs", 2, "one connection each"),
     ("cluster/src/peer/service.rs", 1, "one connection"),
-    ("cluster/src/raft/runtime.rs", 1, "openraft watches its own tasks"),
     ("cluster/src/tasks.rs", 2, "the supervisor"),
     ("src/node/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
     ("src/node/server/handlers/connections.rs", 1, "one connection"),

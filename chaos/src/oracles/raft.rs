@@ -9,7 +9,7 @@ use andante_cluster::{
     GroupId, NodeId,
     raft::{
         codec,
-        types::{Command, Entry, LogId, Member},
+        types::{Command, Entry, LogId, Membership},
     },
     storage::memory::{Crash, LogOp},
 };
@@ -110,13 +110,7 @@ impl Raft {
     }
 
     /// An entry is new. If a later leader has replaced it, or replaces it now, the later entry counts.
-    fn configure(
-        &mut self,
-        group: GroupId,
-        index: u64,
-        leader: Leader,
-        payload: &EntryPayload<Command, NodeId, Member>,
-    ) {
+    fn configure(&mut self, group: GroupId, index: u64, leader: Leader, payload: &EntryPayload<Command, Membership>) {
         let later = (group, index, leader)..=(group, index, (u64::MAX, NodeId::MAX));
         if self.entries.range(later).next().is_some() {
             return;

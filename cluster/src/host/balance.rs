@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -142,24 +141,14 @@ fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, 
     misplaced
 }
 
-/// Hands the leadership to a voter, or to another one if that fails: openraft can't abort a transfer, and this leader
-/// neither writes nor sends heartbeats until a successor is elected. If all voters are silent, the first majority that
-/// returns elects one. Returns whether the requested voter took over.
-pub(super) async fn pass_on(shared: &Shared, group: &Group, to: NodeId) -> bool {
-    let others: Vec<NodeId> = {
-        let metrics = group.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.voter_ids().filter(|node| *node != to && *node != metrics.id).collect()
-    };
+/// Hands the leadership to a voter, and returns whether it took over. If it does not, the group holds an election.
+pub(super) async fn pass_on(shared: &Shared, group: &Group, successor: NodeId) -> bool {
     crash_point("before-leader-hands-over");
-    // Skip unreachable voters, because the others would wait for them instead of electing a leader.
-    for successor in std::iter::once(to).chain(others.into_iter().filter(|node| shared.away(*node).is_none())) {
-        if transfer(shared, group, successor).await {
-            crash_point("after-leader-hands-over");
-            return successor == to;
-        }
+    let has_taken_over = transfer(shared, group, successor).await;
+    if has_taken_over {
+        crash_point("after-leader-hands-over");
+    } else {
         tracing::warn!(group = %group.id(), successor, "the successor did not take over the leadership in time");
     }
-    tracing::error!(group = %group.id(), "no voter took over the leadership, so writes fail until an election");
-    false
+    has_taken_over
 }

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{fatal::Fatal, tasks::Tasks};
 
@@ -18,6 +18,8 @@ pub(super) const BYTES_PER_PERMIT: usize = 1 << 10;
 pub(super) struct Gate {
     pub(super) fatal: Fatal,
     pub(super) tasks: Tasks,
+    /// When the node started.
+    pub(super) opened_at: Instant,
     stopping: AtomicBool,
     /// Permits for command bytes.
     pub(super) bytes: Arc<Semaphore>,
@@ -26,7 +28,7 @@ pub(super) struct Gate {
 impl Gate {
     pub(super) fn new(fatal: Fatal, tasks: Tasks) -> Self {
         let bytes = Arc::new(Semaphore::new(MAX_IN_FLIGHT_BYTES / BYTES_PER_PERMIT));
-        Self { fatal, tasks, stopping: AtomicBool::new(false), bytes }
+        Self { fatal, tasks, opened_at: Instant::now(), stopping: AtomicBool::new(false), bytes }
     }
 
     /// Admits nothing from now on.

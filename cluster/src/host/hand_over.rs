@@ -59,7 +59,7 @@ fn has_others(group: &Group, shared: &Shared) -> bool {
     group.raft.server_metrics().borrow_watched().membership_config.voter_ids().any(stays)
 }
 
-fn leads(group: &Group) -> bool {
+pub(super) fn leads(group: &Group) -> bool {
     group.raft.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
@@ -126,16 +126,15 @@ pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, suc
     allowance
 }
 
-/// Transfers a leadership; returns whether this node has stopped leading.
+/// Transfers a leadership, and returns whether this replica has voted for the successor.
 pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) -> bool {
     let mut metrics = group.raft.server_metrics();
     let vote = metrics.borrow_watched().vote;
     let allowance = await_successor(shared, group, &vote, successor);
     if group.raft.trigger().transfer_leader(successor).await.is_err() {
-        return true;
+        return false;
     }
-    let handed_over =
-        async { while metrics.borrow_watched().state == ServerState::Leader && metrics.changed().await.is_ok() {} };
+    let handed_over = async { while metrics.borrow_watched().vote == vote && metrics.changed().await.is_ok() {} };
     let given_up = async {
         sleep(TAKE_OVER_WITHIN).await;
         let election = async {
@@ -148,7 +147,8 @@ pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) 
     };
     tokio::select! {
         biased;
-        () = handed_over => true,
-        () = given_up => false,
+        () = handed_over => {}
+        () = given_up => {}
     }
+    metrics.borrow_watched().vote.leader_id.node_id == successor
 }

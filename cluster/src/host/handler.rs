@@ -27,7 +27,7 @@ use crate::{
         ReadIndexResponse, ReportResponse, directory_command::Command, directory_reply, propose_response,
         read_index_response,
     },
-    raft::types::{LogId, Raft, Vote},
+    raft::types::{Raft, Vote},
     security::{Authority, JoinRefused, JoinSecrets},
     storage::SnapshotInstall,
 };
@@ -72,7 +72,10 @@ impl PeerHandler for Handler {
         let Some((group, shared)) = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared))) else {
             return false;
         };
+        // A leader stands again after a failed transfer, which would only cost a second election if its node is stopping.
+        let is_handing_over = shared.leaders.is_leaving(shared.node_id) && hand_over::leads(&group);
         !group.log.is_electing()
+            && !is_handing_over
             && !self.differs(id)
             && (shared.unfit(shared.node_id).is_none() || group.has_deferred())
     }
@@ -81,22 +84,8 @@ impl PeerHandler for Handler {
         self.shared().is_some_and(|shared| shared.vitals.differs(shared.node_id, group))
     }
 
-    async fn confirms(&self, group: GroupId, vote: Vote, matched: Option<LogId>) -> bool {
-        match self.shared().and_then(|shared| shared.groups.get(group)) {
-            Some(group) => group.log.confirms(&vote, matched).await,
-            None => false,
-        }
-    }
-
     fn sync_time(&self, node: NodeId) -> Duration {
         self.0.upgrade().map_or(Duration::ZERO, |shared| shared.vitals.sync_time(node))
-    }
-
-    async fn covers(&self, group: GroupId, snapshot: LogId) -> io::Result<bool> {
-        match self.shared().and_then(|shared| shared.groups.get(group)) {
-            Some(group) => group.log.covers(snapshot).await,
-            None => Ok(false),
-        }
     }
 
     fn begin_install(&self, group: GroupId) -> io::Result<Box<dyn SnapshotInstall>> {

@@ -277,7 +277,7 @@ impl Host {
             snapshot: index(metrics.snapshot),
             purged: index(group.log.purged()),
             voters: metrics.membership_config.voter_ids().collect(),
-            learners: metrics.membership_config.membership().learner_ids().collect(),
+            learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
             leadership,
         }
     }

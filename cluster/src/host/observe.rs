@@ -50,7 +50,7 @@ pub(super) fn observe(group: &Group) -> Option<GroupObservation> {
     let group = membership::Group {
         leader: metrics.id,
         voter_sets: members.get_joint_config().clone(),
-        learners: members.membership().learner_ids().collect(),
+        learners: members.membership().non_write_voter_ids().collect(),
         configured_at: members.log_id().map_or(0, |id| id.index),
         committed: metrics.membership_config.log_id() == metrics.committed_membership_config.log_id(),
         last_log: metrics.last_log_index.unwrap_or(0),

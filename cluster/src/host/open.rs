@@ -42,6 +42,8 @@ impl Shared {
         let config = Arc::new(Config {
             // Until the log shows a later membership.
             enable_elect: eligibility.is_granted(&applied.membership),
+            // `Follow` triggers the heartbeats.
+            enable_tick: false,
             ..Config::clone(&config)
         });
         let network = GroupNetwork::new(id, self.transport.clone());

@@ -116,7 +116,7 @@ fn is_settled(shared: &Shared, group: &Group, directory: &Directory) -> bool {
         && members.get_joint_config().len() == 1
         && members.get_joint_config().first() == Some(&wanted.voters)
         && wanted.voters.contains(&metrics.id)
-        && members.membership().learner_ids().eq(wanted.learners.iter().copied())
+        && members.membership().non_write_voter_ids().eq(wanted.learners.iter().copied())
         && is_confirmed(group.id(), &wanted, directory)
 }
 

@@ -58,7 +58,11 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
         probe_micros: probe.as_ref().map_or(0, |probe| probe.micros),
         probe_error: probe.map(|probe| probe.error).unwrap_or_default(),
         voters: members.voter_ids().collect(),
-        learners: members.membership().learner_ids().filter(|id| !directory.serve_only.contains_key(id)).collect(),
+        learners: members
+            .membership()
+            .non_write_voter_ids()
+            .filter(|id| !directory.serve_only.contains_key(id))
+            .collect(),
         load,
         followers: followers
             .map(|(node_id, matched)| {

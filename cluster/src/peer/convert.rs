@@ -3,8 +3,8 @@
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::{
@@ -55,29 +55,31 @@ pub(super) fn append_request(call: AppendCall) -> io::Result<AppendEntriesReques
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(super) fn append_answer(response: &AppendEntriesResponse<TypeConfig>) -> AppendAnswer {
+pub(super) fn append_answer(response: &AppendResult<TypeConfig>) -> AppendAnswer {
     use append_answer::Result;
     let result = match response {
-        AppendEntriesResponse::Success => Result::Matched(AppendMatched::default()),
-        // An absent `up_to` means everything.
-        AppendEntriesResponse::PartialSuccess(up_to) => {
-            Result::Matched(AppendMatched { up_to: log_id_proto(up_to.as_ref()) })
-        }
-        AppendEntriesResponse::Conflict => Result::Conflict(AppendConflict {}),
-        AppendEntriesResponse::HigherVote(vote) => Result::HigherVote(vote_to_proto(vote)),
+        // A follower accepts all entries of a request or none.
+        Ok(_) => Result::Matched(AppendMatched::default()),
+        // Without the hint, the leader finds the last common entry by a binary search.
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => Result::Conflict(AppendConflict {}),
+        Err(AppendError::HigherVote(vote)) => Result::HigherVote(vote_to_proto(vote)),
     };
     AppendAnswer { result: Some(result) }
 }
 
-pub(super) fn append_response(answer: AppendAnswer) -> io::Result<AppendEntriesResponse<TypeConfig>> {
+pub(super) fn append_response(
+    request: &AppendEntriesRequest<TypeConfig>,
+    answer: AppendAnswer,
+) -> io::Result<AppendResult<TypeConfig>> {
     use append_answer::Result;
     Ok(match answer.result {
-        Some(Result::Matched(AppendMatched { up_to: None })) => AppendEntriesResponse::Success,
-        Some(Result::Matched(AppendMatched { up_to: Some(up_to) })) => {
-            AppendEntriesResponse::PartialSuccess(Some(log_id_from_proto(&up_to)))
+        Some(Result::Matched(matched)) => Ok(log_id(matched.up_to.as_ref()).or(request.last_log_id())),
+        Some(Result::Conflict(AppendConflict {})) => {
+            let log_id =
+                request.prev_log_id.ok_or_else(|| damaged("a peer found a conflict before the first entry"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
-        Some(Result::Conflict(AppendConflict {})) => AppendEntriesResponse::Conflict,
-        Some(Result::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_from_proto(&vote)),
+        Some(Result::HigherVote(vote)) => Err(AppendError::HigherVote(vote_from_proto(&vote))),
         None => return Err(damaged("a peer's answer to appended log entries lacks its result")),
     })
 }
@@ -86,13 +88,19 @@ pub(super) fn vote_call(request: &VoteRequest<TypeConfig>) -> VoteCall {
     VoteCall {
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: log_id_proto(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(super) fn vote_request(call: &VoteCall) -> io::Result<VoteRequest<TypeConfig>> {
-    let mut request = VoteRequest::new(vote(call.vote.as_ref())?, log_id(call.last_log_id.as_ref()));
-    request.leadership_transfer = call.leadership_transfer;
+/// Reads a request for the replica whose vote is `own`.
+///
+/// openraft lets a transfer override only the lease of the leader that began it. The call does not name that leader,
+/// because the released programs do not. A successor always stands in the term after its leader's, which identifies it.
+pub(super) fn vote_request(call: &VoteCall, own: Vote) -> io::Result<VoteRequest<TypeConfig>> {
+    let mut request = VoteRequest::<TypeConfig>::new(vote(call.vote.as_ref())?, log_id(call.last_log_id.as_ref()));
+    if call.leadership_transfer && request.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term) {
+        request.leadership_transfer_from = Some(Vote { committed: true, ..own });
+    }
     Ok(request)
 }
 
@@ -187,16 +195,17 @@ mod tests {
             assert_eq!(format!("{arrived:?}"), format!("{request:?}"));
         }
         for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(id(3))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(some_vote()),
+            Ok(Some(id(6))),
+            Err(AppendError::Conflict { log_id: id(4), hint: None }),
+            Err(AppendError::HigherVote(some_vote())),
         ] {
-            assert_eq!(append_response(append_answer(&response)).expect("makes sense"), response);
+            let arrived = append_response(&append(Some(4), &[5, 6]), append_answer(&response));
+            assert_eq!(arrived.expect("makes sense"), response);
         }
         for last in [None, Some(id(9))] {
-            let request = VoteRequest { vote: some_vote(), last_log_id: last, leadership_transfer: last.is_some() };
-            assert_eq!(vote_request(&vote_call(&request)).expect("makes sense"), request);
+            let leadership_transfer_from = last.map(|_| some_vote());
+            let request = VoteRequest { vote: Vote::new(5, 2), last_log_id: last, leadership_transfer_from };
+            assert_eq!(vote_request(&vote_call(&request), some_vote()).expect("makes sense"), request);
             let response = VoteResponse::new(some_vote(), last, last.is_some());
             assert_eq!(vote_response(&vote_answer(&response)).expect("makes sense"), response);
             let request = TransferLeaderRequest::new(some_vote(), 3, last);
@@ -212,14 +221,23 @@ mod tests {
     }
 
     #[test]
+    fn a_delayed_transfer_does_not_override_the_lease_of_a_later_leader() {
+        let call =
+            VoteCall { vote: Some(vote_to_proto(&Vote::new(4, 9))), last_log_id: None, leadership_transfer: true };
+        assert_eq!(vote_request(&call, some_vote()).expect("makes sense").leadership_transfer_from, None);
+    }
+
+    #[test]
     fn what_makes_no_sense_is_refused() {
         assert!(append_request(AppendCall::default()).is_err(), "no vote");
         for (prev, entries) in [(None, [1_u64, 2]), (Some(4), [6, 7]), (Some(4), [5, 7])] {
             let call = append_call(&append(prev, &entries));
             assert!(append_request(call).is_err(), "{entries:?} after {prev:?}");
         }
-        assert!(append_response(AppendAnswer::default()).is_err());
-        assert!(vote_request(&VoteCall::default()).is_err());
+        assert!(append_response(&append(None, &[0]), AppendAnswer::default()).is_err());
+        let conflict = append_answer(&Err(AppendError::Conflict { log_id: id(0), hint: None }));
+        assert!(append_response(&append(None, &[0]), conflict).is_err(), "the beginning of a log never conflicts");
+        assert!(vote_request(&VoteCall::default(), some_vote()).is_err());
         assert!(vote_response(&VoteAnswer::default()).is_err());
         assert!(transfer_request(&TransferLeaderCall::default()).is_err());
     }

@@ -14,7 +14,7 @@ use crate::{
         AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, ProposeRequest, ProposeResponse,
         ReadIndexRequest, ReadIndexResponse, ReportResponse,
     },
-    raft::types::{LogId, Raft, Vote},
+    raft::types::{Raft, Vote},
     storage::SnapshotInstall,
 };
 
@@ -55,20 +55,11 @@ pub trait PeerHandler: Send + Sync + 'static {
         false
     }
 
-    /// Whether the replica here still follows the leader with this vote, and has flushed that leader's entry `matched`.
-    async fn confirms(&self, group: GroupId, vote: Vote, matched: Option<LogId>) -> bool {
-        let _ = (group, vote, matched);
-        false
-    }
-
     /// How long a sync takes on a peer, as far as that is known.
     fn sync_time(&self, node: NodeId) -> Duration {
         let _ = node;
         Duration::ZERO
     }
-
-    /// Whether a group's log has flushed all entries up to this one, the last of a snapshot.
-    async fn covers(&self, group: GroupId, snapshot: LogId) -> io::Result<bool>;
 
     /// Starts receiving a snapshot. Blocking.
     fn begin_install(&self, group: GroupId) -> io::Result<Box<dyn SnapshotInstall>>;

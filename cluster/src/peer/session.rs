@@ -3,16 +3,17 @@
 //! Calls are passed to consensus in the order of their arrival and answered as they finish. A slow group never blocks
 //! the session: its running calls are kept aside, up to a limit per group.
 
-use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, poll, stream::FuturesUnordered};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+use openraft::{
+    async_runtime::watch::WatchReceiver as _,
+    raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse},
 };
 use tokio::{
     task::{consume_budget, unconstrained},
-    time::{Instant, sleep},
+    time::Instant,
 };
 use tonic::Status;
 
@@ -32,8 +33,6 @@ use crate::{
 const CALLS_PER_GROUP: usize = 64;
 /// Running questions of one peer; further ones are refused before they are handled.
 const QUESTIONS: usize = 4_096;
-/// An empty append that openraft has not answered after this time is answered from the log.
-const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 
 type Answering = Pin<Box<dyn Future<Output = Frame> + Send>>;
 
@@ -193,28 +192,6 @@ fn refusal(handler: &dyn PeerHandler, group: GroupId, call: &Body) -> Option<&'s
     }
 }
 
-/// Appends entries. openraft answers even a heartbeat only when all earlier entries are flushed, so a leader whose
-/// followers have slow disks would lose its lease with every write. An empty append needs no flush of its own.
-async fn append(
-    raft: &Raft,
-    handler: &dyn PeerHandler,
-    group: GroupId,
-    request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, String> {
-    let is_empty = request.entries.is_empty();
-    let vote = request.vote;
-    let matched = request.prev_log_id;
-    let confirms = async {
-        sleep(CONFIRM_AFTER).await;
-        handler.confirms(group, vote, matched).await
-    };
-    tokio::select! {
-        biased;
-        answer = raft.append_entries(request) => answer.map_err(text),
-        true = confirms, if is_empty => Ok(AppendEntriesResponse::Success),
-    }
-}
-
 /// Takes part in the transfer of a leadership. openraft's successor waits only one election timeout for its log to be
 /// flushed, so one with a slow disk tries again. The other voters wait just as long.
 async fn transfer(
@@ -234,17 +211,18 @@ async fn transfer(
 
 /// Executes a call; an error is sent back to the caller.
 async fn execute(raft: &Raft, handler: &dyn PeerHandler, group: GroupId, call: Body) -> Result<Body, String> {
+    let own_vote = || raft.server_metrics().borrow_watched().vote;
     Ok(match call {
         Body::Append(call) => {
             let request = convert::append_request(call).map_err(text)?;
-            Body::AppendAnswer(convert::append_answer(&append(raft, handler, group, request).await?))
+            Body::AppendAnswer(convert::append_answer(&raft.append_entries(request).await.map_err(text)?))
         }
         Body::Vote(call) => {
-            let request = convert::vote_request(&call).map_err(text)?;
+            let request = convert::vote_request(&call, own_vote()).map_err(text)?;
             Body::VoteAnswer(convert::vote_answer(&raft.vote(request).await.map_err(text)?))
         }
         Body::PreVote(call) => {
-            let request = convert::vote_request(&call).map_err(text)?;
+            let request = convert::vote_request(&call, own_vote()).map_err(text)?;
             Body::PreVoteAnswer(convert::vote_answer(&raft.pre_vote(request).await.map_err(text)?))
         }
         Body::TransferLeader(call) => {

@@ -284,21 +284,6 @@ impl Inner {
             return Ok(InstallSnapshotResponse { vote: Some(vote_to_proto(&seen)) });
         }
 
-        // After a broken link a leader may send a snapshot that this replica's log already covers. openraft would treat
-        // it as a log that moves backwards, and panic.
-        let is_covered = async || {
-            let Some(last) = applied.last.filter(|_| raft.server_metrics().borrow_watched().vote == vote) else {
-                return Ok(false);
-            };
-            let covered = timeout(INSTALL, handler.covers(group, last)).await;
-            let late = |_| Status::deadline_exceeded("the log is still being flushed");
-            covered.map_err(late)?.map_err(|e| Status::internal(format!("the log could not be read: {e}")))
-        };
-        let covered = InstallSnapshotResponse { vote: Some(vote_to_proto(&vote)) };
-        if is_covered().await? {
-            return Ok(covered);
-        }
-
         let disk = |e: io::Error| match e.kind() {
             io::ErrorKind::StorageFull => Status::resource_exhausted(e.to_string()),
             _ => Status::internal(format!("the snapshot could not be written: {e}")),
@@ -328,9 +313,6 @@ impl Inner {
         }
         if install.received_bytes() != head.size_bytes {
             return Err(Status::data_loss("the snapshot is incomplete"));
-        }
-        if is_covered().await? {
-            return Ok(covered);
         }
         let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(install) };
         let installing = raft.install_full_snapshot(vote, snapshot);

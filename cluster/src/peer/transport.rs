@@ -11,7 +11,7 @@ use openraft::{
     errors::{RPCError, StreamingError, Timeout, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
         VoteRequest, VoteResponse,
     },
 };
@@ -74,10 +74,10 @@ impl LinkTransport {
         request: AppendEntriesRequest<TypeConfig>,
         urgent: bool,
         limit: Duration,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let body = Body::Append(convert::append_call(&request));
         match self.call(peer, RPCTypes::AppendEntries, body, urgent, limit).await? {
-            Body::AppendAnswer(answer) => convert::append_response(answer).map_err(|_| invalid_answer(peer)),
+            Body::AppendAnswer(answer) => convert::append_response(&request, answer).map_err(|_| invalid_answer(peer)),
             _ => Err(invalid_answer(peer)),
         }
     }
@@ -107,7 +107,7 @@ impl Transport for LinkTransport {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         // A later answer would be useless.
         self.append_with(peer, request, true, LEASE).await
     }
@@ -117,7 +117,7 @@ impl Transport for LinkTransport {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let sync_time = self.host_says(|host| host.sync_time(peer.node)).unwrap_or_default();
         self.append_with(peer, request, false, APPEND_TIMEOUT + write_allowance(sync_time)).await
     }

@@ -20,7 +20,7 @@ pub const SETTLED_AFTER: Duration = Duration::from_secs(10);
 pub const BACK_FOR: Duration = Duration::from_secs(5);
 /// Time between two hand-overs of a node: each is a few milliseconds without a leader, and work for the new one.
 pub const PAUSE: Duration = Duration::from_millis(100);
-/// Time for a successor with a quick disk to take over. openraft can't abort a transfer, so an election follows a failure.
+/// Time for a successor with a quick disk to take over. An election follows a failure.
 pub const TAKE_OVER_WITHIN: Duration = Duration::from_secs(2);
 /// Time until a failed hand-over is tried again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(30);

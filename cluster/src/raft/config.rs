@@ -4,27 +4,23 @@ use std::{sync::Arc, time::Duration};
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-#[cfg(doc)]
-use super::runtime::TICK;
 use crate::GroupId;
 
-/// At each [`TICK`] a heartbeat goes to every member whose last one is older than this. Shorter than a tick, so that a
-/// late tick does not suppress the next heartbeat.
-pub const HEARTBEAT: Duration = Duration::from_millis(200);
+/// The time between two heartbeats of a group. Heartbeats are most of the cost of an idle group.
+pub const HEARTBEAT: Duration = Duration::from_millis(300);
 /// How long a leader keeps its lease after a quorum's last acknowledgement, and how long a follower refuses to elect
-/// another one. Three ticks, so that a lost frame or a busy moment causes no election, even if a late tick suppresses
-/// the next heartbeat. Also openraft's longest election timeout.
+/// another one. It lasts three heartbeats, so that a lost frame or a busy moment causes no election. This is also
+/// openraft's longest election timeout.
 pub const LEASE: Duration = Duration::from_millis(900);
 /// Shortest election timeout. A follower starts an election [`LEASE`] plus a timeout between this and [`LEASE`] after
-/// the leader's last message; the host triggers it earlier when the leader's connection breaks. Longer than a tick and
-/// a heartbeat.
+/// the leader's last message; the host triggers it earlier when the leader's connection breaks.
 pub const ELECTION_MIN: Duration = Duration::from_millis(550);
 /// The longest wait for a vote. The voter first stores it, which takes three syncs. A late vote still counts, and the
 /// candidate is free to begin another round meanwhile.
 pub const VOTE_WAIT: Duration = Duration::from_secs(30);
 /// A leader without a quorum stops sending for this long, so that its followers elect another one. Without this, a
 /// one-way partition leaves a group without a usable leader for ever. A little longer than its followers need for an
-/// election (lease, longest timeout and a tick).
+/// election (the lease and the longest timeout).
 const QUORUM_LOSS_PROBE_MS: u64 = 2_200;
 /// Timeout for sending and installing a snapshot: enough for a large shard at the lowest rate of an operation. The
 /// transport ends a transfer without progress much earlier.
@@ -42,7 +38,7 @@ pub fn config(group: GroupId, snapshot_every: u64) -> Result<Arc<Config>, Config
     let config = Config {
         cluster_name: group.to_string(),
         heartbeat_interval: HEARTBEAT.as_millis() as u64,
-        // An append never replaces a heartbeat: the next one is a whole tick away.
+        // An append never replaces a heartbeat: the interval is too long to skip one.
         heartbeat_min_interval: None,
         election_timeout_min: ELECTION_MIN.as_millis() as u64,
         election_timeout_max: LEASE.as_millis() as u64,
@@ -66,18 +62,10 @@ pub fn config(group: GroupId, snapshot_every: u64) -> Result<Arc<Config>, Config
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::runtime::TICK;
 
-    /// openraft does not know the longer ticks, so it can't check this.
     #[test]
-    fn timers_tolerate_a_late_tick_and_a_lost_heartbeat() {
-        let election_min = ELECTION_MIN;
-        let probe = Duration::from_millis(QUORUM_LOSS_PROBE_MS);
-        assert!(HEARTBEAT < TICK, "each tick sends one");
-        assert!(election_min > TICK + HEARTBEAT && election_min < LEASE);
-        // A late tick, one without a heartbeat, and an answer as late as it may be.
-        assert!(LEASE >= 2 * TICK + HEARTBEAT);
-        assert!(probe >= 2 * LEASE + TICK);
+    fn the_lease_outlasts_a_lost_heartbeat_and_a_late_answer() {
+        assert!(LEASE >= 3 * HEARTBEAT);
     }
 
     #[test]

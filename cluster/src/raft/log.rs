@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, stream};
 use openraft::{
     OptionalSend,
     entry::RaftEntry,
@@ -32,7 +31,7 @@ use crate::{
     storage::{LogEntry, LogStore, RecoveredGroup},
 };
 
-/// Bytes of entries read in one go: bounds the memory of a replay and of one replication message.
+/// The bytes of entries that are read at once. This limits the size of a replication message.
 const READ_BYTES: usize = 1 << 20;
 
 /// Up to where a group's log is flushed.
@@ -160,29 +159,6 @@ impl GroupLog {
         ids.last.or(ids.purged)
     }
 
-    /// Whether the log contains this entry, the last of a snapshot. It is flushed when this returns.
-    ///
-    /// # Errors
-    /// The entry can't be read.
-    pub async fn covers(&self, snapshot: LogId) -> io::Result<bool> {
-        let (start, end) = self.bounds(&(snapshot.index..=snapshot.index));
-        let here = self.read(start, end).await?.first().is_some_and(|entry| entry.log_id == snapshot);
-        if here {
-            self.0.gate.wait(snapshot.index).await;
-        }
-        Ok(here)
-    }
-
-    /// Whether this replica still follows the leader with this vote, and has flushed the entry `matched` of that leader's
-    /// log. That is all that the answer to an empty append says.
-    pub(crate) async fn confirms(&self, vote: &Vote, matched: Option<LogId>) -> bool {
-        let has_entry = match matched.filter(|id| Some(*id) != self.purged()) {
-            Some(id) => self.0.gate.index() >= Some(id.index) && self.covers(id).await.unwrap_or(false),
-            None => true,
-        };
-        has_entry && self.0.ids.lock().vote.is_some_and(|own| own.leader_id == vote.leader_id)
-    }
-
     /// Whether the election of this replica's latest vote may still be going on, so that nobody should begin another.
     ///
     /// openraft's election timeout runs while a vote is being stored. On a slow disk it would be over before the winner
@@ -236,7 +212,7 @@ impl GroupLog {
         entries.into_iter().map(|entry| codec::decode_entry(entry.data)).collect()
     }
 
-    /// The indexes of a range that may be present.
+    /// The indexes of a range that may be present. openraft's contract allows ranges that reach beyond the log.
     fn bounds(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let ids = self.0.ids.lock();
         let first = ids.purged.map_or(0, |id| id.index + 1);
@@ -256,20 +232,6 @@ impl GroupLog {
 }
 
 impl RaftLogReader<TypeConfig> for GroupLog {
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        // In pieces: after a restart this may be the whole log.
-        let (start, end) = self.bounds(&range);
-        let pieces = stream::try_unfold((self.clone(), start), move |(log, start)| async move {
-            let piece = log.read(start, end).await?;
-            let next = piece.last().map_or(start, |entry| entry.log_id.index + 1);
-            io::Result::Ok((!piece.is_empty()).then(|| (stream::iter(piece.into_iter().map(Ok)), (log, next))))
-        });
-        Box::pin(futures::TryStreamExt::try_flatten(pieces))
-    }
-
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

@@ -27,7 +27,6 @@ pub mod network;
 pub(crate) mod recovery;
 mod replica;
 pub(crate) mod room;
-mod runtime;
 mod snapshot;
 mod transfers;
 pub mod types;

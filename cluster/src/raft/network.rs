@@ -10,8 +10,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff as Waits, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     },
 };
 
@@ -57,7 +57,7 @@ pub trait Transport: Send + Sync + 'static {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         self.append(peer, request, option).await
     }
 
@@ -67,7 +67,7 @@ pub trait Transport: Send + Sync + 'static {
         peer: &Peer,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>>;
+    ) -> Rpc<AppendResult<TypeConfig>>;
 
     /// Requests a vote.
     async fn vote(
@@ -125,7 +125,7 @@ impl Transport for NoPeers {
         peer: &Peer,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         Err(unreachable(peer).into())
     }
 
@@ -206,7 +206,7 @@ pub struct PeerNetwork {
     turn: Option<Turn>,
 }
 
-type Answers<'s> = BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>;
+type Answers<'s> = BoxStream<'s, Rpc<AppendResult<TypeConfig>>>;
 
 /// Sends one append of a stream. Returns up to where the peer matches, and whether it accepted the whole request.
 async fn append(
@@ -215,26 +215,14 @@ async fn append(
     heartbeat: bool,
     request: AppendEntriesRequest<TypeConfig>,
     option: RPCOption,
-) -> (Rpc<StreamAppendResult<TypeConfig>>, bool) {
-    let before = request.prev_log_id;
-    let last = request.entries.last().map(|entry| entry.log_id).or(before);
+) -> (Rpc<AppendResult<TypeConfig>>, bool) {
+    let last = request.last_log_id();
     let answer = match heartbeat {
         true => transport.heartbeat(&peer, request, option).await,
         false => transport.append(&peer, request, option).await,
     };
-    match answer {
-        Err(e) => (Err(e), false),
-        // openraft assumes that the beginning of the log never conflicts.
-        Ok(AppendEntriesResponse::Conflict) if before.is_none() => {
-            let what = format!("node {} found a conflict before the first entry ({})", peer.node, peer.group);
-            (Err(NetworkError::from_string(what).into()), false)
-        }
-        Ok(answer) => {
-            let answer = answer.into_stream_result(before, last);
-            let all = matches!(&answer, Ok(matched) if *matched == last);
-            (Ok(answer), all)
-        }
-    }
+    let is_accepted = matches!(&answer, Ok(Ok(matched)) if *matched == last);
+    (answer, is_accepted)
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
@@ -244,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         self.transport.append(&self.peer, rpc, option).await
     }
 

@@ -75,9 +75,11 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_adv::LeaderId<u64, NodeId>;
     type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Command, NodeId, Member>;
-    type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = super::runtime::AlignedTicks;
+    type Membership = Membership;
+    type MembershipEdit = impls::ChangeMembers<NodeId, Member>;
+    type Payload = impls::EntryPayload<Command, Membership>;
+    type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
+    type AsyncRuntime = impls::TokioRuntime;
     type Responder<T>
         = Completion<T>
     where
@@ -98,7 +100,7 @@ pub type Vote = VoteOf<TypeConfig>;
 /// A log entry.
 pub type Entry = EntryOf<TypeConfig>;
 /// A group's configuration.
-pub type Membership = openraft::Membership<NodeId, Member>;
+pub type Membership = impls::Membership<NodeId, Member>;
 /// A group's configuration and the entry it came with.
 pub type StoredMembership = StoredMembershipOf<TypeConfig>;
 /// The last entry and membership of a snapshot.

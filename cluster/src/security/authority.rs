@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn only_the_key_of_a_request_counts() {
         let authority = Authority::generate([5; 16], NOW_MS).expect("authority");
-        let key = KeyPair::generate().expect("key");
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("key");
         let mut params = CertificateParams::new(["node-1.other.andante".to_owned()]).expect("name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let request = params.serialize_request(&key).expect("request").der().to_vec();

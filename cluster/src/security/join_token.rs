@@ -76,7 +76,7 @@ impl JoinToken {
             return Err(TokenError::Length { found });
         }
         let bytes = URL_SAFE_NO_PAD.decode(rest).map_err(|e| match e {
-            DecodeError::InvalidLastSymbol(..) => TokenError::Typo,
+            DecodeError::InvalidLastSymbol { .. } => TokenError::Typo,
             _ => TokenError::Characters,
         })?;
         let parts = bytes.split_first_chunk().and_then(|(fingerprint, rest)| {

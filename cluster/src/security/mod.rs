@@ -47,4 +47,4 @@ pub use keep_fresh::keep_fresh;
 pub use name::Validity;
 pub use node_certificate::{NodeCertificate, NodeKey};
 pub use replacement::{Advance, Authorities, ReplacementStep};
-pub use tls::{MutualTls, PeerSecurity};
+pub use tls::{MutualTls, PeerSecurity, provider};

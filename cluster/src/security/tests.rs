@@ -184,7 +184,7 @@ async fn a_server_refuses_clients_of_another_cluster_that_would_trust_it() {
     let foreign = theirs.sign(&request.signing_request().expect("request"), 1, NOW_MS).expect("signed");
     let mut roots = rustls::RootCertStore::empty();
     roots.add(ours.certificate_der().to_vec().into()).expect("root");
-    let config = rustls::ClientConfig::builder_with_details(tls::provider(), Arc::new(time::ClockTime(at(NOW_MS))))
+    let config = rustls::ClientConfig::builder_with_details(provider(), Arc::new(time::ClockTime(at(NOW_MS))))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("versions")
         .with_root_certificates(roots)
@@ -291,7 +291,7 @@ async fn a_joining_node_refuses_clusters_that_the_token_does_not_pin() {
     let key = NodeKey::generate().expect("key");
     let leaf = theirs.sign(&key.signing_request().expect("request"), 1, NOW_MS).expect("signed");
     let chain = vec![leaf.into(), ours.certificate_der().to_vec().into()];
-    let config = rustls::ServerConfig::builder_with_provider(tls::provider())
+    let config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("versions")
         .with_no_client_auth()

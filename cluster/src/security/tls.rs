@@ -208,6 +208,8 @@ impl fmt::Debug for MutualTls {
     }
 }
 
-pub(super) fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all TLS connections.
+#[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

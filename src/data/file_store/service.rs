@@ -110,6 +110,7 @@ pub(crate) const NO_CREDENTIALS: &str = "no credentials were found. Pass --crede
 
 fn client_options() -> ClientOptions {
     // The HTTP client takes the process's default provider. It is no error if one is installed already.
+    #[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     // A download may take any time while it makes progress. Plain HTTP is used only if the user names such an endpoint.
     ClientOptions::new().with_timeout_disabled().with_read_timeout(SILENCE_MAX).with_allow_http(true)

@@ -43,7 +43,7 @@ impl Visitor {
     pub(super) fn trusting(address: SocketAddr, authority_pem: &str) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority_pem.as_bytes()).expect("PEM")).expect("an authority");
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(andante_cluster::security::provider());
         let builder = builder.with_safe_default_protocol_versions().expect("versions");
         let config = builder.with_root_certificates(roots).with_no_client_auth();
         Self { tls: Some(Arc::new(config)), ..Self::plain(address) }

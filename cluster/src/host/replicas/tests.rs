@@ -223,7 +223,7 @@ async fn an_empty_replica_that_returns_neither_votes_nor_follows_former_leaders(
     let lead = async |term, node_id| {
         let vote = Vote { leader_id: LeaderId { term, node_id }, committed: true };
         let append = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        empty.raft.append_entries(append).await.expect("answered").is_success()
+        empty.raft.append_entries(append).await.expect("answered").is_ok()
     };
     assert!(!lead(term, confirmed_by - 1).await && !lead(term - 1, confirmed_by).await);
     assert!(lead(term, confirmed_by).await);

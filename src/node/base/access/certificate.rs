@@ -10,14 +10,14 @@ use std::{
 use andante_cluster::{
     directory::Directory,
     env::{Blocking, Clock, Env},
-    security::{Authorities, Authority, NodeCertificate, Validity, client_port_certificate},
+    security::{Authorities, Authority, NodeCertificate, Validity, client_port_certificate, provider},
 };
 use anyhow::Context as _;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use rustls::{
     ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -62,7 +62,7 @@ impl CertificateSource {
     /// The files can't be read, have something else, or do not belong together.
     pub fn check(&self) -> anyhow::Result<()> {
         let Self::Files { certificate, key } = self else { return Ok(()) };
-        let read = || certified(&read_file(certificate)?, &read_file(key)?, &ring::default_provider());
+        let read = || certified(&read_file(certificate)?, &read_file(key)?, &provider());
         read().map(drop).with_context(|| format!("tls_cert {}, tls_key {}", certificate.display(), key.display()))
     }
 }
@@ -97,7 +97,7 @@ impl ServerTls {
     pub async fn start(source: CertificateSource, access: &Access, env: &Env) -> anyhow::Result<Self> {
         let host = &access.host;
         let shown = Arc::clone(&access.shown);
-        let provider = Arc::new(ring::default_provider());
+        let provider = provider();
         let mut renewal = match source {
             CertificateSource::Files { certificate, key } => Renewal::Files(Files {
                 certificate,
@@ -365,7 +365,7 @@ mod tests {
             key: dir.path().join("key.pem"),
             seen: None,
             blocking: Arc::new(OsThreads),
-            provider: Arc::new(ring::default_provider()),
+            provider: provider(),
         };
         let error = format!("{:#}", files.check().await.expect_err("there is none"));
         assert!(error.contains("cert.pem can't be read"), "{error}");
@@ -387,7 +387,7 @@ mod tests {
 
     #[test]
     fn files_without_what_they_should_hold_are_told() {
-        let provider = ring::default_provider();
+        let provider = provider();
         let certified_key = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let chain = certified_key.cert.pem();
         let key = certified_key.signing_key.serialize_pem();

@@ -115,6 +115,7 @@ fn exporter(endpoint: &str, is_whole_url: bool) -> anyhow::Result<opentelemetry_
         None | Some("grpc") => {}
         Some("http/protobuf") => {
             // The HTTP client takes the process's default provider. It is no error if one is installed already.
+            #[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
             let _ = rustls::crypto::ring::default_provider().install_default();
             let url = if is_whole_url {
                 endpoint.to_owned()

@@ -51,7 +51,7 @@ pub(super) async fn tell_when_ready(node: &Node) {
 /// Tells systemd what the node does (`Type=notify`); elsewhere nothing. There is no watchdog: restarting a node that is
 /// busy would only bring its work to others.
 pub(super) fn tell_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(false, &[state]) {
+    if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot notify systemd");
     }
 }
