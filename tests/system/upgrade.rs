@@ -5,6 +5,7 @@
 //! `--feature-level 1`. The test of formats opens the data that the released programs left behind.
 #![cfg(target_os = "linux")]
 
+mod consensus;
 mod label;
 
 use std::{
