@@ -104,7 +104,7 @@ impl Oracle for Holders {
 
     fn tick(&mut self, world: &World) -> Found {
         let now_ms = world.now_ms();
-        for (_, node) in world.running() {
+        for node in world.alive() {
             let node_id = node.info().node_id;
             for shard in node.shards().filter(|shard| shard.hosts_actors()) {
                 self.owned.insert((shard.id, node_id), now_ms);

@@ -185,7 +185,7 @@ impl Oracle for Replies {
         // A node that can answer now may be able to until the next check. Others go on for a while without it.
         let until_ms = now_ms + TICK.as_millis() as u64 + LEADER_SILENCE_MS;
         self.is_restoring &= world.stage.now() < Stage::Recovered;
-        for (_, node) in world.running() {
+        for node in world.alive() {
             for shard in node.shards().filter(|shard| shard.hosts_actors()) {
                 self.answerable.insert(shard.id, until_ms);
             }

@@ -328,6 +328,11 @@ impl World {
         self.members().filter_map(|slot| Some((slot.position, slot.running()?)))
     }
 
+    /// The nodes that can lead a shard now. One that is shutting down still does if nobody could take over.
+    pub fn alive(&self) -> impl Iterator<Item = Arc<Node>> {
+        self.members().filter_map(|slot| slot.alive())
+    }
+
     /// The replicas of all shards on running nodes, with the nodes' positions.
     pub fn replicas(&self) -> Vec<(usize, Arc<Shard>)> {
         let on = |(position, node): (usize, Arc<Node>)| {

@@ -124,6 +124,8 @@ pub struct NodeSlot {
     takes_over: AtomicBool,
     sabotage: Arc<Sabotage>,
     running: Mutex<Option<Arc<Node>>>,
+    /// The node while it shuts down. It no longer answers clients, but still answers its peers.
+    closing: Mutex<Option<Arc<Node>>>,
 }
 
 impl NodeSlot {
@@ -172,6 +174,7 @@ impl NodeSlot {
             takes_over: AtomicBool::new(false),
             sabotage,
             running: Mutex::default(),
+            closing: Mutex::default(),
         };
         slot.reset_speed();
         slot
@@ -182,9 +185,15 @@ impl NodeSlot {
         self.running.lock().clone()
     }
 
+    /// The node, if it runs or is shutting down.
+    pub fn alive(&self) -> Option<Arc<Node>> {
+        self.running().or_else(|| self.closing.lock().clone())
+    }
+
     /// Drops the reference to the node: its process has ended, or is about to be stopped from outside.
     pub fn release(&self) {
         *self.running.lock() = None;
+        *self.closing.lock() = None;
     }
 
     /// Asks the running process to stop, as SIGTERM does.
@@ -377,7 +386,7 @@ impl NodeSlot {
         }
         served?;
         if self.is_stopping() {
-            self.release();
+            *self.closing.lock() = self.running.lock().take();
             node.shutdown().await?;
             anyhow::bail!(STOPPED);
         }
