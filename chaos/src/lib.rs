@@ -23,6 +23,7 @@ pub mod real;
 pub mod report;
 pub mod simulation;
 pub mod trace;
+pub mod validate;
 pub mod witness;
 pub mod workloads;
 pub mod world;

@@ -197,6 +197,8 @@ impl Plan {
     /// The file can't be read or is not a valid plan.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("{} can't be read", path.display()))?;
-        serde_json::from_str(&text).with_context(|| format!("{} is not a valid plan", path.display()))
+        // Editors on Windows may add a byte order mark.
+        let text = text.trim_start_matches('\u{feff}');
+        serde_json::from_str(text).with_context(|| format!("{} is not a valid plan", path.display()))
     }
 }

@@ -66,6 +66,12 @@ pub struct FaultCount {
 }
 
 impl Report {
+    /// The situations that the plan expects, and that did not come up.
+    pub fn missed(&self) -> Vec<String> {
+        let came_up = |situation: &String| self.markers.get(situation).is_some_and(|count| *count > 0);
+        self.plan.expects.iter().filter(|situation| !came_up(situation)).cloned().collect()
+    }
+
     /// Why the run does not count as one of those that held; `None`: it counts.
     pub fn falls_short(&self) -> Option<String> {
         let kinds = self.faults.values().filter(|count| count.seen > 0).count();

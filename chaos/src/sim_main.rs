@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, path::PathBuf, process::ExitCode};
 
-use andante_chaos::{logs::Logs, mutants, plan::Plan, report::Report, simulation};
+use andante_chaos::{logs::Logs, mutants, plan::Plan, report::Report, simulation, validate};
 use anyhow::Context as _;
 use clap::Parser;
 use rand::{SeedableRng as _, rngs::StdRng};
@@ -63,6 +63,9 @@ fn play(args: &Args) -> anyhow::Result<bool> {
         (None, Some(seed)) => draw(seed, args)?,
         (None, None) => anyhow::bail!("a seed or a plan is needed"),
     };
+    if let Some(path) = &args.plan {
+        validate::plan(&plan).with_context(|| format!("{} is not a valid plan", path.display()))?;
+    }
     if args.draw.is_some() {
         writeln!(std::io::stdout(), "{}", serde_json::to_string_pretty(&plan)?)?;
         return Ok(true);

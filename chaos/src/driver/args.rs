@@ -19,13 +19,13 @@ pub(super) struct Common {
     /// Number of runs at the same time; default: the number of processors.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Kill a run after this many seconds and report it as a hang. A run usually takes a few seconds.
+    /// Kill a run after this many seconds and report it as a hang. An optimised run takes about a minute.
     #[arg(long, value_name = "S", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     wall_limit_s: u64,
     /// Print the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
-    /// In the totals of a sweep, list how often each marked situation came up.
+    /// List how often each marked situation came up.
     #[arg(long)]
     situations: bool,
     /// The simulation's program.

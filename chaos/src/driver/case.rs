@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::report::{Report, Violation};
 
-/// Lines printed from the end of the timeline; the file has all of it.
+/// The lines from the end of the timeline that the JSON output has. The file has all of them.
 const LINES_PRINTED: usize = 40;
 
 /// The printed summary of a broken promise.
@@ -105,8 +105,7 @@ impl Case {
         }
         let _ = writeln!(text, "broken    {what}\noracle    {oracle}, at {:.3} s", *at_ms as f64 / 1e3);
         let _ = writeln!(text, "written   {}\nreplay    {}", self.folder.display(), self.command);
-        let _ = writeln!(text, "shrink    {}\n", self.shrink);
-        let _ = write!(text, "The end of the timeline:\n  {}", self.timeline.join("\n  "));
+        let _ = write!(text, "shrink    {}", self.shrink);
         text
     }
 }

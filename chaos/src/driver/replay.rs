@@ -23,12 +23,20 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let mut player = args.common.player()?;
     player.inherits_stderr = true;
     let played = player.play(&args.what.run(true)).await.map_err(Failure::from)?;
-    args.common.output().result(&played.report, text)?;
-    Ok(if played.report.violation.is_some() { FAILED } else { 0 })
+    let output = args.common.output();
+    output.result(&played.report, |report| text(report, output.with_situations))?;
+    Ok(if played.report.violation.is_none() && played.report.missed().is_empty() { 0 } else { FAILED })
 }
 
-fn text(report: &Report) -> String {
+fn text(report: &Report, with_situations: bool) -> String {
     let mut text = format!("{}\n\n", report.timeline.join("\n"));
+    if with_situations {
+        let mut situations = table(["situation", "times"]);
+        for (situation, times) in &report.markers {
+            situations.add_row([situation.clone(), times.to_string()]);
+        }
+        let _ = writeln!(text, "{}\n", situations.trim_fmt());
+    }
     let mut faults = table(["fault", "begun", "with effect"]);
     for (fault, FaultCount { begun, seen }) in &report.faults {
         faults.add_row([fault.clone(), begun.to_string(), seen.to_string()]);
@@ -48,15 +56,17 @@ fn text(report: &Report) -> String {
     let simulated_s = seconds(report.simulated_ms);
     let faults_s = seconds(report.faults_ms);
     let _ = writeln!(text, "simulated  {simulated_s:.1} s, of which {faults_s:.1} s under faults");
-    let _ = writeln!(text, "settles    {} acknowledged", report.settles);
+    let _ = writeln!(text, "billings   {} acknowledged", report.settles);
     let _ = writeln!(text, "trace      {} ({} events)", report.trace, report.events);
     if let Some(hits) = report.mutant_hits {
         let _ = writeln!(text, "mutant     its line ran {hits} times");
     }
+    let missed = report.missed();
     let verdict = match (&report.violation, report.falls_short()) {
         (Some(Violation { oracle, what, at_ms }), _) => {
             format!("broken: {what} ({oracle}, at {:.3} s)", seconds(*at_ms))
         }
+        _ if !missed.is_empty() => format!("the run did not produce {}", missed.join(", ")),
         (None, None) => "all held".to_owned(),
         (None, Some(why)) => format!("all held, but the run does not count: {why}"),
     };

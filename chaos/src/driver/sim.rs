@@ -46,6 +46,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let mut sweep = Sweep::new(player, output, args.out, args.mutant, !args.keep_going);
     let source = |seed| args.plan.clone().map_or(Source::Seed(seed), |plan| Source::Reseeded(plan, seed));
     let played = sweep.play(seeds.iter().map(source), seeds.count(), args.minutes).await?;
-    let described = format!("{seeds}, {played} of them played");
+    let described =
+        if seeds.count() == Some(played) { seeds.to_string() } else { format!("{seeds}, {played} of them played") };
     sweep.finish(described, Needs { markers: args.need_markers, faults: false, counting: args.need_counting })
 }

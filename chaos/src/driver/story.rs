@@ -1,5 +1,7 @@
 //! What happened in one run, in a few lines for somebody who is new to the simulation.
 
+use std::collections::BTreeSet;
+
 use crate::{plan::Upgrade, report::Report};
 
 /// The kinds of faults on one line.
@@ -36,6 +38,12 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     }
     if report.violation.is_some() {
         return lines;
+    }
+    let had_effect = |name: &str| report.faults.get(name).is_some_and(|count| count.seen > 0);
+    let scheduled = plan.schedule.iter().map(|injection| injection.fault.as_str());
+    let idle: BTreeSet<&str> = scheduled.filter(|name| !had_effect(name)).collect();
+    if !idle.is_empty() {
+        lines.push(format!("no effect  {}", Vec::from_iter(idle).join(", ")));
     }
     lines.push("money      no budget was exceeded, and no token was issued twice".into());
     if plan.may_lose_data() {

@@ -114,9 +114,7 @@ impl Totals {
             return;
         }
         self.held += 1;
-        let came_up = |situation: &&String| report.markers.get(*situation).is_some_and(|count| *count > 0);
-        let missed = report.plan.expects.iter().filter(|situation| !came_up(situation));
-        self.missed.extend(missed.map(|situation| Note { run: source.name(), why: situation.clone() }));
+        self.missed.extend(report.missed().into_iter().map(|why| Note { run: source.name(), why }));
         // A plan from a file is as short as its purpose allows, so only seeds have to count.
         if matches!(source, Source::Seed(_)) {
             match report.falls_short() {
@@ -230,7 +228,7 @@ impl<'a> Summary<'a> {
             let count = if count == 0 { "never".to_owned() } else { count.to_string() };
             situations.add_row([*name, &count, &runs.to_string(), means]);
         }
-        let mut lines = if totals.run == 1 { totals.story.clone() } else { vec![faults.trim_fmt()] };
+        let mut lines = if totals.run <= 1 { totals.story.clone() } else { vec![faults.trim_fmt()] };
         lines.push(String::new());
         if with_situations {
             lines.extend([situations.trim_fmt(), String::new()]);

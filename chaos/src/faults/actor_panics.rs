@@ -1,6 +1,6 @@
 //! Campaigns' actors die, some of them again and again, until they are quarantined.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World};
 use crate::workloads::campaigns;
 
 pub(super) struct ActorPanics;
@@ -8,6 +8,10 @@ pub(super) struct ActorPanics;
 impl Fault for ActorPanics {
     fn name(&self) -> &'static str {
         "actor-panics"
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::OwnChoice
     }
 
     /// `amount`: the campaign. A fault of more than a second kills its actor again and again.

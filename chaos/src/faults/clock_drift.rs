@@ -1,12 +1,16 @@
 //! A host's clock runs too fast or too slow.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World};
 
 pub(super) struct ClockDrift;
 
 impl Fault for ClockDrift {
     fn name(&self) -> &'static str {
         "clock-drift"
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     /// `amount`: parts per million.

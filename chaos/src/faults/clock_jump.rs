@@ -1,12 +1,16 @@
 //! A host's clock steps, and steps back later.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World};
 
 pub(super) struct ClockJump;
 
 impl Fault for ClockJump {
     fn name(&self) -> &'static str {
         "clock-jump"
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     /// `amount`: milliseconds, forwards or backwards; within the margin or far beyond.

@@ -1,13 +1,17 @@
 //! The node that executes operations stops right after a step of one of them has begun, completed or been reverted,
 //! and restarts.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World};
 
 pub(super) struct ExecutorCrash;
 
 impl Fault for ExecutorCrash {
     fn name(&self) -> &'static str {
         "executor-crash"
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::OwnChoice
     }
 
     /// Its duration covers the wait until an operation makes progress, and the outage after that.

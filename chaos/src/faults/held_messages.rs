@@ -1,6 +1,6 @@
 //! Messages between two groups of hosts are held, and arrive all at once in the end.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, disturb, one_side};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World, across, disturb, one_side};
 
 pub(super) struct HeldMessages;
 
@@ -11,6 +11,10 @@ impl Fault for HeldMessages {
 
     fn disturbs_network(&self) -> bool {
         true
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     fn draw(&self, plan: &Plan, dice: &Dice) -> Option<Shape> {

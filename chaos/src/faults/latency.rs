@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, disturb, one_side};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World, across, disturb, one_side};
 
 pub(super) struct Latency;
 
@@ -13,6 +13,10 @@ impl Fault for Latency {
 
     fn disturbs_network(&self) -> bool {
         true
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     /// `amount`: the longest that a message takes, milliseconds.

@@ -1,7 +1,7 @@
 //! Links break at some messages and recover at others. A lost message is not sent again: its connection hangs until one
 //! end closes it.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, disturb, one_side};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World, across, disturb, one_side};
 
 pub(super) struct LostMessages;
 
@@ -12,6 +12,10 @@ impl Fault for LostMessages {
 
     fn disturbs_network(&self) -> bool {
         true
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     /// `amount`: how many of 10,000 messages break their link.

@@ -53,6 +53,17 @@ pub struct Shape {
     pub amount: i64,
 }
 
+/// What the positions in a fault's `on` may name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Targets {
+    /// Only nodes.
+    Nodes,
+    /// Nodes, clients and the serve-only node.
+    Hosts,
+    /// The fault finds its target by itself, and ignores `on`.
+    OwnChoice,
+}
+
 /// One kind of fault.
 pub trait Fault: Sync {
     /// Its name in plans and reports.
@@ -65,6 +76,11 @@ pub trait Fault: Sync {
     fn disturbs_network(&self) -> bool {
         false
     }
+    /// What it can affect.
+    fn targets(&self) -> Targets {
+        Targets::Nodes
+    }
+
     /// Draws one; `None`: the plan's cluster can't have it.
     fn draw(&self, plan: &Plan, dice: &Dice) -> Option<Shape>;
     /// Begins it; `None`: there is nothing to affect now.

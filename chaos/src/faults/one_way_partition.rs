@@ -1,6 +1,6 @@
 //! Messages from one group of hosts to the others are lost; those the other way arrive.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, disturb, one_side};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World, across, disturb, one_side};
 
 pub(super) struct OneWayPartition;
 
@@ -11,6 +11,10 @@ impl Fault for OneWayPartition {
 
     fn disturbs_network(&self) -> bool {
         true
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     /// `amount` 1: towards the group instead of from it.

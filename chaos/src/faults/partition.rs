@@ -1,6 +1,6 @@
 //! No message passes between two groups of hosts; what is on its way is lost.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World, across, disturb, one_side};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World, across, disturb, one_side};
 
 pub(super) struct Partition;
 
@@ -11,6 +11,10 @@ impl Fault for Partition {
 
     fn disturbs_network(&self) -> bool {
         true
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::Hosts
     }
 
     fn draw(&self, plan: &Plan, dice: &Dice) -> Option<Shape> {

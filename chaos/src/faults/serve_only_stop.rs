@@ -1,12 +1,16 @@
 //! An autoscaler stops the serve-only node, and starts another one.
 
-use super::{Dice, End, Fault, Injection, Plan, Shape, World};
+use super::{Dice, End, Fault, Injection, Plan, Shape, Targets, World};
 
 pub(super) struct ServeOnlyStop;
 
 impl Fault for ServeOnlyStop {
     fn name(&self) -> &'static str {
         "serve-only-stop"
+    }
+
+    fn targets(&self) -> Targets {
+        Targets::OwnChoice
     }
 
     /// With `amount` 0 the machine stops at once, and with 1 the node leaves in good order.

@@ -64,10 +64,11 @@ fn the_first_seed_that_breaks_a_promise_ends_a_sweep_and_is_written_down() {
     let (code, text, stderr) = fake.run("sim --seeds 1..100 --jobs 4");
     assert_eq!(code, 1);
     assert!(text.contains("a promise was broken by seed-3"), "{text}");
-    for line in ["seed      3", "broken    billed twice", "oracle    ledger, at 12.345 s", "line 59"] {
+    for line in ["seed      3", "broken    billed twice", "oracle    ledger, at 12.345 s"] {
         assert!(stderr.contains(line), "{line} in {stderr}");
     }
-    assert!(!stderr.contains("line 19\n") && stderr.contains("line 20\n"), "the last 40 lines: {stderr}");
+    let (_, alone, its_case) = fake.run("sim --seeds 3..4");
+    assert!(alone.lines().count() + its_case.lines().count() <= 25, "{its_case}{alone}");
     assert!(stderr.contains("replay --plan chaos-failures/seed-3/plan.json"), "{stderr}");
     let folder = fake.path("chaos-failures/seed-3");
     let read = |name| fs::read_to_string(folder.join(name)).unwrap();
@@ -146,6 +147,16 @@ fn a_replay_prints_its_timeline_its_faults_and_its_verdict() {
     let (code, text, _) = fake.run("replay --plan plan.json");
     assert_eq!(code, 1);
     assert!(text.ends_with("verdict    broken: billed twice (ledger, at 12.345 s)\n"), "{text}");
+}
+
+#[test]
+fn a_replay_fails_if_its_plan_misses_a_situation() {
+    let fake = Fake::new("say $held");
+    let plan = Plan { expects: vec!["something-else".to_owned()], ..plan() };
+    fs::write(fake.path("plan.json"), serde_json::to_string(&plan).unwrap()).unwrap();
+    let (code, text, _) = fake.run("replay --plan plan.json --situations");
+    assert_eq!(code, 1);
+    assert!(text.contains("torn-tail-cut") && text.ends_with("did not produce something-else\n"), "{text}");
 }
 
 #[test]
