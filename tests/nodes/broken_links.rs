@@ -12,7 +12,10 @@ use andante_testkit::{
     trio::{NODES, ServedApi, Trio, request, streamed},
 };
 use tokio::time::Instant;
-use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
+use tonic::Streaming;
+use tonic_health::pb::{
+    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_client::HealthClient,
+};
 
 const CAMPAIGN: &str = "c1";
 
@@ -21,11 +24,24 @@ async fn health(api: &ServedApi, service: &str) -> ServingStatus {
     HealthClient::new(api.channel.clone()).check(request).await.expect("answers").into_inner().status()
 }
 
-/// Waits until a node has reported this health under the name for load balancers.
-async fn until_health(api: &ServedApi, wanted: ServingStatus) {
+/// Watches a node's health under the name for load balancers.
+async fn watch(api: &ServedApi) -> Streaming<HealthCheckResponse> {
     let request = HealthCheckRequest { service: "andante.serving".into() };
-    let mut changes = HealthClient::new(api.channel.clone()).watch(request).await.expect("answers").into_inner();
-    let seen = async { while changes.message().await.expect("goes on").expect("goes on").status() != wanted {} };
+    HealthClient::new(api.channel.clone()).watch(request).await.expect("answers").into_inner()
+}
+
+/// Waits until a node has reported this health. Like gRPC's own health checks, it renews a watch that has ended.
+async fn until_health(api: &ServedApi, wanted: ServingStatus) {
+    let seen = async {
+        loop {
+            let mut changes = watch(api).await;
+            while let Some(change) = changes.message().await.expect("no error") {
+                if change.status() == wanted {
+                    return;
+                }
+            }
+        }
+    };
     tokio::time::timeout(andante_testkit::trio::PATIENCE, seen).await.expect("the health changes");
 }
 
@@ -72,8 +88,13 @@ async fn a_node_stops_serving_when_it_is_cut_off_but_not_when_the_others_are_dow
     let mut trio = Trio::start(1).await;
     let api = trio.serve(0).await;
     until_health(&api, ServingStatus::Serving).await;
+    let mut changes = watch(&api).await;
     trio.wires.isolate(0, [1, 2]);
-    until_health(&api, ServingStatus::NotServing).await;
+    // The watch ends, so that a load balancer can give the next one to another node.
+    for expected in [Some(ServingStatus::Serving), Some(ServingStatus::NotServing), None] {
+        let change = tokio::time::timeout(andante_testkit::trio::PATIENCE, changes.message()).await.expect("in time");
+        assert_eq!(change.expect("no error").map(|change| change.status()), expected);
+    }
     assert_eq!(health(&api, "").await, ServingStatus::Serving, "the released probe keeps its meaning");
     assert!(!trio.node(1).is_cut_off() && !trio.node(2).is_cut_off());
     trio.wires.heal();

@@ -19,7 +19,10 @@ use futures::{
     future::{BoxFuture, ready},
     stream::{self, BoxStream},
 };
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 use tonic::{
     Request, Response, Status,
     body::Body,
@@ -42,6 +45,9 @@ const SERVING: &str = "andante.serving";
 pub(super) const LIST: &str = "/grpc.health.v1.Health/List";
 /// How often a watch checks whether the node is cut off.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A watch ends this long after it has said NOT_SERVING. Behind a load balancer, the client's next watch then reaches a
+/// node that serves. Clients watch again at once, so the delay limits their rate.
+const NOT_SERVING_FOR: Duration = Duration::from_secs(1);
 
 /// The answer of [`LIST`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -75,8 +81,9 @@ impl HealthHandler {
         HealthListResponse { statuses: names.map(|name| (name.to_owned(), answer(self.status(name)))).collect() }
     }
 
-    /// Waits until a service's status differs from `sent`. Returns `None` if the server drains first.
+    /// Waits until a service's status differs from `sent`. Returns `None` if the watch should end.
     async fn next(&mut self, service: &str, sent: Option<ServingStatus>) -> Option<ServingStatus> {
+        let ends_at = Instant::now() + NOT_SERVING_FOR;
         loop {
             let status = self.status(service);
             if Some(status) != sent {
@@ -86,6 +93,7 @@ impl HealthHandler {
                 biased;
                 Ok(()) = self.serves.changed() => {}
                 _ = self.draining.wait_for(|draining| *draining) => return None,
+                () = sleep_until(ends_at), if status == ServingStatus::NotServing => return None,
                 () = sleep(CHECK_EVERY), if service == SERVING => {}
             }
         }
