@@ -425,6 +425,22 @@ tests:
               summary: "1000 connections are open on node-1:7401, which is close to the limit"
               runbook: deploy/alerts.md#andanteconnectionsrunout
 
+  - name: a fleet that fits the limit of only one node
+    interval: 1m
+    input_series:
+      - { series: 'andante_grpc_open_connections{job="andante",instance="node-1:7401"}', values: '5000x10' }
+      - { series: 'andante_grpc_allowed_connections{job="andante",instance="node-1:7401"}', values: '16384x10' }
+      - { series: 'andante_grpc_open_connections{job="andante",instance="node-2:7401"}', values: '512x10' }
+      - { series: 'andante_grpc_allowed_connections{job="andante",instance="node-2:7401"}', values: '512x10' }
+    alert_rule_test:
+      - alertname: AndanteConnectionsRunOut
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { instance: "node-2:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "512 connections are open on node-2:7401, which is close to the limit"
+              runbook: deploy/alerts.md#andanteconnectionsrunout
+
   - name: a certificate that nobody has renewed two days before its end
     interval: 1m
     input_series:

@@ -270,8 +270,10 @@ groups:
           runbook: deploy/alerts.md#andanteworkrefused
 
       - alert: AndanteConnectionsRunOut
-        # The threshold is 80 % of the default `max_connections`, which is 1,024.
-        expr: andante_grpc_open_connections > 819
+        # Nodes before 0.7.0 do not export their limit, whose default was 1,024.
+        expr: >-
+          andante_grpc_open_connections > 0.8 * andante_grpc_allowed_connections
+          or (andante_grpc_open_connections > 819 unless andante_grpc_allowed_connections)
         for: 5m
         labels: { severity: warning }
         annotations:

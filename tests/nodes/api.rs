@@ -473,6 +473,7 @@ async fn connections_beyond_the_limit_wait_for_their_turn() {
         }
     };
     tokio::time::timeout(TIMEOUT, full).await.expect("all connections are taken");
+    assert_eq!(served.node.metrics().grpc_connections_allowed.get(), 16);
     assert!(!waiting.is_finished());
     drop(idle);
     let answer =

@@ -289,6 +289,7 @@ fn stop_beside_silent_clients(program: &Path) -> Duration {
     let silent: Vec<TcpStream> = (0..=CONNECTIONS_MAX).map(|_| connect(grpc, b"")).collect();
     cluster.command(0, &["server", "info"]);
     drop(silent);
+    until("the warning", || cluster.members[0].logged().contains("all connections are in use").then_some(()));
 
     // These clients behave as if their machines were gone.
     let _gone = [connect(grpc, b""), connect(grpc, GREETING), connect(http, b""), connect(http, b"GET /livez HTTP")];

@@ -464,7 +464,7 @@ mod tests {
             ("drain_ms = \"10s\"", ["drain_ms: ", "Example: drain_ms = 10000"]),
             ("drain_ms = -1", ["drain_ms: ", "Example: drain_ms = 10000"]),
             ("drain_ms = true", ["drain_ms: ", "Example: drain_ms = 10000"]),
-            ("max_connections = 5000000000", ["max_connections: 5000000000 is too large", "max_connections = 1024"]),
+            ("max_connections = 5000000000", ["max_connections: 5000000000 is too large", "max_connections = 16384"]),
             ("shards = \"many\"", ["shards: ", "Example: shards = 16"]),
             ("settings.tick_ms = 50.5", ["settings.tick_ms: ", "Example: settings.tick_ms = 100"]),
             ("settings.promoted_share = \"half\"", ["settings.promoted_share: ", "settings.promoted_share = 1.0"]),

@@ -201,7 +201,7 @@ impl Default for Config {
             insecure: false,
             insecure_http: false,
             shards: None,
-            max_connections: 1_024,
+            max_connections: 16_384,
             max_connection_age_ms: 300_000,
             drain_ms: 10_000,
             log_format: LogFormat::Text,

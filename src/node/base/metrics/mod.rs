@@ -119,6 +119,8 @@ metrics! {
         "Reports of campaigns' traffic that this node sent to the leaders of their shards";
     pub grpc_connections: Gauge = "grpc_open", "connections",
         "Open gRPC connections";
+    pub grpc_connections_allowed: Gauge = "grpc_allowed", "connections",
+        "The most gRPC connections that the node accepts";
     pub failed_handshakes: Counter = "grpc_failed", "handshakes",
         "gRPC connections closed because their TLS handshake failed or took too long";
     pub certificate_expiry: Gauge = "certificate_expiry", "seconds",

@@ -23,7 +23,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf},
     sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
@@ -32,6 +32,8 @@ use super::batching::Batching;
 
 /// Pause after a failed accept. Its usual cause, a lack of file descriptors, lasts longer than an immediate retry.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The shortest time between two warnings that all connections are in use.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Time for a TLS handshake, which takes two round trips and some computation.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -177,9 +179,17 @@ pub(crate) fn connections(
     draining: watch::Receiver<bool>,
 ) -> impl Stream<Item = Connection> + use<> {
     let places = Places::new(max, metrics.grpc_connections.clone());
-    let plain = stream::unfold((incoming, places), |(mut incoming, places)| async {
+    metrics.grpc_connections_allowed.set(max as i64);
+    let plain = stream::unfold((incoming, places, Instant::now()), |(mut incoming, places, mut warn_at)| async move {
+        if places.free.available_permits() == 0 && Instant::now() >= warn_at {
+            warn_at = Instant::now() + WARN_EVERY;
+            tracing::warn!(
+                limit = places.count,
+                "all connections are in use, so new clients wait. Raise max_connections"
+            );
+        }
         let connection = places.accept(&mut *incoming).await?;
-        Some((connection, (incoming, places)))
+        Some((connection, (incoming, places, warn_at)))
     });
     let connections = match tls {
         None => plain.left_stream(),
