@@ -212,6 +212,57 @@ class Retries(Blocking):
             until_calls_reach([False, True, True])
             client.close()
 
+    def test_the_channel_of_a_name_with_several_addresses_is_closed_after_its_running_call(self):
+        named = []
+        addresses = [self.node(Prepared([LIFTED]))[0] for _ in range(2)]
+
+        def until_open(count):
+            until = time.monotonic() + DEADLINE_S
+            while len(client._nodes._by_address[name]) != count:
+                self.assertLess(time.monotonic(), until, f"the client does not have {count} channels")
+                time.sleep(0.01)
+
+        def grow(request, context):
+            named.extend(addresses)
+            until_open(3)
+            return LIFTED
+
+        name, _ = self.node(Prepared([grow]))
+        with mock.patch.multiple(channels, look_up=lambda name: list(named), LOOK_UP_EVERY_S=0.05):
+            with mock.patch("andante.nodes.is_name", lambda address: True):
+                client = self.client([name])
+            self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
+            until_open(2)
+            client.close()
+
+    def test_the_proxy_is_chosen_as_grpc_chooses_it(self):
+        for address, variables, expected in [
+            ("nodes.andante.svc:7400", {}, True),
+            ("nodes.andante.svc:7400", {"no_proxy": "localhost, .SVC"}, False),
+            ("nodes.andante.svc:7400", {"no_proxy": ".svc", "no_grpc_proxy": ""}, True),
+            ("nodes.andante.svc:7400", {"no_proxy": "10.0.0.0/8,"}, True),
+            ("nodes.andante.svc:7400", {"grpc_proxy": ""}, False),
+            ("10.1.2.3:7400", {"no_proxy": "10.0.0.0/8"}, False),
+        ]:
+            with mock.patch("os.environ", {"https_proxy": "http://127.0.0.1:1", **variables}):
+                self.assertEqual(andante.names.is_proxied(address), expected, variables)
+
+    def test_a_header_goes_with_the_calls_inside_its_block(self):
+        seen = []
+
+        def note(request, context):
+            seen.append([value for name, value in context.invocation_metadata() if name == "traceparent"])
+            return LIFTED
+
+        client, _ = self.serve(LOST, note)
+        with andante.header("traceparent", "outer"), andante.header("Traceparent", "inner"):
+            client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+        client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+        self.assertEqual(seen, [["inner"], []])
+        for name, value in [("Authorization", "x"), ("grpc-timeout", "1S"), ("a b", "x"), ("a", "x\n"), ("a", None)]:
+            with self.assertRaisesRegex(ValueError, f"the header '{name}' is invalid"), andante.header(name, value):
+                pass
+
     def test_without_a_node_the_error_says_why_and_that_nothing_was_done(self):
         # The client waits for a node until the last share of the deadline. Its one attempt must not time out then.
         for module in ("nodes", "retry"):

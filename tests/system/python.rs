@@ -23,7 +23,7 @@ fn install() -> Result<PathBuf, String> {
     let sources = folders.iter().flat_map(|folder| files(&repository(folder)));
     let inputs: Vec<PathBuf> = sources.chain([versions.clone()]).collect();
     let client = format!("{}[kafka]", client.display());
-    python_environment("python", &["--constraint".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
+    python_environment("python", &["--requirement".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
 }
 
 /// The command that runs the tests in these modules of `tests/python`.
@@ -78,5 +78,16 @@ fn the_kafka_consumer_bills_each_play_once_through_rebalances_and_kills() {
     let ports = Ports::reserve();
     let first_port = ports.address(0).port().to_string();
     let ran = succeed(unittest(&python, &["kafka_consumer"]).env("PROGRAM", ANDANTE).env("PORT", first_port));
+    ran.unwrap_or_else(|problems| panic!("{problems}"));
+}
+
+#[test]
+fn the_python_client_bills_every_play_in_application_servers_and_behind_proxies() {
+    let test = "the_python_client_bills_every_play_in_application_servers_and_behind_proxies";
+    let proxies = ["haproxy", "tinyproxy"].iter().try_for_each(|name| succeed(Command::new(name).arg("-v")).map(drop));
+    let Some(python) = or_skip(test, proxies.and_then(|()| install())) else { return };
+    let ports = Ports::reserve();
+    let first_port = ports.address(0).port().to_string();
+    let ran = succeed(unittest(&python, &["servers"]).env("PROGRAM", ANDANTE).env("PORT", first_port));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }

@@ -21,6 +21,7 @@ from andante.errors import (
     UnsupportedError,
 )
 from andante.forecast import Forecast, OptInForecast, Plays
+from andante.headers import header
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
@@ -62,6 +63,7 @@ __all__ = [
     "UnsupportedError",
     "apply_offers",
     "from_micros",
+    "header",
     "impression",
     "is_held_out",
     "last_report",

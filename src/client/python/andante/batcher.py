@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import logging
 import math
+import os
 import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from andante.client import AsyncClient, Client
@@ -27,6 +29,9 @@ LOG = logging.getLogger("andante")
 TOKEN_BYTES_MAX = 64
 # A batch gets this much time even if its events have used up their deadline while they waited.
 SHORTEST_REPORT_S = 1.0
+# How long a program that ends with an open batcher waits for its pending events.
+EXIT_WITHIN_S = 10.0
+LEFT_AT_EXIT = "%d outcomes were not confirmed before the program ended"
 
 
 class BatcherFullError(Exception):
@@ -122,25 +127,43 @@ class _Batches:
             if len(self._waiting) >= self._config.batch_events and len(self._patient) == self._config.batches_in_flight:
                 self._end_waits()
 
-    async def flush(self, *, close: bool = False) -> None:
+    async def flush(self, *, close: bool = False, timeout_s: float | None = None) -> bool:
         with self._monitor.lock:
             self._closed |= close
             below = self._flush_below = self._accepted
             self._monitor.notify()
             self._end_waits()
-            await self._monitor.wait_for(lambda: self._oldest_pending() >= below)
+            return await self._monitor.wait_for(lambda: self._oldest_pending() >= below, timeout_s)
 
     async def work(self) -> None:
         """Reports one batch after the other until the batcher is closed."""
         while batch := await self._take():
             try:
                 await self._resolve(batch)
+            except asyncio.CancelledError:
+                self._waiting.extendleft(reversed(batch))
+                self.pending += len(batch)
+                raise
             finally:
                 with self._monitor.lock:
                     self._in_flight.remove(batch[0].number)
                     self._patient.discard(batch[0].number)
                     self.pending -= len(batch)
                     self._monitor.notify()
+
+    async def work_in_loop(self) -> None:
+        """Does the `work`. When `asyncio.run` cancels it at the loop's end, it first reports the pending events."""
+        try:
+            await self.work()
+        except asyncio.CancelledError:
+            self._closed = True
+            self._flush_below = self._accepted
+            self._config = replace(self._config, deadline_s=min(self._config.deadline_s, EXIT_WITHIN_S))
+            try:
+                await asyncio.wait_for(self.work(), EXIT_WITHIN_S)
+            except asyncio.TimeoutError:
+                LOG.error(LEFT_AT_EXIT, self.pending)
+            raise
 
     async def _wait_for_room(self, timeout_s: float | None) -> None:
         limit = self._config.pending_events
@@ -213,7 +236,7 @@ class OutcomeBatcher:
     """Collects events and reports them in batches. Share one batcher between threads, and close it before the client.
 
     An accepted event is retried until it has a final status or its deadline has passed. Events may arrive in any order.
-    They are kept only in memory, so close the batcher before your program exits.
+    They are kept only in memory. A program that ends normally without `close` waits up to ten seconds for them.
 
     Batches are patient, so a result usually takes up to half a second. They are not patient while there is a backlog,
     and `flush` and `close` end their wait.
@@ -233,6 +256,8 @@ class OutcomeBatcher:
         ]
         for worker in self._workers:
             worker.start()
+        self._process = os.getpid()
+        atexit.register(self._flush_at_exit)
 
     def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> Future[OutcomeResult]:
         """Accepts an event and returns a receipt for its result. The event is reported even if you drop the receipt.
@@ -247,7 +272,13 @@ class OutcomeBatcher:
 
         Raises:
             BatcherFullError: The timeout has passed.
+            RuntimeError: The batcher was created in another process.
         """
+        if self._is_inherited():
+            raise RuntimeError(
+                "this OutcomeBatcher was created before a fork, so it cannot report. Create it and its Client in each "
+                "worker process, for example in gunicorn's post_worker_init, or run gunicorn without --preload"
+            )
         receipt: Future[OutcomeResult] = Future()
         # A running future cannot be cancelled.
         receipt.set_running_or_notify_cancel()
@@ -261,13 +292,25 @@ class OutcomeBatcher:
 
     def flush(self) -> None:
         """Sends the waiting events at once, and returns when all events accepted so far have results."""
-        finish(self._batches.flush())
+        if not self._is_inherited():
+            finish(self._batches.flush())
 
     def close(self) -> None:
         """Accepts no more events, and returns when all events have results."""
+        if self._is_inherited():
+            return
         finish(self._batches.flush(close=True))
+        atexit.unregister(self._flush_at_exit)
         for worker in self._workers:
             worker.join()
+
+    def _is_inherited(self) -> bool:
+        """Returns whether this is the copy in a forked process. The threads and the events stay with the parent."""
+        return self._process != os.getpid()
+
+    def _flush_at_exit(self) -> None:
+        if not self._is_inherited() and not finish(self._batches.flush(timeout_s=EXIT_WITHIN_S)):
+            LOG.error(LEFT_AT_EXIT, self.pending_events)
 
     def __enter__(self) -> Self:
         return self
@@ -289,7 +332,7 @@ class AsyncOutcomeBatcher:
             raise TypeError("AsyncOutcomeBatcher needs an AsyncClient. Use OutcomeBatcher with a Client")
         config = config or BatcherConfig()
         self._batches = _Batches(report, _hurry_of(client), LoopMonitor(), config)
-        self._workers = [asyncio.create_task(self._batches.work()) for _ in range(config.batches_in_flight)]
+        self._workers = [asyncio.create_task(self._batches.work_in_loop()) for _ in range(config.batches_in_flight)]
 
     async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:
         """Accepts an event like `OutcomeBatcher.send`. Await the returned receipt if you need the result."""

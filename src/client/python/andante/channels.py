@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import json
+import sys
 import threading
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Sequence
 from functools import partial
 from typing import Any
 
 import grpc
 
 from andante.errors import UnknownFateError, classify
+from andante.headers import Metadata
 from andante.names import LOOK_UP_EVERY_S, is_loopback, look_up
-from andante.nodes import Headers, Metadata, Nodes, Token
+from andante.nodes import Headers, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
 # How long `close` waits for gRPC to stop watching the channels.
@@ -49,6 +52,7 @@ class BlockingNodes(Nodes):
     """Nodes whose coroutines block the calling thread and never suspend."""
 
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
+        _cooperate_with_gevent()
         super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
         self._watches: dict[Any, Callable[[grpc.ChannelConnectivity], None]] = {}
         # It keeps the lookups from adding a channel while the client closes.
@@ -98,8 +102,8 @@ class BlockingNodes(Nodes):
             return False
         return True
 
-    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
-        return _open(grpc, address, ca_pem, tls_name)
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
+        return _open(grpc, address, ca_pem, tls_name, is_direct)
 
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         if not isinstance(rpc, grpc.UnaryStreamMultiCallable):
@@ -111,6 +115,11 @@ class BlockingNodes(Nodes):
 
         async def read() -> Any:
             return next(stream, None)
+
+        # OpenTelemetry's instrumentation wraps the call in a generator, which no other thread can cancel. Only the
+        # keepalive pings then limit the wait for the first reply.
+        if isinstance(stream, Generator):
+            return _replies(await read(), read, stream.close), None
 
         # A gRPC deadline would end the whole stream, so a timer limits the wait for the first reply.
         timer = threading.Timer(timeout_s, stream.cancel)
@@ -166,8 +175,8 @@ class AsyncNodes(Nodes):
             self._tasks = [*(task for task in self._tasks if not task.done()), asyncio.create_task(work())]
         return not self._closed
 
-    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
-        return _open(grpc.aio, address, ca_pem, tls_name)
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
+        return _open(grpc.aio, address, ca_pem, tls_name, is_direct)
 
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         if not isinstance(rpc, grpc.aio.UnaryStreamMultiCallable):
@@ -203,13 +212,23 @@ class AsyncNodes(Nodes):
             await channel.wait_for_state_change(state)
 
 
-def _open(api: Any, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
+def _open(api: Any, address: str, ca_pem: bytes | None, tls_name: str | None, is_direct: bool) -> Any:
+    options = list(OPTIONS)
+    # A proxy from the environment would see the access token, which a local node may get without TLS.
+    if is_direct or (not ca_pem and is_loopback(address)):
+        options.append(("grpc.enable_http_proxy", 0))
     if not ca_pem:
-        # A proxy from the environment would see the access token, which a local node may get without TLS.
-        direct = [("grpc.enable_http_proxy", 0)] if is_loopback(address) else []
-        return api.insecure_channel(address, [*OPTIONS, *direct])
-    name = [("grpc.ssl_target_name_override", tls_name)] if tls_name else []
-    return api.secure_channel(address, grpc.ssl_channel_credentials(ca_pem), [*OPTIONS, *name])
+        return api.insecure_channel(address, options)
+    if tls_name:
+        options.append(("grpc.ssl_target_name_override", tls_name))
+    return api.secure_channel(address, grpc.ssl_channel_credentials(ca_pem), options)
+
+
+def _cooperate_with_gevent() -> None:
+    """Makes gRPC yield to other greenlets if gevent has replaced threads. The process would hang otherwise."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey and monkey.is_module_patched("threading"):
+        importlib.import_module("grpc.experimental.gevent").init_gevent()
 
 
 async def _replies(

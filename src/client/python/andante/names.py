@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import socket
 from contextlib import suppress
 
@@ -30,6 +31,24 @@ def is_loopback(address: str) -> bool:
     with suppress(ValueError):
         return ipaddress.ip_address(host_of(address)).is_loopback
     return host_of(address) == "localhost"
+
+
+def is_proxied(address: str) -> bool:
+    """Returns whether gRPC reaches `host:port` through an HTTP proxy. It reads the environment as gRPC does."""
+    if not _first_variable("grpc_proxy", "https_proxy", "http_proxy").startswith("http://"):
+        return False
+    host = host_of(address).lower()
+    for entry in _first_variable("no_grpc_proxy", "no_proxy").lower().split(","):
+        if entry and host.endswith(entry.strip()):
+            return False
+        with suppress(ValueError):
+            if ipaddress.ip_address(host) in ipaddress.ip_network(entry.strip(), strict=False):
+                return False
+    return True
+
+
+def _first_variable(*names: str) -> str:
+    return next((os.environ[name] for name in names if name in os.environ), "")
 
 
 def look_up(address: str) -> list[str]:

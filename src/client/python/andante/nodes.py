@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import logging
+import os
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import grpc
 
 from andante.errors import AccessDeniedError, AndanteError, RefusedError, classify
+from andante.headers import ADDED, Metadata
 from andante.home import CLUSTER, Home
-from andante.names import host_of, is_loopback, is_name
+from andante.names import host_of, is_loopback, is_name, is_proxied
 from andante.waiting import Monitor
 
 # Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
 Method = Callable[[Any], Any]
-Metadata = tuple[tuple[str, str], ...]
 # An access token, or a function that returns the current one.
 Token = str | Callable[[], str] | None
 Headers = Iterable[tuple[str, str | bytes]] | None
@@ -30,13 +33,17 @@ LAST_SHARE = 0.1
 # How long a new client waits for its nodes to name their cluster.
 CHOOSE_WITHIN_S = 2.0
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
+FORKED = (
+    "this Client was created before a fork, so its calls may fail and it cannot avoid failed nodes. "
+    "Create it in each worker process, for example in gunicorn's post_worker_init"
+)
 
 
 class Nodes(ABC):
     """The nodes of one cluster. A subclass connects to them with gRPC's blocking or asyncio API.
 
     Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel. Once a name
-    has several IP addresses, each of them gets a channel instead.
+    has several IP addresses, each of them gets a channel instead, unless a proxy resolves the name.
     """
 
     def __init__(
@@ -50,7 +57,7 @@ class Nodes(ABC):
         self.home = Home()
         self._tls_name = tls_name
         self._names = [address for address in dict.fromkeys(addresses) if is_name(address)]
-        # The channels of each address. The first has the address itself as its key, and the others an IP address.
+        # The channels of each address. Their keys are the address itself or its IP addresses.
         self._by_address = {address: {address: self._open(address, ca_pem, tls_name)} for address in addresses}
         # The channels that get calls. The list is replaced, and never changed.
         self.channels = [channels[address] for address, channels in self._by_address.items()]
@@ -63,6 +70,10 @@ class Nodes(ABC):
         self._ready: set[Any] = set()
         # The node of each running attempt that the node may hold on purpose.
         self._holders: list[Any] = []
+        # The node of each running attempt, and of each stream that the caller still has.
+        self._busy: list[Any] = []
+        self._streams: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
+        self._process = os.getpid()
         self._turn = 0
         self._closed = False
 
@@ -80,6 +91,9 @@ class Nodes(ABC):
             AndanteError: The attempt failed.
         """
         until = time.monotonic() + timeout_s
+        if self._process != os.getpid():
+            self._process = os.getpid()
+            logging.getLogger("andante").error(FORKED)
         if not (self._is_chosen or is_urgent):
             await self._choose_cluster(min(timeout_s / 2, CHOOSE_WITHIN_S))
         while True:
@@ -107,10 +121,14 @@ class Nodes(ABC):
                         raise error from None
             else:
                 if self.home.learn(node, headers) in (None, self.home.cluster):
+                    if isinstance(answer, AsyncGenerator):
+                        with self._monitor.lock:
+                            self._streams[answer] = node
                     return answer
             finally:
-                if may_be_held:
-                    with self._monitor.lock:
+                with self._monitor.lock:
+                    self._busy.remove(node)
+                    if may_be_held:
                         self._holders.remove(node)
 
     def tell_holders(self, method: Method, request: Any, timeout_s: float) -> None:
@@ -135,8 +153,8 @@ class Nodes(ABC):
         """Starts work in the background. Returns False if that is not possible."""
 
     @abstractmethod
-    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
-        """Creates the channel to one address."""
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
+        """Creates the channel to one address. A direct channel ignores the environment's proxy."""
 
     @abstractmethod
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
@@ -151,16 +169,25 @@ class Nodes(ABC):
         """Closes a channel."""
 
     def _found(self, name: str, found: list[str]) -> None:
-        """Gives each of these IP addresses of a name a channel, and closes those of the name's former addresses."""
+        """Gives each of these IP addresses of a name a channel, and closes the channels that these replace."""
+        if is_proxied(name):
+            found = [address for address in found if not is_proxied(address)]
+        new: list[Any] = []
+        gone: list[Any] = []
         with self._monitor.lock:
-            channels, new, gone = self._by_address[name], [], []
-            if not self._closed and len(found) > (1 if len(channels) == 1 else 0):
+            channels = self._by_address[name]
+            fewest = 2 if list(channels) == [name] else 1
+            if not self._closed and len(found) >= fewest:
                 for address in found:
                     if address not in channels:
-                        channels[address] = self._open(address, self._ca_pem, self._tls_name or host_of(name))
+                        tls_name = self._tls_name or host_of(name)
+                        channels[address] = self._open(address, self._ca_pem, tls_name, is_direct=True)
                         new.append(channels[address])
-                gone = [channels.pop(address) for address in list(channels)[1:] if address not in found]
-                self.channels = [one for each in self._by_address.values() for one in [*each.values()][len(each) > 1 :]]
+                # The name's own channel stays open until a lookup finds it without running calls.
+                is_in_use = channels.get(name) in [*self._busy, *self._streams.values()]
+                kept = [*found, name] if is_in_use else found
+                gone = [channels.pop(address) for address in list(channels) if address not in kept]
+                self.channels = self._channels_for_calls()
             self._unresolved.discard(name)
             self._monitor.notify()
         for channel in new:
@@ -169,6 +196,13 @@ class Nodes(ABC):
             self._drop(channel)
             self._set_state(channel, grpc.ChannelConnectivity.SHUTDOWN)
             self.home.remove(channel)
+
+    def _channels_for_calls(self) -> list[Any]:
+        chosen: list[Any] = []
+        for given, channels in self._by_address.items():
+            resolved = [channel for address, channel in channels.items() if address != given]
+            chosen.extend(resolved or channels.values())
+        return chosen
 
     def _all_channels(self) -> list[Any]:
         return [channel for channels in self._by_address.values() for channel in channels.values()]
@@ -232,6 +266,7 @@ class Nodes(ABC):
             self._monitor.notify()
 
     async def _next(self, timeout_s: float) -> Any:
+        """Returns the node for an attempt. The caller removes it from `_busy` afterwards."""
         with self._monitor.lock:
             usable = self._usable()
             if not usable:
@@ -243,15 +278,19 @@ class Nodes(ABC):
                 channel = self.channels[self._turn % len(self.channels)]
                 self._turn += 1
                 if channel in usable:
-                    return channel
-            return self.channels[0]
+                    break
+            else:
+                channel = self.channels[0]
+            self._busy.append(channel)
+            return channel
 
     def _usable(self) -> set[Any]:
         return {channel for channel in self.channels if channel in self._ready and not self.home.lacks(channel)}
 
 
 def _to(cluster: str | None, metadata: Metadata) -> Metadata:
-    """Adds the cluster that a call is meant for, if it is known."""
+    """Adds the caller's own headers, and the cluster that a call is meant for if that is known."""
+    metadata += ADDED.get()
     return (*metadata, (CLUSTER, cluster)) if cluster else metadata
 
 
