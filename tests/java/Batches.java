@@ -42,6 +42,7 @@ final class Batches {
         aBlockedSenderEndsTheWait();
         aFullBatcherAcceptsEventsAgainWhenABatchIsDone();
         everyEventOfManySendersIsReportedOnce();
+        aProgramThatEndsWithoutClosingSendsItsEvents();
         Retries.check(LOGGED, List.of());
         eventsThatWereNotCountedAreLogged();
         valuesOutOfRangeAreNamed();
@@ -60,6 +61,21 @@ final class Batches {
             batcher.close();
             Retries.check(sent(node), List.of("3", "3", "1"));
             Retries.check(failure(() -> batcher.send(event(7))), "the batcher is closed");
+        }
+    }
+
+    private static void aProgramThatEndsWithoutClosingSendsItsEvents() throws Exception {
+        try (Prepared node = new Prepared(ECHO)) {
+            String path = System.getProperty("java.class.path");
+            ProcessBuilder program = new ProcessBuilder("java", "-classpath", path, Forgetful.class.getName(), node.address);
+            Retries.check(program.inheritIO().start().waitFor(), 0);
+            Retries.check(sent(node), List.of("1"));
+        }
+    }
+
+    static final class Forgetful {
+        public static void main(String[] addresses) throws Exception {
+            batcher(Client.connectPlain(List.of(addresses)), 3, NEVER, 100).send(event(0));
         }
     }
 

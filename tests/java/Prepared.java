@@ -29,7 +29,10 @@ import io.grpc.protobuf.ProtoUtils;
 import io.grpc.stub.ServerCalls;
 import io.grpc.stub.StreamObserver;
 import java.io.IOException;
+import java.net.SocketAddress;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Function;
 
@@ -42,6 +45,9 @@ final class Prepared implements AutoCloseable {
     final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
     final List<ReportRequest> reports = new CopyOnWriteArrayList<>();
     final List<ReverseRequest> reversals = new CopyOnWriteArrayList<>();
+    /** The connections on which calls have arrived, by the client's end. */
+    final Set<SocketAddress> connections = ConcurrentHashMap.newKeySet();
+    final List<String> traceParents = new CopyOnWriteArrayList<>();
     final Client client;
     final String address;
     /** While this is set, every call fails and uses up no answer. */
@@ -158,7 +164,7 @@ final class Prepared implements AutoCloseable {
     }
 
     /** Names the node's cluster in each answer, and refuses calls for another one. */
-    private static final class Named implements ServerInterceptor {
+    private final class Named implements ServerInterceptor {
         private static final Metadata.Key<String> CLUSTER =
             Metadata.Key.of("andante-cluster", Metadata.ASCII_STRING_MARSHALLER);
 
@@ -171,6 +177,11 @@ final class Prepared implements AutoCloseable {
         @Override
         public <Q, A> ServerCall.Listener<Q> interceptCall(
                 ServerCall<Q, A> call, Metadata headers, ServerCallHandler<Q, A> next) {
+            connections.add(call.getAttributes().get(Grpc.TRANSPORT_ATTR_REMOTE_ADDR));
+            Iterable<String> parents = headers.getAll(Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER));
+            if (parents != null) {
+                parents.forEach(traceParents::add);
+            }
             String meant = headers.get(CLUSTER);
             if (meant != null && !meant.equals(cluster)) {
                 Metadata head = new Metadata();

@@ -39,6 +39,16 @@ final class Retries {
             check(node.client.score(preview, DEADLINE), lifted);
             check(node.slots(), List.of(1, 1, 0, 0));
         }
+        // A header goes with every attempt of the client that has it.
+        try (Prepared node = new Prepared(Status.UNAVAILABLE, lifted, lifted)) {
+            node.client.withHeader("traceparent", "old").withHeader("Traceparent", "new").score(preview, DEADLINE);
+            node.client.score(preview, DEADLINE);
+            check(node.traceParents, List.of("new", "new"));
+            node.client.withHeader("Authorization", "mine");
+            throw new AssertionError("the header was accepted");
+        } catch (IllegalArgumentException e) {
+            check(e.getMessage(), "the header \"Authorization\" is invalid: the client sets it itself");
+        }
         // What is refused is not repeated.
         try (Prepared node = new Prepared(Status.INVALID_ARGUMENT)) {
             node.client.score(ScoreRequest.getDefaultInstance(), DEADLINE);
@@ -65,6 +75,8 @@ final class Retries {
                 }
             }
             check(wrong.scores, List.of());
+            // Calls and health checks share one connection.
+            check(List.of(second.connections.size(), third.connections.size()), List.of(1, 1));
             // Nothing was done twice, and no placement was given up.
             List<Integer> done = nodes.stream().flatMap(node -> node.slots().stream()).collect(Collectors.toList());
             check(done, Collections.nCopies(12, 1));

@@ -18,10 +18,12 @@ import andante.v1.ServerServiceGrpc;
 import com.google.protobuf.ByteString;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
+import io.grpc.ClientInterceptors;
 import io.grpc.ConnectivityState;
 import io.grpc.Context;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
+import io.grpc.LoadBalancerRegistry;
 import io.grpc.ManagedChannel;
 import io.grpc.ManagedChannelBuilder;
 import io.grpc.NameResolverRegistry;
@@ -109,22 +111,26 @@ public final class Client implements AutoCloseable {
             Map.of("service", "andante.v1.CampaignService", "method", "WatchPacing")),
         "retryPolicy", RETRY_POLICY);
     private static final Map<String, Object> SERVICE_CONFIG = Map.of(
-        "loadBalancingConfig", List.of(Map.of("round_robin", Map.of())),
+        "loadBalancingConfig", List.of(Map.of(Balancer.POLICY, Map.of())),
         "methodConfig", List.of(CAMPAIGNS, STREAMS));
 
     static {
         NameResolverRegistry.getDefaultRegistry().register(new Nodes());
+        LoadBalancerRegistry.getDefaultRegistry().register(new Balancer.Provider());
     }
 
-    private final ManagedChannel channel;
+    private final ManagedChannel connections;
+    /** The connections, with the headers that the caller has added. */
+    private final Channel channel;
     private final Health health;
     private final ScheduledExecutorService reconnects;
-    private final Outage outage = new Outage();
+    private final Outage outage;
 
     private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
         Home home = new Home();
-        health = new Health(node -> builder.apply(Nodes.target(node)).userAgent(USER_AGENT).build(), home);
-        channel = builder.apply(Nodes.target(addresses, health))
+        health = new Health(node -> Balancer.only(channel(), node), home);
+        connections = builder.apply(Nodes.target(addresses, health))
+            .userAgent(USER_AGENT)
             .defaultServiceConfig(SERVICE_CONFIG)
             .enableRetry()
             .intercept(home)
@@ -132,16 +138,26 @@ public final class Client implements AutoCloseable {
             .keepAliveTime(KEEPALIVE_S, TimeUnit.SECONDS)
             .keepAliveTimeout(KEEPALIVE_TIMEOUT_S, TimeUnit.SECONDS)
             .build();
+        channel = connections;
+        outage = new Outage();
         reconnects = Executors.newSingleThreadScheduledExecutor(task -> {
             Thread thread = new Thread(task, "andante-reconnects");
             thread.setDaemon(true);
             return thread;
         });
         reconnects.scheduleWithFixedDelay(() -> {
-            channel.resetConnectBackoff();
+            connections.resetConnectBackoff();
             health.check();
         }, CHECK_EVERY_MS, CHECK_EVERY_MS, TimeUnit.MILLISECONDS);
         warmUp();
+    }
+
+    private Client(Client shared, Header header) {
+        connections = shared.connections;
+        channel = ClientInterceptors.intercept(shared.channel, header);
+        health = shared.health;
+        reconnects = shared.reconnects;
+        outage = shared.outage;
     }
 
     /** Makes a first call, because in a new process that takes longer than the deadline of a score request. */
@@ -205,6 +221,16 @@ public final class Client implements AutoCloseable {
     /** Creates a client without TLS or an access token, for nodes on this machine. */
     public static Client connectPlain(List<String> addresses) {
         return new Client(addresses, target -> Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()));
+    }
+
+    /**
+     * Returns the same client with one more header in each call. It is cheap enough to make for every request, for
+     * example to pass on a {@code traceparent}. Do not close it, because that closes the original too.
+     *
+     * @throws IllegalArgumentException if the name is malformed or reserved, or the value is not printable ASCII
+     */
+    public Client withHeader(String name, String value) {
+        return new Client(this, new Header(name, value));
     }
 
     /** Calls {@link #slate(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
@@ -279,7 +305,7 @@ public final class Client implements AutoCloseable {
                 // A dry run takes the same path through a node, but does not count as traffic.
                 ScoreRequest probe = request.toBuilder().setOffers(false).setDryRun(true).build();
                 Duration patience = Collections.max(List.of(deadline, SCORE_DEADLINE));
-                outage.begin(e, () -> channel.isShutdown() || isAnswered(probe, patience));
+                outage.begin(e, () -> connections.isShutdown() || isAnswered(probe, patience));
             }
             throw e;
         }
@@ -430,7 +456,6 @@ public final class Client implements AutoCloseable {
      * Older nodes hold no reports, and refuse the call.
      */
     void endWaits() {
-        // The main channel cannot address a particular node, so this uses the connections of the health checks.
         List<Channel> nodes = health.channels();
         // The caller may be serving a gRPC call of its own, whose cancellation must not cancel the flush.
         Context.current().fork().run(() -> {
@@ -501,7 +526,7 @@ public final class Client implements AutoCloseable {
         reconnects.shutdown();
         health.close();
         Nodes.forget(health);
-        channel.shutdown();
+        connections.shutdown();
     }
 
     /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
@@ -566,7 +591,7 @@ public final class Client implements AutoCloseable {
     /** If no node is reachable, adds the cause to the error. gRPC itself reports only that the deadline passed. */
     private StatusRuntimeException explained(StatusRuntimeException error) {
         if (error.getStatus().getCode() != Status.Code.DEADLINE_EXCEEDED
-                || channel.getState(false) != ConnectivityState.TRANSIENT_FAILURE) {
+                || connections.getState(false) != ConnectivityState.TRANSIENT_FAILURE) {
             return error;
         }
         try {

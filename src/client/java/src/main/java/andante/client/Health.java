@@ -3,7 +3,6 @@ package andante.client;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
 import io.grpc.ClientCall;
-import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
@@ -21,8 +20,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 
 /**
- * Checks the health of each node over a connection of its own, so that the client avoids nodes that are starting,
- * stopping, frozen, cut off or in another cluster. gRPC for Java would notice a frozen node only after 13 seconds.
+ * Checks the health of each node, so that the client avoids nodes that are starting, stopping, frozen, cut off or in
+ * another cluster. gRPC for Java would notice a frozen node only after 13 seconds.
  */
 final class Health {
     /** A node that does not answer within this time counts as frozen. */
@@ -52,7 +51,7 @@ final class Health {
         .setFullMethodName("grpc.health.v1.Health/Check")
         .build();
 
-    private final Function<InetSocketAddress, ManagedChannel> connect;
+    private final Function<InetSocketAddress, Channel> connect;
     private final Map<InetSocketAddress, Probe> probes = new HashMap<>();
     private List<InetSocketAddress> nodes = List.of();
     private Runnable changed = () -> {};
@@ -62,8 +61,8 @@ final class Health {
     private boolean isChosen;
     private boolean closed;
 
-    /** Creates the checks. {@code connect} opens a channel to a single node. */
-    Health(Function<InetSocketAddress, ManagedChannel> connect, Home home) {
+    /** Creates the checks. {@code connect} returns a channel to a single node. */
+    Health(Function<InetSocketAddress, Channel> connect, Home home) {
         this.connect = connect;
         this.home = home;
     }
@@ -77,13 +76,7 @@ final class Health {
         this.lookedUpNs = System.nanoTime();
         this.nodes = nodes;
         this.changed = changed;
-        probes.entrySet().removeIf(probe -> {
-            boolean isGone = !nodes.contains(probe.getKey());
-            if (isGone) {
-                probe.getValue().channel.shutdownNow();
-            }
-            return isGone;
-        });
+        probes.keySet().retainAll(nodes);
         // With a single node there is nothing to choose.
         if (nodes.size() > 1 && !closed) {
             nodes.forEach(node -> probes.computeIfAbsent(node, address -> new Probe(connect.apply(address)).send()));
@@ -115,6 +108,10 @@ final class Health {
         return true;
     }
 
+    synchronized boolean isChosen() {
+        return isChosen;
+    }
+
     /** Returns the nodes that passed their latest check, or all nodes if none did. */
     synchronized List<InetSocketAddress> usable() {
         List<InetSocketAddress> serving = nodes.stream().filter(node -> {
@@ -126,7 +123,7 @@ final class Health {
 
     /** Returns a channel to each node. There are none if the client has only one node. */
     synchronized List<Channel> channels() {
-        return probes.values().stream().<Channel>map(probe -> probe.channel).toList();
+        return probes.values().stream().map(probe -> probe.channel).toList();
     }
 
     /** Starts a check of each node whose previous check has ended. */
@@ -156,20 +153,19 @@ final class Health {
     }
 
     private final class Probe {
-        final ManagedChannel channel;
+        final Channel channel;
         boolean isWaiting;
         boolean hasEnded;
         boolean serves;
         /** The cluster that the node named in its latest answer, or null. */
         String cluster;
 
-        Probe(ManagedChannel channel) {
+        Probe(Channel channel) {
             this.channel = channel;
         }
 
         Probe send() {
             isWaiting = true;
-            channel.resetConnectBackoff();
             CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(ANSWER_MS, TimeUnit.MILLISECONDS);
             ClientCall<byte[], byte[]> call = channel.newCall(CHECK, options);
             call.start(new Answer(this), new Metadata());

@@ -66,6 +66,10 @@ final class Home implements ClientInterceptor {
 
     @Override
     public <Q, A> ClientCall<Q, A> interceptCall(MethodDescriptor<Q, A> method, CallOptions options, Channel next) {
+        // The health checks must reach the nodes of every cluster.
+        if (options.getOption(Balancer.NODE) != null) {
+            return next.newCall(method, options);
+        }
         return new SimpleForwardingClientCall<>(next.newCall(method, options)) {
             @Override
             public void start(Listener<A> listener, Metadata headers) {

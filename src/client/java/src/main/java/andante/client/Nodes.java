@@ -38,12 +38,6 @@ final class Nodes extends NameResolverProvider {
         CHECKS.values().remove(health);
     }
 
-    /** Returns a channel target for a single node. */
-    static String target(InetSocketAddress node) {
-        String ip = node.getAddress().getHostAddress();
-        return target(List.of((ip.contains(":") ? "[" + ip + "]" : ip) + ":" + node.getPort()));
-    }
-
     /** Returns a channel target for these addresses, each given as {@code host:port}. */
     private static String target(List<String> addresses) {
         if (addresses.isEmpty()) {
@@ -79,7 +73,7 @@ final class Nodes extends NameResolverProvider {
         if (!SCHEME.equals(target.getScheme())) {
             return null;
         }
-        Health health = target.getAuthority() == null ? null : CHECKS.get(target.getAuthority());
+        Health health = CHECKS.get(target.getAuthority());
         return new Resolver(target.getPath().substring(1).split(","), args.getOffloadExecutor(), health);
     }
 
@@ -90,10 +84,11 @@ final class Nodes extends NameResolverProvider {
     private static final class Resolver extends NameResolver {
         private final String[] addresses;
         private final Executor executor;
-        /** The client's health checks. It is null for a channel to a single node. */
         private final Health health;
         private final AtomicBoolean resolving = new AtomicBoolean();
         private Listener listener;
+        /** The nodes that the channel knows. The lock of {@code health} guards the list. */
+        private List<InetSocketAddress> published = List.of();
 
         Resolver(String[] addresses, Executor executor, Health health) {
             this.health = health;
@@ -140,8 +135,6 @@ final class Nodes extends NameResolverProvider {
             if (found.isEmpty()) {
                 String text = "could not resolve any of these addresses: " + String.join(", ", addresses);
                 listener.onError(Status.UNAVAILABLE.withDescription(text).withCause(unknown));
-            } else if (health == null) {
-                publish(found);
             } else {
                 publishUsable(found);
             }
@@ -151,10 +144,14 @@ final class Nodes extends NameResolverProvider {
         private void publishUsable(List<InetSocketAddress> found) {
             // The lock keeps an older list from overtaking a newer one.
             synchronized (health) {
-                health.watch(found, () -> publish(health.usable()), this::refresh);
+                health.watch(found, () -> publish(found, health.usable()), this::refresh);
+                if (!health.isChosen() && !found.equals(published)) {
+                    // The checks need their connections to find out which cluster most nodes belong to.
+                    publish(found, List.of());
+                }
                 try {
                     if (health.chooseCluster()) {
-                        publish(health.usable());
+                        publish(found, health.usable());
                     } else {
                         listener.onError(Status.UNAVAILABLE.withDescription("the addresses belong to different clusters, "
                             + "and neither has most of them. `andante cluster status` shows which is which"));
@@ -165,8 +162,10 @@ final class Nodes extends NameResolverProvider {
             }
         }
 
-        private void publish(List<InetSocketAddress> nodes) {
-            listener.onAddresses(nodes.stream().map(EquivalentAddressGroup::new).toList(), Attributes.EMPTY);
+        private void publish(List<InetSocketAddress> nodes, List<InetSocketAddress> usable) {
+            published = nodes;
+            Attributes attributes = Attributes.newBuilder().set(Balancer.USABLE, usable).build();
+            listener.onAddresses(nodes.stream().map(EquivalentAddressGroup::new).toList(), attributes);
         }
     }
 }

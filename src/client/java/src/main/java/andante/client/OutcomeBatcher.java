@@ -23,7 +23,7 @@ import java.util.concurrent.locks.ReentrantLock;
  * Collects events and reports them in batches. Share one batcher between threads, and close it before the client.
  *
  * <p>An accepted event is retried until it has a final status or its deadline has passed. Events may arrive in any
- * order. They are kept only in memory, so close the batcher before your program exits.
+ * order. They are kept only in memory. A program that ends without {@link #close()} waits up to ten seconds for them.
  *
  * <p>Batches are patient. A node may hold one for up to half a second, so that it shares log entries with other
  * reports. They are not patient while there is a backlog, and {@link #flush()} and {@link #close()} end their wait.
@@ -34,6 +34,8 @@ public final class OutcomeBatcher implements AutoCloseable {
     private static final int TOKEN_BYTES_MAX = 64;
     /** A batch gets this much time even if its events have used up their deadline while they waited. */
     private static final long SHORTEST_REPORT_NS = TimeUnit.SECONDS.toNanos(1);
+    /** How long a program that ends with an open batcher waits for its pending events. */
+    private static final long EXIT_WITHIN_NS = TimeUnit.SECONDS.toNanos(10);
     private static final Set<OutcomeStatus> OPEN_STATUSES =
         Set.of(OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE, OutcomeStatus.OUTCOME_STATUS_UNKNOWN);
 
@@ -42,6 +44,7 @@ public final class OutcomeBatcher implements AutoCloseable {
 
     private final Client client;
     private final BatcherConfig config;
+    private final Thread atExit = new Thread(this::flushAtExit, "andante-exit");
 
     /** Guards all fields below. */
     private final Lock lock = new ReentrantLock();
@@ -69,6 +72,11 @@ public final class OutcomeBatcher implements AutoCloseable {
             Thread thread = new Thread(this::work, "andante-outcomes");
             thread.setDaemon(true);
             thread.start();
+        }
+        try {
+            Runtime.getRuntime().addShutdownHook(atExit);
+        } catch (IllegalStateException | SecurityException e) {
+            // The program is already ending, or may not add hooks. Only close waits for the events then.
         }
     }
 
@@ -134,6 +142,33 @@ public final class OutcomeBatcher implements AutoCloseable {
         try {
             closed = true;
             flush();
+        } finally {
+            lock.unlock();
+        }
+        try {
+            Runtime.getRuntime().removeShutdownHook(atExit);
+        } catch (IllegalStateException | SecurityException e) {
+            // The hook finds nothing to wait for.
+        }
+    }
+
+    /** Other hooks may still send events, so the batcher stays open. */
+    private void flushAtExit() {
+        lock.lock();
+        try {
+            flushBelow = Long.MAX_VALUE;
+            changed.signalAll();
+            endWaits();
+            long leftNs = EXIT_WITHIN_NS;
+            while (pending > 0 && leftNs > 0) {
+                leftNs = changed.awaitNanos(leftNs);
+            }
+            if (pending > 0) {
+                // The logging framework's own hook may have closed its handlers by now.
+                System.err.println("andante: " + pending + " outcomes were not confirmed before the program ended");
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
         } finally {
             lock.unlock();
         }
