@@ -170,6 +170,7 @@ impl<'a> Attempts<'a> {
     async fn attempt_within(&mut self, limit: Duration, send: SendOnce<'_>) -> Result<AnyAnswer, (Failure, Status)> {
         let (endpoint, limit) = self.begin(limit).await?;
         let mut request = Request::new(());
+        request.metadata_mut().clone_from(&self.client.headers);
         request.set_timeout(limit);
         let call = endpoint.begin(self.kind != Kind::Patient);
         let sent = send(endpoint.service.clone(), request);

@@ -77,6 +77,7 @@ mod error;
 pub mod event;
 mod feed;
 mod forecast;
+mod headers;
 mod health;
 mod history;
 mod hold_out;
@@ -101,6 +102,7 @@ use andante_env::CallerEnv;
 use andante_env::Opaque;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
+use tonic::metadata::MetadataMap;
 
 pub use andante_api::{placement_id::of_token as placement_id, v1};
 pub use authority::Authority;
@@ -109,6 +111,7 @@ pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, Reread, ScoreRetries};
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
+pub use headers::InvalidHeader;
 pub use history::ListenerHistory;
 pub use hold_out::{HoldOut, InvalidShare};
 pub use outcome::Reported;
@@ -137,6 +140,7 @@ pub struct Client {
     shared: Arc<Opaque<Shared>>,
     deadlines: Deadlines,
     fail_fast: bool,
+    headers: Arc<MetadataMap>,
 }
 
 struct Shared {
@@ -185,6 +189,7 @@ impl Client {
             })),
             deadlines: config.deadlines,
             fail_fast: config.fail_fast,
+            headers: Arc::default(),
         })
     }
 

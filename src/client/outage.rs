@@ -44,11 +44,15 @@ impl Client {
         let shared = Arc::downgrade(&self.shared);
         let ending = Ending(Arc::clone(&self.shared.outage));
         let deadlines = Deadlines { score: self.deadlines.score.max(Deadlines::default().score), ..self.deadlines };
+        // A proxy may need them to route the probe.
+        let headers = Arc::clone(&self.headers);
         tokio::spawn(async move {
             let _ending = ending;
             // The task holds the client only during a probe, so that it ends when the caller has dropped the client.
             while let Some(shared) = shared.upgrade() {
-                let reply = Self { shared, deadlines, fail_fast: true }.score(probe.clone()).await;
+                let reply = Self { shared, deadlines, fail_fast: true, headers: Arc::clone(&headers) }
+                    .score(probe.clone())
+                    .await;
                 if !reply.is_err_and(|error| error.transient()) {
                     return;
                 }

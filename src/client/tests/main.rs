@@ -365,6 +365,19 @@ async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_header_goes_with_every_attempt_of_the_client_that_has_it() {
+    let node = Scripted::start().await;
+    let client = Client::connect(caller_env(), config(&[&node])).unwrap();
+    node.score(Err(Status::unavailable("try again")));
+    client.with_header("Traceparent", "00-a-b-01").unwrap().score(request(0)).await.unwrap();
+    client.score(request(0)).await.unwrap();
+    assert_eq!(node.seen(|seen| seen.trace_parents.clone()), ["00-a-b-01", "00-a-b-01"]);
+    for (name, value) in [("Authorization", "x"), ("grpc-timeout", "1S"), ("a b", "x"), ("a", "x\n"), ("a", "é")] {
+        assert!(client.with_header(name, value).unwrap_err().to_string().contains(name));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
     for (reread, sent) in [
         (Some("new\n"), &["Bearer old", "Bearer new"][..]),

@@ -37,6 +37,8 @@ pub(crate) struct Seen {
     pub(crate) timeouts: Vec<String>,
     /// `authorization` of each call.
     pub(crate) authorizations: Vec<String>,
+    /// `traceparent` of each call that has one.
+    pub(crate) trace_parents: Vec<String>,
 }
 
 #[derive(Default)]
@@ -159,6 +161,9 @@ impl Handlers {
         let mut state = self.state.lock().unwrap();
         state.seen.timeouts.push(text("grpc-timeout"));
         state.seen.authorizations.push(text("authorization"));
+        if request.metadata().contains_key("traceparent") {
+            state.seen.trace_parents.push(text("traceparent"));
+        }
         count(&mut state.seen);
     }
 }
