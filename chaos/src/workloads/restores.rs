@@ -116,6 +116,7 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         name,
         owner,
         tracks,
+        start_ms: now_ms - EARLIER_DAYS * DAY_MS,
         end_ms,
         budget_micros,
         price_micros,
