@@ -164,6 +164,8 @@ pub(crate) fn google(bucket: &str, options: &BucketOptions, odd_keys: OddKeys) -
     let endpoint = options.endpoint(&["GOOGLE_BASE_URL"])?;
     let defaults = GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_retry(retries());
     let defaults = defaults.with_http_connector(OrdinaryKeys { odd_keys, accepts_gzip: true });
+    // Bulk deletion needs the JSON API, which compatible services and private endpoints may lack.
+    let defaults = defaults.with_disable_bulk_delete(true);
     let settings = options.settings("GOOGLE_");
     let mut builder =
         settings.fold(defaults, |builder, (key, value)| builder.with_config(key, value)).with_bucket_name(bucket);
