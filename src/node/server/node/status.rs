@@ -39,6 +39,13 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// The latest status for callers that accept an older one, with the time at which it was complete.
 pub(super) type SharedStatus = Mutex<Option<(Instant, v1::GetClusterStatusResponse)>>;
 
+/// Whether a node's disk was slow before and after the wait for its replicas, and has not begun to stall. The sync time of a
+/// stalled disk grows with that wait.
+fn is_steadily_slow(before: Option<&Condition>, after: Option<&Condition>) -> bool {
+    let sync = |condition: Option<&Condition>| Duration::from_micros(condition.map_or(0, |known| known.sync_micros));
+    is_only_slow(sync(before)) && is_only_slow(sync(after)) && sync(after) < sync(before) + STUCK_AFTER / 4
+}
+
 impl Node {
     /// Waits for a short time until this node's copy of the directory is current: a node that has just started may be
     /// behind. Returns whether it is.
@@ -96,10 +103,14 @@ impl Node {
         // A node that has just started may not have had links at the first try.
         let is_current = is_current || self.catch_up(answered).await;
         let is_slow = |condition: &Condition| is_only_slow(Duration::from_micros(condition.sync_micros));
-        // A disk that is slower than the others may be about to stall, so it gets no excuse.
+        // A disk that is slower than the others may be about to stall, so it is watched first.
         let are_all_slow = conditions.values().filter(|condition| condition.sync_micros > 0).all(is_slow);
         let is_slow = |node| are_all_slow && conditions.get(&node).is_some_and(is_slow);
-        let stuck = self.stuck(&reports, is_slow, deadline).await;
+        let mut stuck = self.stuck(&reports, is_slow, deadline).await;
+        if !stuck.is_empty() {
+            let later = self.condition.and_others(&self.host, deadline.min(Instant::now() + LOOK_TIMEOUT)).await;
+            stuck.retain(|(_, node)| !is_steadily_slow(conditions.get(node), later.get(node)));
+        }
         let directory = self.host.directory().borrow().clone();
         let judged = status::judge(&Seen {
             directory: &directory,
@@ -148,5 +159,27 @@ impl Node {
             stuck = look(&now);
         }
         stuck
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_stays_about_as_slow_explains_a_replicas_lag() {
+        let syncing = |ms: u64| Condition { sync_micros: 1_000 * ms, ..Condition::default() };
+        for (before_ms, after_ms, expected) in [
+            (400, 400, true),
+            (1_000, 1_200, true),
+            (2, 2, false),
+            (2, 400, false),
+            (400, 1_400, false),
+            (3_000, 3_000, false),
+        ] {
+            let found = is_steadily_slow(Some(&syncing(before_ms)), Some(&syncing(after_ms)));
+            assert_eq!(found, expected, "from {before_ms} to {after_ms} ms");
+        }
+        assert!(!is_steadily_slow(Some(&syncing(400)), None), "the node has fallen silent");
     }
 }
