@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_cluster::{
-    GroupId, NodeId,
+    GroupId, NodeId, ShardId,
     raft::{
         codec,
         types::{Command, Entry, LogId, Membership},
@@ -76,6 +76,18 @@ pub(super) struct Raft {
     observed_terms: BTreeMap<(usize, GroupId), u64>,
     /// The lowest terms that nodes may report after their next start.
     terms_min: BTreeMap<(usize, GroupId), u64>,
+    /// The next tick judges these entries.
+    doubtful: Vec<Doubtful>,
+}
+
+/// An applied entry that has no quorum in any stored configuration.
+struct Doubtful {
+    shard: ShardId,
+    index: u64,
+    /// Those who have written an entry at this index.
+    proposers: Vec<Leader>,
+    /// The violation, unless a configuration that is not yet stored explains the entry.
+    what: String,
 }
 
 /// What a removed replica had acknowledged and no longer knows.
@@ -207,6 +219,20 @@ impl Raft {
         configurations.all(|voters| self.on_quorum(group, voters, &holds) == Some(false))
     }
 
+    /// The proposer whose entry has a quorum of `voters`, if these differ from the last stored ones by at most one node. Such
+    /// a change needs no joint consensus, and its leader counts on it before any disk has it.
+    fn committed_by_next(&self, entry: &Doubtful, voters: BTreeSet<NodeId>) -> Option<Leader> {
+        let group = entry.shard.group();
+        let (_, stored) = self.voters.range((group, 0)..=(group, u64::MAX)).next_back()?;
+        if stored.last()?.symmetric_difference(&voters).count() > 1 {
+            return None;
+        }
+        let sets = [voters];
+        let has_quorum =
+            |proposer: &Leader| self.on_quorum(group, &sets, |log| log.has(entry.index, *proposer)) == Some(true);
+        entry.proposers.iter().copied().find(has_quorum)
+    }
+
     /// Whether something holds of the logs of a majority of each of these sets of voters. `None`: not all are known.
     fn on_quorum(&self, group: GroupId, voters: &[BTreeSet<NodeId>], holds: impl Fn(&Log) -> bool) -> Option<bool> {
         for set in voters {
@@ -299,7 +325,8 @@ impl Oracle for Raft {
         *last = index;
         let proposers = self.entries.range((group, index, (0, 0))..=(group, index, (u64::MAX, NodeId::MAX)));
         let proposers = proposers.map(|((.., proposer), _)| *proposer);
-        let durable = proposers.filter(|proposer| !self.is_refuted(group, index, |log| log.has(index, *proposer)));
+        let durable =
+            proposers.clone().filter(|proposer| !self.is_refuted(group, index, |log| log.has(index, *proposer)));
         let durable: Vec<Leader> = durable.collect();
         if let [proposer, others @ ..] = &durable[..] {
             // With several such proposers it is unknown whose entry was committed.
@@ -310,11 +337,13 @@ impl Oracle for Raft {
         }
         let node = applied.node + 1;
         let voters: Vec<_> = self.voters.range((group, 0)..=(group, u64::MAX)).collect();
-        Err(format!(
+        let what = format!(
             "{group}: node-{node} applies index {index}, which is not durable on a quorum; voters by index: {voters:?}; \
              last durable index by node id: {:?}",
             self.by_node(group, Log::last)
-        ))
+        );
+        self.doubtful.push(Doubtful { shard: applied.shard, index, proposers: proposers.collect(), what });
+        Ok(())
     }
 
     fn node_event(&mut self, node: usize, event: &NodeEvent) -> Found {
@@ -357,6 +386,12 @@ impl Oracle for Raft {
     }
 
     fn tick(&mut self, world: &World) -> Found {
+        for entry in std::mem::take(&mut self.doubtful) {
+            let mut configurations = world.alive().map(|node| node.host().status(entry.shard).voters);
+            let proposer =
+                configurations.find_map(|voters| self.committed_by_next(&entry, BTreeSet::from_iter(voters)));
+            self.commit(entry.shard.group(), entry.index, proposer.ok_or(entry.what)?);
+        }
         if !world.now_ms().is_multiple_of(CHECK_EVERY_MS) {
             return Ok(());
         }

@@ -130,8 +130,11 @@ pub(super) fn reason_of(status: &Status) -> String {
 }
 
 fn is_transient(status: &Status) -> bool {
-    use reason::{BROKEN_CALL, DEADLINE, DRAINING, OVERLOADED, UNAVAILABLE, UNKNOWN_FATE};
-    matches!(&*reason_of(status), "" | BROKEN_CALL | DEADLINE | DRAINING | OVERLOADED | UNAVAILABLE | UNKNOWN_FATE)
+    use reason::{BROKEN_CALL, DEADLINE, DRAINING, NODE_FULL, OVERLOADED, UNAVAILABLE, UNKNOWN_FATE};
+    matches!(
+        &*reason_of(status),
+        "" | BROKEN_CALL | DEADLINE | DRAINING | NODE_FULL | OVERLOADED | UNAVAILABLE | UNKNOWN_FATE
+    )
 }
 
 fn refused(method: Method, status: &Status) -> String {
