@@ -41,6 +41,10 @@ pub(super) struct Told {
 
 impl Told {
     fn check(&self, campaign: &CampaignState, now_ms: u64) -> Found {
+        // An opt-in spends no money, so a recovery sets nothing aside for its lost plays.
+        if campaign.spec.opt_in.is_some() {
+            return Ok(());
+        }
         let at = (campaign.key, campaign.incarnation);
         let is_same_budget = self.budgets.get(&at).is_some_and(|budgets| budgets.len() == 1);
         // A campaign that is over spends nothing more.
