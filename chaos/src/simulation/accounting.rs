@@ -5,6 +5,7 @@ use super::{
     conditions::{are_in_sync, done, no_operations, recovered},
 };
 use crate::{
+    clock::epoch_ms,
     dice::Dice,
     faults::{self, Shape},
     plan::Injection,
@@ -16,6 +17,9 @@ const VISIT_MS: u64 = 300_000;
 /// The accountant does one thing at a time, so it would only wait during longer faults.
 const FAULT_MS_MAX: u64 = 3_000;
 const PAUSE_MS: std::ops::RangeInclusive<u64> = 3_000..=12_000;
+/// Faults come for this long after each jump of the clocks. Every new leader waits for its grace period, so endless faults
+/// could keep the allowances of a day from closing.
+const FAULTS_PER_DAY_MS: u64 = 45_000;
 
 impl Run {
     pub(super) fn let_accountant_work(&mut self) {
@@ -29,14 +33,20 @@ impl Run {
         let limit_ms = self.world.now_ms() + visits * VISIT_MS;
         let is_finished = |world: &World| done(world, "accountant") == 1;
         let mut next_ms = self.world.now_ms() + dice.within(PAUSE_MS);
+        let mut known_epoch_ms = epoch_ms();
+        let mut jumped_ms = self.world.now_ms();
         while !is_finished(&self.world) && self.world.now_ms() < limit_ms && self.step() {
             let now_ms = self.world.now_ms();
             self.end_faults(now_ms);
+            if epoch_ms() != known_epoch_ms {
+                known_epoch_ms = epoch_ms();
+                jumped_ms = now_ms;
+            }
             let order = *self.world.desk.order.lock();
             if let Some(order) = order {
                 self.carry_out(order);
                 *self.world.desk.order.lock() = None;
-            } else if now_ms >= next_ms {
+            } else if now_ms >= next_ms && now_ms < jumped_ms + FAULTS_PER_DAY_MS {
                 self.inject_any(&dice);
                 next_ms = now_ms + FAULT_MS_MAX + dice.within(PAUSE_MS);
             }
