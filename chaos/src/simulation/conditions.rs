@@ -10,7 +10,7 @@ use andante_actor::{
     shard::{Role, Shard},
 };
 use andante_campaign::book::CampaignState;
-use andante_cluster::{ShardId, placement::REPLICATION};
+use andante_cluster::{ShardId, directory::OperationState, placement::REPLICATION};
 use andante_server::node::Node;
 
 use crate::{
@@ -129,6 +129,15 @@ pub(super) fn no_operations(world: &World) -> bool {
         directory.open_operations().next().is_none() && shards.all(|here| here.settled() && here.nodes.len() >= most)
     };
     world.sabotage.leaving.lock().is_empty() && world.running().all(is_over)
+}
+
+/// The pause that the cluster makes before it spreads replicas, if an operator has cancelled its latest rebalance.
+pub(super) fn rebalance_pause_ms(world: &World) -> u64 {
+    const AFTER_CANCEL_MS: u64 = 300_000;
+    let Some((_, node)) = world.running().next() else { return 0 };
+    let directory = node.host().directory().borrow().clone();
+    let latest = directory.operations.values().rev().find(|operation| operation.is_automatic_rebalance());
+    if latest.is_some_and(|operation| operation.state() == OperationState::Cancelled) { AFTER_CANCEL_MS } else { 0 }
 }
 
 /// Whether healing has spread each shard over all zones, if it can do so within a run.

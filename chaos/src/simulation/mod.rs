@@ -264,9 +264,10 @@ impl Run {
         // gap is longer than the time with traffic.
         let traffic_ms = self.world.now_ms();
         let standby_ms = 10 * traffic_ms;
+        let spread_ms = returned_ms + conditions::rebalance_pause_ms(&self.world);
         let only_standbys = |world: &World| only_standbys_open(world, traffic_ms);
         if self.until(returned_ms, "all operations had ended", no_operations)
-            && self.until(returned_ms, "the replicas were spread over the zones again", is_spread_again)
+            && self.until(spread_ms, "the replicas were spread over the zones again", is_spread_again)
             && self.until(returned_ms + UNREPORTED_MS, "all money that was set aside had returned", only_standbys)
             && self.until(returned_ms + UNREPORTED_MS + standby_ms, "the standby allowances had ended", nothing_open)
             && self.finish_clients()
