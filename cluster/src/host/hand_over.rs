@@ -15,8 +15,10 @@ use crate::{
     raft::{config::LEASE, types::Vote},
 };
 
-/// Time to transfer all leaderships; groups that are left elect a leader by themselves.
+/// The time to transfer all leaderships, and the most that slow disks add to it. Groups that are left elect a leader by
+/// themselves. A node tries twice, which must fit into the minute that service managers give it to stop.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+const SLOW_DISKS_EXTRA_MAX: Duration = Duration::from_secs(12);
 /// Time between two checks which groups this node still leads.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// A successor that is further behind would block writes until it has caught up.
@@ -45,7 +47,8 @@ pub(super) async fn hand_over(shared: &Arc<Shared>) -> usize {
             }
         }
     };
-    if timeout(HAND_OVER_TIMEOUT, handed_over).await.is_ok() {
+    let extra = (2 * shared.write_allowance()).min(SLOW_DISKS_EXTRA_MAX);
+    if timeout(HAND_OVER_TIMEOUT + extra, handed_over).await.is_ok() {
         return 0;
     }
     let left = led().len();
@@ -143,7 +146,8 @@ pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) 
             }
         };
         // The successor stores its vote, and then this node does.
-        let _is_late = timeout(2 * allowance, election).await.is_err();
+        let _is_late =
+            timeout(allowance + allowance.max(allowance_of(shared, shared.node_id)), election).await.is_err();
     };
     tokio::select! {
         biased;
