@@ -10,7 +10,11 @@ use andante_actor::{
     shard::{Role, Shard},
 };
 use andante_campaign::book::CampaignState;
-use andante_cluster::{ShardId, directory::OperationState, placement::REPLICATION};
+use andante_cluster::{
+    ShardId,
+    directory::OperationState,
+    placement::{REPLICATION, automatic::AFTER_CANCEL},
+};
 use andante_server::node::Node;
 
 use crate::{
@@ -133,11 +137,14 @@ pub(super) fn no_operations(world: &World) -> bool {
 
 /// The pause that the cluster makes before it spreads replicas, if an operator has cancelled its latest rebalance.
 pub(super) fn rebalance_pause_ms(world: &World) -> u64 {
-    const AFTER_CANCEL_MS: u64 = 300_000;
     let Some((_, node)) = world.running().next() else { return 0 };
     let directory = node.host().directory().borrow().clone();
     let latest = directory.operations.values().rev().find(|operation| operation.is_automatic_rebalance());
-    if latest.is_some_and(|operation| operation.state() == OperationState::Cancelled) { AFTER_CANCEL_MS } else { 0 }
+    if latest.is_some_and(|operation| operation.state() == OperationState::Cancelled) {
+        AFTER_CANCEL.as_millis() as u64
+    } else {
+        0
+    }
 }
 
 /// Whether healing has spread each shard over all zones, if it can do so within a run.

@@ -32,7 +32,7 @@ pub(super) const REBALANCE_STEP_TIMEOUT_MS: u64 = 6 * 3_600_000;
 /// Pause after a rebalance that failed: what stood in its way may be over then.
 const AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// Pause after an operator has cancelled a rebalance, if shards still lack replicas. Otherwise none follows.
-const AFTER_CANCEL: Duration = Duration::from_secs(300);
+pub const AFTER_CANCEL: Duration = Duration::from_secs(300);
 /// A step that failed is planned anew at most this often within one operation.
 pub(super) const REPLANS_MAX: u32 = 5;
 

@@ -75,12 +75,14 @@ impl Accountant<'_> {
         let create = v1::CreateCampaignRequest { request_id: spec.name.clone(), spec: Some(spec.clone()) };
         let import = v1::ImportCampaignsRequest { spec: Some(spec), ..Default::default() };
         let exceeds = budget_micros > self.books.free_micros(owner).max(0);
-        let review = caller.get(&v1::CheckImportRequest { campaigns: vec![import.clone()] }).await?;
-        equal(
-            "the failures in the review of a booking",
-            &review.result.unwrap_or_default().failed,
-            &u64::from(exceeds),
-        )?;
+        let check = v1::CheckImportRequest { campaigns: vec![import.clone()] };
+        let review = async || {
+            let failures = caller.get(&check).await?.result.unwrap_or_default().failures;
+            Ok(failures.into_iter().map(|failure| failure.code).collect())
+        };
+        // A row whose shard has no leader is a failure of that row, in a review and in an import.
+        let expected = Vec::from_iter(exceeds.then(|| reason::OWNER_LIMIT.to_owned()));
+        caller.expect("the failures in the review of a booking", expected, review).await?;
         if exceeds {
             let refusal = caller.ask(&create).await.err().map(|status| reason_of(&status));
             equal("the refusal of a booking beyond the credit", &refusal.as_deref(), &Some(reason::OWNER_LIMIT))?;
@@ -92,7 +94,6 @@ impl Accountant<'_> {
             caller.get(&create).await?;
             return caller.get(&create).await.map(drop);
         }
-        // A row whose shard has no leader is a failure of that row.
         caller.expect("the failures of an import", Vec::new(), async || Ok(caller.get(&import).await?.failures)).await
     }
 
