@@ -1,8 +1,8 @@
 //! The nodes of a market, in simulated time.
 //!
 //! Book, cells, controllers and executors are those of a real node. This file stands in for the tasks, the log and the
-//! network that connect them. All campaigns are in one shard, which the first node leads. Nodes do not fail, and the
-//! leader is fast enough to step every actor that is due.
+//! network that connect them. All campaigns are in one shard, which the first node leads. Only the leader can fail,
+//! and it is fast enough to step every actor that is due.
 //!
 //! | time within a tick | event |
 //! |---|---|
@@ -69,6 +69,7 @@ pub(super) struct Cluster {
     exchange: Exchange,
     /// The most recent epoch of a holder.
     epoch: u64,
+    leader_boot_id: u64,
     now_ms: u64,
 }
 
@@ -151,6 +152,7 @@ impl Cluster {
             lost: Losses::default(),
             exchange: Exchange::default(),
             epoch: 0,
+            leader_boot_id: 1,
             now_ms,
         })
     }
@@ -194,9 +196,25 @@ impl Cluster {
         self.settings.skip_margin
     }
 
-    /// Changes a campaign's price, as its owner would.
-    pub(super) fn set_price(&mut self, campaign: usize, price_micros: u64) {
-        let spec = Spec { price_micros, ..Spec::clone(&self.state(campaign).spec) };
+    /// Replaces the leader with a new process. Its actors write no checkpoint, and return no token.
+    pub(super) fn crash_leader(&mut self) {
+        self.leader_boot_id += 1;
+        self.entry = None;
+        self.wakes = TimerQueue::default();
+        for (actor, cell) in self.actors.iter_mut().zip(&self.nodes[LEADER].cells) {
+            if let Some(mut actor) = actor.take() {
+                let _lost_checkpoint = actor.retire(self.now_ms);
+                let _lost_shrinks = cell.tokens().take_shrinks();
+                // A new leader starts the actors of the campaigns that were active.
+                self.wakes.set(cell.key, self.now_ms);
+            }
+        }
+    }
+
+    /// Changes a campaign's settings, as its owner would.
+    pub(super) fn edit(&mut self, campaign: usize, change: impl FnOnce(&mut Spec)) {
+        let mut spec = Spec::clone(&self.state(campaign).spec);
+        change(&mut spec);
         let update = Update { spec: Some(spec), now_ms: self.now_ms, ..Update::default() };
         self.apply(feature::settings_change(FEATURE_LEVEL, update));
         self.nodes.iter().for_each(|node| node.cells[campaign].publish_settings(self.state(campaign)));
@@ -335,6 +353,7 @@ impl Cluster {
         let mut entry = Tick {
             now_ms,
             freezes_terms: true,
+            keeps_terms: true,
             follows_late_reports: true,
             allows_many_holders: true,
             ahead_ms: GRANT_AHEAD_MS,
@@ -387,7 +406,7 @@ impl Cluster {
             self.epoch += 1;
             let today = calendar::today(&self.book, campaign, at.now_ms);
             let time = StepTime { now_ms: at.now_ms, shard_time_ms, today, open_max: cell.shard.open_allowances_max() };
-            let holder = holder(LEADER, self.epoch);
+            let holder = Holder { boot_id: self.leader_boot_id, ..holder(LEADER, self.epoch) };
             let pacer = restore_pacer(campaign, self.week.clone());
             let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);
             Executor::start(cell.clone(), controller, None)

@@ -31,6 +31,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 /// A call has failed. The figures would then not describe the pacing.
 pub async fn run_live(options: &Options, client: &Client) -> anyhow::Result<Report> {
     ensure!(options.recording.is_none(), "a recording can only be played offline");
+    ensure!(options.shocks.is_none(), "shocks can only be played offline");
     let v1::GetServerInfoResponse { now_ms, feature_level, .. } = client.server_info().await?;
     ensure!(
         feature_level >= feature::ALLOCATION || options.slate_length.is_none() || options.withholds_length,
@@ -231,6 +232,7 @@ impl Live<'_> {
                     let balances = self.balances().await?;
                     self.state.lock().record.sample(at_ms, balances);
                 }
+                Milestone::LongerWindow | Milestone::Crash => unreachable!("a live market has no shocks"),
                 Milestone::Edit => {
                     let edits: Vec<_> = self.world.edits().map(Ok).collect();
                     stream::iter(edits).try_for_each_concurrent(CALLS_MAX, |edit| self.edit(edit)).await?;

@@ -6,6 +6,7 @@
 //! - `world` generates the campaigns, the requests and the outcomes, or takes them from a `recording`. For a market with a
 //!   slate length, `survey` draws the campaigns.
 //! - `situation` makes labels and rankers depart from the ideal.
+//! - `shocks` disturb requests and reports after a calm `history`, and `resilience` judges the result.
 //! - `visit` is the caller's side: it builds slates from the candidates and the offers.
 //! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
 //! - `live` plays the same on a real cluster.
@@ -14,12 +15,15 @@
 
 mod allocation;
 mod cluster;
+mod history;
 mod live;
 mod offline;
 mod optimum;
 mod record;
 mod recording;
 mod report;
+mod resilience;
+mod shocks;
 mod situation;
 mod survey;
 mod visit;
@@ -27,7 +31,7 @@ mod world;
 
 use std::sync::Arc;
 
-use andante_campaign::traffic::HOUR_MS;
+use andante_campaign::{listener_cost::DISPLACED_SHARE_DEFAULT, traffic::HOUR_MS};
 
 use crate::backtest::KnownWeek;
 pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass, SurfaceResult};
@@ -35,6 +39,8 @@ pub use live::run_live;
 pub use offline::run;
 pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
 pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
+pub use resilience::Resilience;
+pub use shocks::{Batches, ReportOrder, Shocks, Stall};
 pub use situation::Situation;
 pub use survey::Popularity;
 
@@ -91,10 +97,14 @@ pub struct Options {
     pub slates: f64,
     /// The limit on listener cost in an offline cluster.
     pub cost_limit: Option<f64>,
+    /// The limit on the displaced share that comes with it.
+    pub displaced_share_limit: f64,
     /// Whether an offline cluster keeps campaigns from displacing each other's tracks.
     pub protects_rivals: bool,
     /// How labels or rankers depart from the ideal, in an offline market with a slate length.
     pub situation: Option<Situation>,
+    /// What disturbs an offline market with a slate length. Its budgets then need at most a quarter of their opportunities.
+    pub shocks: Option<Shocks>,
     /// The share of the artists that are opted in, in an offline cluster. An artist has five tracks.
     pub opt_ins: f64,
     /// All budgets are multiplied by this.
@@ -150,8 +160,10 @@ impl Default for Options {
             organic_depth: 0,
             slates: 1.0,
             cost_limit: None,
+            displaced_share_limit: DISPLACED_SHARE_DEFAULT,
             protects_rivals: true,
             situation: None,
+            shocks: None,
             demand: 1.0,
             daily_cap: None,
             late: 0.0,

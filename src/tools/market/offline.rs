@@ -9,7 +9,7 @@ use andante_actor::{
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
-    listener_cost::{CostMeter, DISPLACED_SHARE_DEFAULT, Limits, Usage},
+    listener_cost::{CostMeter, Limits, Usage},
     markets::typical_shape,
     merge::{Offer, Selection, chance},
     relevance::SourceScale,
@@ -22,6 +22,7 @@ use andante_campaign::{
 use super::{
     OptIns, Options, Report, SLOTS, START_MS, Situation,
     cluster::{Cluster, Placed},
+    history,
     record::{Placement, Record},
     visit::{Candidate, Request, Slate, Visit},
     world::{Fate, Milestone, World},
@@ -98,10 +99,16 @@ impl<'a> Market<'a> {
             KnownWeek::Learned => world.week.clone(),
         });
         let specs = world.campaigns.iter().map(|plan| &plan.spec).chain(&world.carriers).chain(&world.thrifty).cloned();
+        let earlier = history::campaign(world);
+        let from_ms = earlier.as_ref().map_or(world.start_ms, |spec| spec.start_ms);
+        let mut cluster = Cluster::new(options.nodes, specs.clone().chain(earlier.clone()), known_week, from_ms)?;
+        if earlier.is_some() {
+            history::play(world, &mut cluster, specs.count());
+        }
         Ok(Market {
             options,
             world,
-            cluster: Cluster::new(options.nodes, specs, known_week, world.start_ms)?,
+            cluster,
             sources: BTreeMap::new(),
             record: Record::new(world),
             waiting: Vec::new(),
@@ -146,9 +153,15 @@ impl<'a> Market<'a> {
                 let campaigns = 0..self.world.campaigns.len();
                 self.record.sample(at_ms, campaigns.map(|campaign| self.cluster.balance(campaign)).collect());
             }
+            Milestone::LongerWindow => {
+                for campaign in 0..self.world.campaigns.len() {
+                    self.cluster.edit(campaign, |spec| spec.late_window_ms *= 2);
+                }
+            }
+            Milestone::Crash => self.cluster.crash_leader(),
             Milestone::Edit => {
                 for (campaign, price_micros) in self.world.edits() {
-                    self.cluster.set_price(campaign, price_micros);
+                    self.cluster.edit(campaign, |spec| spec.price_micros = price_micros);
                     self.record.edit(campaign, at_ms);
                 }
             }
@@ -230,7 +243,7 @@ impl<'a> Market<'a> {
     }
 
     fn limits(&self) -> Option<Limits> {
-        self.options.cost_limit.map(|cost| Limits { cost, displaced_share: DISPLACED_SHARE_DEFAULT })
+        self.options.cost_limit.map(|cost| Limits { cost, displaced_share: self.options.displaced_share_limit })
     }
 
     fn score_with_length(&mut self, draft: &mut Draft) {
@@ -378,13 +391,17 @@ impl<'a> Market<'a> {
             let campaign = offer.campaign as usize;
             let candidate = request.candidates[offer.candidate as usize];
             let is_unheard = tracks.iter().skip(draft.visit.patience).any(|at| *at == offer.candidate);
-            let fate = if is_unheard { Some(Fate::UNHEARD) } else { self.world.fate(request.number, candidate) };
+            let mut fate = if is_unheard { Some(Fate::UNHEARD) } else { self.world.fate(request.number, candidate) };
+            if let Some(shocks) = &self.options.shocks {
+                let placed_ms = at_ms - self.world.start_ms;
+                fate = fate.map(|fate| shocks.disturb(self.options.seed, placed_ms, request.surface, fate));
+            }
             if campaign < self.world.campaigns.len() {
                 let value = candidate.relevance / draft.unit;
                 self.record.placement(campaign, Placement { at_ms, value, price_micros: token.price_micros, fate });
                 paid.push((offer.candidate, campaign));
             }
-            if let Some(fate) = fate {
+            if let Some(fate) = fate.filter(|fate| fate.delay_ms != Fate::LOST_MS) {
                 let track = self.world.track_keys[candidate.track as usize];
                 let surface = request.surface as u32;
                 let placed = Placed { campaign, token, track, surface, issued_ms: at_ms };

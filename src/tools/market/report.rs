@@ -5,7 +5,7 @@ use andante_machine::sort::SharedSort as _;
 use serde::Serialize;
 
 use super::{
-    Allocation, DAY_MS,
+    Allocation, DAY_MS, Resilience,
     record::{Balance, Record, Tally},
 };
 
@@ -62,6 +62,9 @@ pub struct Report {
     pub measured_cost: Option<f64>,
     /// What the opt-ins got, if there are any. Delivery and gain count only the other campaigns.
     pub opt_ins: Option<OptIns>,
+    /// What the shocks have done, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resilience: Option<Resilience>,
 }
 
 /// The result of all opt-ins of a market.
@@ -187,6 +190,7 @@ impl Report {
             exchange: None,
             measured_cost: None,
             opt_ins: None,
+            resilience: world.options.shocks.as_ref().map(|shocks| Resilience::new(shocks, record, balances)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Ranks tracks by popularity, and draws campaigns whose budgets the traffic can deliver.
 
-use andante_campaign::limits::BOOST_CAP_DEFAULT;
+use andante_campaign::limits::{BOOST_CAP_DEFAULT, TRACKS_MAX};
 use andante_machine::sort::SharedSort as _;
 use serde::Serialize;
 
@@ -12,10 +12,14 @@ const CLASS_ENDS: [f64; 2] = [0.05, 0.2];
 /// A drawn budget pays for at least this many plays, and for at most this share of the campaign's reach.
 const FEWEST_PLAYS: f64 = 10.0;
 const REACH_SHARE: f64 = 0.5;
+/// In a market with shocks, budgets pay for this many plays by default, and campaigns have this multiple as their reach.
+const SHOCKED_PLAYS: [u64; 2] = [50, 1_000];
+const SHOCKED_REACH: [f64; 2] = [4.0, 12.0];
 
 /// Salts of chance.
 const ORDER: u64 = 0x0d;
 const SIZE: u64 = 0x51;
+const ROOM: u64 = 0x52;
 
 /// How often a track is among the candidates, compared with the other tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -62,6 +66,9 @@ pub(super) fn draw(
             reach[candidate.track as usize] += weight * f64::from(candidate.stream_chance);
         }
     }
+    if let Some(shocks) = &options.shocks {
+        return draw_with_room(options, &reach, 1.0 - shocks.unplayed);
+    }
     let mut tracks: Vec<usize> = (0..reach.len()).filter(|track| REACH_SHARE * reach[*track] >= FEWEST_PLAYS).collect();
     tracks.shared_sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
     let mut free = Popularity::ALL.map(|class| tracks.iter().copied().filter(move |track| classes[*track] == class));
@@ -73,4 +80,27 @@ pub(super) fn draw(
         (!own.is_empty()).then(|| (own, plays.round()))
     };
     (0..options.campaigns).filter_map(campaign).collect()
+}
+
+/// Draws budgets, and gives each as many tracks as it needs to be delivered with ease. The campaigns together get at most
+/// half of the tracks. Listeners reach only the `played_share` of the placements.
+fn draw_with_room(options: &Options, reach: &[f64], played_share: f64) -> Vec<(Vec<usize>, f64)> {
+    let mut free: Vec<usize> = (0..reach.len()).filter(|track| reach[*track] > 0.0).collect();
+    free.shared_sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
+    free.truncate(free.len() / 2);
+    let mut campaigns = Vec::new();
+    for at in 0..options.campaigns as u64 {
+        let between = |[low, high]: [f64; 2], salt: u64| low * (high / low).powf(uniform(options.seed, at, salt));
+        let plays = between(options.plays.unwrap_or(SHOCKED_PLAYS).map(|plays| plays as f64), SIZE);
+        let room = between(SHOCKED_REACH, ROOM);
+        let mut own = Vec::new();
+        let mut deliverable = 0.0;
+        while deliverable < plays && own.len() < TRACKS_MAX {
+            let Some(track) = free.pop() else { return campaigns };
+            deliverable += played_share * reach[track] / room;
+            own.push(track);
+        }
+        campaigns.push((own, plays.min(deliverable).ceil()));
+    }
+    campaigns
 }

@@ -111,6 +111,8 @@ pub(super) struct World {
     pub(super) surfaces: Vec<String>,
     pub(super) listeners: usize,
     pub(super) visits: u64,
+    /// The time of each visit, if the market has shocks.
+    pub(super) visits_ms: Vec<u64>,
     /// The number of pairs of equal campaigns. They come first.
     pub(super) pairs: usize,
     /// Popularity of the generated tracks up to each one, of 1.
@@ -130,6 +132,10 @@ pub(super) enum Milestone {
     Sample,
     /// The [`World::edits`] are made.
     Edit,
+    /// The late windows of all campaigns are doubled.
+    LongerWindow,
+    /// The leader crashes.
+    Crash,
 }
 
 /// The one report that a caller sends for a placement.
@@ -143,6 +149,8 @@ pub(super) struct Fate {
 }
 
 impl Fate {
+    /// The delay of a report that never arrives.
+    pub(super) const LOST_MS: u64 = u64::MAX / 2;
     /// The report for a placement that the listener has not reached.
     pub(super) const UNHEARD: Self = Self { kind: Kind::NotUsed, stream_ms: 0, last: true, delay_ms: 1_000 };
 }
@@ -197,6 +205,7 @@ impl World {
             surfaces: recording.map_or_else(|| numbered("market-", SCALES.len()), |of| of.surfaces.list.clone()),
             listeners: recording.map_or(LISTENERS as usize, |of| of.listeners.list.len()),
             visits: recording.map_or(generated_visits, |of| of.requests.len() as u64),
+            visits_ms: Vec::new(),
             pairs: 0,
             popularity,
             options: options.clone(),
@@ -205,6 +214,9 @@ impl World {
             calendar: Calendar::new(week.clone(), start_ms, end_ms),
             week,
         };
+        if let Some(shocks) = &options.shocks {
+            world.visits_ms = shocks.visits_ms(options.seed, world.visits, &world.calendar, start_ms..end_ms);
+        }
         let generated_classes = || (0..TRACKS).map(|rank| Popularity::of(rank, TRACKS)).collect();
         let classes: Vec<Popularity> = recording.map_or_else(generated_classes, |of| of.classes());
         if let Some(recording) = recording.filter(|recording| !recording.campaigns.is_empty()) {
@@ -366,6 +378,9 @@ impl World {
         } else if spec.daily_cap_micros > 0 {
             spec.daily_cap_micros = times(spec.daily_cap_micros, demand).min(spec.budget_micros);
         }
+        if let Some(shocks) = &self.options.shocks {
+            spec.late_window_ms = shocks.late_window_ms;
+        }
         if late > 0.0 || report_after_ms.is_some_and(|delay_ms| delay_ms >= spec.hold_ms) {
             spec.late_window_ms = LATE_WINDOW_MAX_MS;
         }
@@ -423,6 +438,10 @@ impl World {
         let at = |share: f64| self.start_ms + (share * (self.end_ms - self.start_ms) as f64) as u64;
         let mut milestones = Vec::from(SAMPLED_AT.map(|share| (at(share), Milestone::Sample)));
         milestones.extend(self.options.edits.then(|| (at(0.5), Milestone::Edit)));
+        if let Some(shocks) = &self.options.shocks {
+            milestones.extend(shocks.window_grows_ms.map(|ms| (self.start_ms + ms, Milestone::LongerWindow)));
+            milestones.extend(shocks.crashes_ms.iter().map(|ms| (self.start_ms + ms, Milestone::Crash)));
+        }
         milestones.sort_unstable();
         milestones
     }
@@ -438,6 +457,9 @@ impl World {
     pub(super) fn fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
         let Options { seed, reports, slots, speed, late, report_after_ms, .. } = self.options;
         let row = visit ^ u64::from(candidate.track) << 40;
+        if self.options.shocks.as_ref().is_some_and(|shocks| !shocks.is_played(seed, row)) {
+            return None;
+        }
         let fate = uniform(seed, row, FATE);
         let delay = uniform(seed, row, DELAY);
         let is_recorded = self.options.recording.is_some();
@@ -484,6 +506,7 @@ impl World {
     pub(super) fn visit_ms(&self, number: u64) -> u64 {
         match &self.options.recording {
             Some(recording) => recording.requests[number as usize].now_ms,
+            None if self.options.shocks.is_some() => self.visits_ms[number as usize],
             None => self.calendar.at_ms((number as f64 + 0.5) / self.visits as f64),
         }
     }

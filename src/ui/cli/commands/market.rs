@@ -12,7 +12,7 @@ use andante_tools::{
     backtest::KnownWeek,
     market::{
         self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
-        Reports, SHEET_CAMPAIGNS_MAX, Situation,
+        Reports, Resilience, SHEET_CAMPAIGNS_MAX, Shocks, Situation,
     },
 };
 use andante_ui_shared::{
@@ -91,6 +91,9 @@ pub(crate) struct Args {
     /// Limit the listener cost of each surface to this share, such as 1%.
     #[arg(long, value_name = "SHARE", requires = "slate_length", value_parser = typed::share)]
     cost_limit: Option<f64>,
+    /// Limit the displaced share of each surface to this share, as the cluster setting of this name does. Default: 25%.
+    #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
+    displaced_share_limit: Option<f64>,
     /// Opt in this share of the artists, such as 25%. An artist has five tracks.
     #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
     opt_ins: Option<f64>,
@@ -100,6 +103,10 @@ pub(crate) struct Args {
     /// Let labels or rankers depart from the ideal in this way.
     #[arg(long, value_enum, requires = "slate_length", conflicts_with_all = ["withhold_length", "live"])]
     situation: Option<Situation>,
+    /// Draw shocks from the seed: batches, outages, crashes, and reports that stall, get lost or come in any order. The
+    /// budgets then need at most a quarter of their opportunities.
+    #[arg(long, requires = "slate_length", conflicts_with_all = ["live", "replay", "late", "report_after", "speed", "flight"])]
+    shocks: bool,
     /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
     #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
     organic_depth: Option<u32>,
@@ -163,6 +170,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!((0.0..=1.0).contains(&args.disliked), "--disliked must be from 0 to 1");
     for (option, value, [least, most]) in [
         ("--cost-limit", args.cost_limit, [0.0001, 1.0]),
+        ("--displaced-share-limit", args.displaced_share_limit, [0.01, 1.0]),
         ("--opt-ins", args.opt_ins, [0.0, 1.0]),
         ("--slates", Some(args.slates), [1.0, 5.0]),
         ("--demand", Some(args.demand), [0.0001, 1_000.0]),
@@ -200,6 +208,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         opt_ins: args.opt_ins.unwrap_or(0.0),
         protects_rivals: !args.unprotected,
         situation: args.situation,
+        shocks: args.shocks.then(|| Shocks::draw(args.seed, args.days * DAY_MS)),
+        displaced_share_limit: args.displaced_share_limit.unwrap_or(Options::default().displaced_share_limit),
         demand: args.demand,
         daily_cap: args.daily_cap,
         late: args.late,
@@ -327,7 +337,25 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
     for lost in &report.lost {
         writeln!(out, "lost          {}: {}", lost.count, lost.reason)?;
     }
+    if let Some(resilience) = &report.resilience {
+        print_resilience(&mut out, resilience, report.allocation.campaigns.len())?;
+    }
     Ok(())
+}
+
+fn print_resilience(out: &mut impl Write, resilience: &Resilience, campaigns: usize) -> std::io::Result<()> {
+    for shock in resilience.shocks.describe() {
+        writeln!(out, "shock         {shock}")?;
+    }
+    if let Some(pace) = resilience.pace_without_reports {
+        writeln!(out, "silence       while reports were missing, campaigns played {pace:.2} times their plan")?;
+    }
+    writeln!(out, "lead          plays were at most {} of the budgets ahead of plan", percent::<1>(resilience.lead))?;
+    let sound = resilience.sound_campaigns;
+    writeln!(
+        out,
+        "verdict       {sound} of {campaigns} campaigns delivered 90 %, with at most 10 % of their plays unfunded"
+    )
 }
 
 fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) -> std::io::Result<()> {
