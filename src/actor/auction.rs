@@ -17,7 +17,7 @@ use andante_campaign::{
     slate::{Contest, Organic},
 };
 
-use crate::cell::{Cell, ScoreQuery, SlateBid, SlateTerms, Standing};
+use crate::cell::{BidTerms, Cell, ScoreQuery, SlateBid, Standing};
 
 /// A request as the auction sees it.
 pub struct Lot<'a> {
@@ -40,7 +40,7 @@ pub struct Lot<'a> {
 /// The bids for a slate so far.
 pub struct Auction {
     /// What all bids have in common.
-    pub terms: SlateTerms,
+    pub terms: BidTerms,
     protects_rivals: bool,
     /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them, and
     /// its decision may not be the first reason that applies. It must be off for a preview and for an explained request.
@@ -68,7 +68,8 @@ pub struct Awarded {
 impl Auction {
     /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
     pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
-        let terms = SlateTerms { cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
+        let terms =
+            BidTerms { has_slate: true, cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
         Self { terms, protects_rivals, passes_out_of_reach: false, bids: Vec::new(), opt_in_offers: Vec::new() }
     }
 
@@ -93,7 +94,7 @@ impl Auction {
         }
         let bid = cell.bid_for_slate(query, self.terms, (track, relevance), is_dry_run)?;
         self.bids.push((candidate, place, bid));
-        let mut offer = bid.offer(query, self.terms, (candidate, place), cell.key);
+        let mut offer = bid.offer(query, (candidate, place), cell.key);
         self.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
         Ok(offer)
     }
@@ -126,12 +127,12 @@ impl Auction {
         for (candidate, place, bid) in &self.bids {
             let cell = cells(*candidate)[*place as usize].as_ref();
             let reason = if bid.is_opt_in() {
-                let lacks_room = contest.winners.len() >= room && bid.can_win(self.terms);
+                let lacks_room = contest.winners.len() >= room && bid.can_win();
                 let standing = (Standing::of_opt_in(&contest, *candidate), lacks_room);
                 cell.conclude_opt_in(lot.query, bid, standing, &mut opt_ins, lot.is_dry_run)
             } else if is_moved_by_opt_in(&contest, cells(*candidate), *candidate, cell) {
                 cell.pass_to_opt_in(lot.query)
-            } else if withdrawn.contains(&cell.key) && bid.can_win(self.terms) {
+            } else if withdrawn.contains(&cell.key) && bid.can_win() {
                 cell.pass_for_own_track(lot.query)
             } else {
                 cell.conclude(lot.query, bid, Standing::of(&contest, *candidate), lot.is_dry_run)
@@ -157,7 +158,7 @@ impl Auction {
     ) {
         let is_shut_out = |(candidate, _, bid): &(u32, u32, SlateBid)| {
             let standing = Standing::of(contest, *candidate);
-            bid.is_shut_out(self.terms, standing) && !contest.is_opt_in(*candidate)
+            bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
         };
         let is_harmful = contest.keeps_out() && self.bids.iter().any(is_shut_out);
         let charged = if is_harmful { contest.contested() } else { contest.outranked() };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use andante_campaign::{
     book::{Book, CampaignState},
     controller::{Controller, Decision, Observation, OwnAllowance, StepTime, schedule::Moment},
-    pacing::{LatePlays, LateWatch},
     proto::{Checkpoint, Holder},
 };
 use andante_machine::mutant;
@@ -27,7 +26,6 @@ pub(super) fn step_time(shard: &LocalShard, book: &Book, campaign: &CampaignStat
 pub struct Executor {
     cell: Arc<Cell>,
     controller: Controller,
-    late: LateWatch,
     /// The highest allowance number that was installed in the cell.
     newest_installed: u32,
 }
@@ -41,7 +39,7 @@ impl Executor {
         }
         // The cell has the inherited allowance and its sequence counter, so it must not be installed again.
         let newest_installed = inherited_allowance.filter(|_| !mutant!(ResumeOldSequence)).unwrap_or(0);
-        Self { cell, controller, late: LateWatch::default(), newest_installed }
+        Self { cell, controller, newest_installed }
     }
 
     pub(super) fn cell(&self) -> &Cell {
@@ -57,14 +55,15 @@ impl Executor {
     pub fn step(&mut self, at: Moment, campaign: &CampaignState, book: &Book) -> Decision {
         self.install_granted(campaign);
         let time = step_time(&self.cell.shard, book, campaign, at.now_ms);
-        let late = self.late.update(book, campaign, time.today.map(|today| today.day.number), at.now_ms);
-        let observation = self.observe(at, late);
+        let silence = self.controller.watch_silence(time, book, campaign);
+        let plays = self.controller.compare_plays(at.now_ms, campaign, &self.cell.shard.usual_skips());
+        let observation = Observation { silence, plays, ..self.observe(at) };
         let decision = self.controller.step(time, campaign, &observation);
         self.cell.set_capped_until(decision.capped_until_ms);
         self.cell.publish_weights(decision.weights);
         self.cell.inbox().publish_guidance(&decision.guidance);
-        if let Some(qualities) = &decision.qualities {
-            self.cell.publish_own_qualities(qualities.clone(), campaign, at.now_ms);
+        if let Some((qualities, plays)) = decision.qualities.as_ref().zip(observation.plays.as_ref()) {
+            self.cell.publish_own_qualities(qualities.clone(), plays, at.now_ms);
         }
         if let Some(status) = &decision.status {
             self.cell.publish_status(status.clone());
@@ -96,7 +95,7 @@ impl Executor {
         self.controller.final_checkpoint(now_ms)
     }
 
-    fn observe(&self, at: Moment, late: LatePlays) -> Observation {
+    fn observe(&self, at: Moment) -> Observation {
         let reports = self.cell.inbox().take_reports();
         let runs_out = self.cell.schedule().runs_out(at);
         let reported = reports.iter().map(|report| self.cell.schedule().weigh(&report.seen)).sum();
@@ -107,7 +106,15 @@ impl Executor {
             is_sealed: block.is_sealed(),
         });
         let claim_waits = self.cell.take_waiting_claim();
-        Observation { traffic, allowance, runs_out, claim_waits, reports, status_at_ms: self.cell.status().at_ms, late }
+        Observation {
+            traffic,
+            allowance,
+            runs_out,
+            claim_waits,
+            reports,
+            status_at_ms: self.cell.status().at_ms,
+            ..Observation::default()
+        }
     }
 
     /// Installs the allowances that were applied for this holder. After a lost reply there may be several. The cell

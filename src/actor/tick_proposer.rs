@@ -247,6 +247,7 @@ impl TickProposer {
             keeps_terms: level >= feature::KEPT_TERMS,
             follows_late_reports: level >= feature::LATE_REPORTS,
             allows_many_holders: level >= feature::MANY_HOLDERS,
+            ends_late_reserves: level >= feature::NO_LATE_RESERVE,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
         };
         let host = self.host.clone();

@@ -3,7 +3,7 @@
 //! An opportunity is worth `v` (relevance on the scale of its source, x quality) and costs `z` (price), both normalised
 //! by running means. The campaign bids where `v > mu * z`. The multiplier `mu` is planned anew at each step:
 //!
-//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds and [`late`] plays
+//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds and tokens in [`silence`]
 //!   are expected to bill, over the traffic expected until the end. So settles, closings and outages correct the plan.
 //!   A small budget is also pulled towards its plan, and any budget is throttled when it is ahead ([`plan`]).
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
@@ -25,7 +25,7 @@
 use std::sync::Arc;
 
 use super::{
-    book::{self, CampaignState},
+    book::{self, Book, CampaignState},
     explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS},
     opt_in::Uptake,
     protection::Protection,
@@ -44,17 +44,21 @@ mod life;
 mod plan;
 mod previews;
 mod ratios;
+mod silence;
 mod surge;
+mod watermark;
 
-pub use late::{LatePlays, LateWatch};
+pub use billable::KnownShare;
 pub use life::allowance_life_ms;
 pub use plan::uses_of_credit;
+pub use silence::Silence;
 
 use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;
 pub use input::{DaySpend, Holds, StepInput};
 use previews::Previews;
 use ratios::Ratios;
+use silence::SilenceWatch;
 use surge::Surge;
 
 /// Accepted opportunities after which older ones have a third of their weight in the share of contests won.
@@ -256,6 +260,7 @@ pub struct Pacer {
     previews: Option<Box<Previews>>,
     share: BillableShare,
     peak_share: PeakShare,
+    silence: SilenceWatch,
     traffic: Traffic,
     surge: Surge,
     /// Money of takes over time, remembered for as long as it is reserved.
@@ -298,6 +303,7 @@ impl Pacer {
             previews: None,
             share: BillableShare::new(settings.expected_billable_share),
             peak_share: PeakShare::default(),
+            silence: SilenceWatch::default(),
             traffic: Traffic::new(shape, settings.flight_ms(), None),
             surge: Surge::default(),
             flow: Ratio::default(),
@@ -350,6 +356,27 @@ impl Pacer {
         self.protection.paid_plays = plays;
     }
 
+    /// Reads what has become of the campaign's tokens. `day` is the current one, if the campaign has days of its own.
+    pub(crate) fn watch_silence(
+        &mut self,
+        book: &Book,
+        campaign: &CampaignState,
+        day: Option<u32>,
+        now_ms: u64,
+    ) -> Silence {
+        self.silence.update(book, campaign, day, now_ms)
+    }
+
+    /// It has read the allowances whose hold times have ended up to this time.
+    pub(crate) fn read_until_ms(&self) -> u64 {
+        self.silence.past().until_ms
+    }
+
+    /// The campaign was changed at this time, and may have been paused or exhausted before.
+    pub(crate) fn was_changed(&mut self, at_ms: u64) {
+        self.traffic.skip_until(at_ms);
+    }
+
     /// The money that late plays are expected to bill: in all, and for the current day.
     pub(crate) fn late_micros(&self) -> (u64, u64) {
         (self.last.holds.late_micros, self.last.day.map_or(0, |day| day.holds.late_micros))
@@ -376,6 +403,9 @@ impl Pacer {
         self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
         self.share.expect(input.awaited);
+        if let Some(known) = input.share {
+            self.share.replace(known);
+        }
         self.protection.spared += input.spared;
         self.protection.placements = self.protection.placements.saturating_add(input.takes);
         if self.settings.goal != Goal::OptIn {
@@ -406,6 +436,7 @@ impl Pacer {
     /// Learns how fast opportunities come and tokens are taken.
     fn learn_rates(&mut self, input: &StepInput) {
         if input.opportunities > 0
+            && self.traffic.batches().is_none()
             && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
         {
             // An estimate comes in lumps, which must not look like a surge.
@@ -577,7 +608,9 @@ impl Pacer {
     /// The life of an allowance that is granted at `now_ms` to a holder with this `share` of the takes.
     pub fn life_ms_for(&self, share: f64, now_ms: u64) -> u64 {
         let between_takes_ms = self.mean_ms_between_takes() / share.max(f64::MIN_POSITIVE);
-        allowance_life_ms(self.settings.hold_ms, between_takes_ms as u64, self.settings.flight_left_ms(now_ms))
+        let life_ms =
+            allowance_life_ms(self.settings.hold_ms, between_takes_ms as u64, self.settings.flight_left_ms(now_ms));
+        self.traffic.running_batch(now_ms).map_or(life_ms, |batches| life_ms.min(life::in_batch_ms(batches)))
     }
 
     /// Money reserved in open allowances that is not expected to be billed, micros. An opt-in reserves no money.

@@ -1,8 +1,7 @@
 //! How well listeners like a campaign's tracks.
 //!
-//! 1. Each node learns how often tracks are [`usual`]ly skipped on each surface, and adds that share to the outcomes
-//!    that it proposes.
-//! 2. The book counts the recent [`plays`] of each track, with the skips that would have been usual for them.
+//! 1. The book counts the recent [`plays`] of each track on each surface.
+//! 2. Each node learns how often tracks are [`usual`]ly skipped on each surface, and compares those counts with that.
 //! 3. A cell reads the resulting [`Qualities`]. It prefers a campaign's better tracks, and holds back a track whose
 //!    excess of skips is above the cluster's margin.
 //! 4. A campaign with few plays of a track goes by what other campaigns have made [`known`] about it.
@@ -11,6 +10,7 @@
 pub mod changes;
 pub mod known;
 pub mod plays;
+pub(crate) mod refresh;
 pub mod usual;
 
 use std::sync::Arc;

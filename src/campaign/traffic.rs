@@ -3,12 +3,17 @@
 //! The shape has 24 x 7 hours (UTC). It starts from what is known of the campaign's markets and is learned hour by
 //! hour; the level (opportunities per millisecond of an average hour) follows within a tenth of the flight, at most
 //! a day, so that a forecast wrong by a factor of two corrects itself early.
+//!
+//! Every pause counts, whether or not the campaign's actor was running. If requests come in batches, their [`rhythm`] takes
+//! the place of the level.
 
 use std::sync::Arc;
 
 mod fit;
+mod rhythm;
 
 use fit::fit;
+pub use rhythm::{Batches, Rhythm};
 
 pub use crate::day::HOUR_MS;
 
@@ -31,11 +36,30 @@ const MAX_WINDOW_MS: f64 = 86_400_000.0;
 /// A forecast counts as if it had been observed for this share of the flight.
 const PRIOR_SHARE_OF_FLIGHT: f64 = 0.01;
 
-/// A longer time without opportunities (or `OUTAGE_SPACINGS`, if longer) is an outage and teaches nothing about demand.
-const OUTAGE_MS: f64 = 60_000.0;
+/// Of the time before a campaign's first opportunity, only this much counts. Its tracks may not have been released yet.
+const BEFORE_FIRST_MAX_MS: u64 = 60_000;
 
-/// An outage in mean distances between two opportunities.
-const OUTAGE_SPACINGS: f64 = 50.0;
+/// An actor is idle after this time without an opportunity, unless one is still expected. If a checkpoint is younger, its
+/// actor has ended for another reason, and may have had traffic since.
+pub(crate) const IDLE_MS: u64 = 120_000;
+
+/// The pause of a batch lasts at least this share of the level's memory, or this long. Shorter pauses even out in the level.
+const PAUSE_SHARE_OF_WINDOW: f64 = 0.1;
+const LONG_PAUSE_MS: f64 = 1_800_000.0;
+
+/// Batches that are at least this far apart do not follow the hours of the listeners.
+const OWN_HOURS_FROM_MS: f64 = 2.0 * HOUR_MS as f64;
+
+/// The same traffic at all hours.
+const FLAT: Shape = {
+    let mut before = [0.0; HOURS + 1];
+    let mut hour = 0;
+    while hour <= HOURS {
+        before[hour] = hour as f64 * HOUR_MS as f64;
+        hour += 1;
+    }
+    Shape { before }
+};
 
 /// Hours for which an hour of the day must be observed to weigh as much as its prior.
 const DAY_PRIOR_HOURS: f64 = 1.0;
@@ -59,7 +83,7 @@ pub struct Shape {
 impl Shape {
     /// The same traffic at all hours.
     pub fn flat() -> Self {
-        Self::from_weights(&[1.0; HOURS])
+        FLAT
     }
 
     /// From any non-negative weights, Monday 00:00 UTC first; they are scaled to a mean of 1. Flat if they can't be.
@@ -129,8 +153,11 @@ pub struct Traffic {
     /// By day of the week; most campaigns have seen a few of them.
     days: [Option<Box<Day>>; 7],
     last_ms: Option<u64>,
-    /// The beginning and the end of the latest long silence.
-    silence_ms: (u64, u64),
+    /// Whether `last_ms` comes from a checkpoint, and nothing was observed since.
+    is_restored: bool,
+    rhythm: Rhythm,
+    /// What the rhythm says.
+    batches: Option<Batches>,
 }
 
 /// Counts over the mass in which they came.
@@ -165,7 +192,9 @@ impl Traffic {
             level: Ratio::default(),
             days: Default::default(),
             last_ms: None,
-            silence_ms: (0, 0),
+            is_restored: false,
+            rhythm: Rhythm::default(),
+            batches: None,
         };
         if let Some(level) = level.filter(|l| l.is_finite() && *l > 0.0) {
             let mass = flight_ms as f64 * PRIOR_SHARE_OF_FLIGHT;
@@ -174,7 +203,7 @@ impl Traffic {
         traffic
     }
 
-    /// Continues from stored parts. The time in between teaches nothing.
+    /// Continues from stored parts.
     pub fn restore(prior: Arc<Shape>, flight_ms: u64, parts: &Parts) -> Self {
         let mut traffic = Traffic::new(prior, flight_ms, None);
         let Ratio { count, mass } = parts.level;
@@ -190,6 +219,10 @@ impl Traffic {
             }
         }
         traffic.learn_shape();
+        traffic.last_ms = Some(parts.last_ms).filter(|ms| *ms > 0);
+        traffic.is_restored = true;
+        traffic.rhythm = parts.rhythm.clone();
+        traffic.batches = traffic.rhythm.batches();
         traffic
     }
 
@@ -199,7 +232,12 @@ impl Traffic {
         let hours = (0..HOURS).filter(|hour| exposure_ms[*hour] > 0.0);
         let seen_hour =
             |hour| SeenHour { hour: hour as u8, seen: seen[hour] as f32, exposure_ms: exposure_ms[hour] as f32 };
-        Parts { level: self.level, hours: hours.map(seen_hour).collect() }
+        Parts {
+            level: self.level,
+            hours: hours.map(seen_hour).collect(),
+            rhythm: self.rhythm.clone(),
+            last_ms: self.last_ms.unwrap_or(0),
+        }
     }
 
     /// The flight's length changed.
@@ -210,7 +248,15 @@ impl Traffic {
     /// Counts `n` opportunities since the last call. Calls with `n = 0` cost nothing: the time without opportunities is
     /// counted with the next ones.
     pub fn observe(&mut self, now_ms: u64, n: u64) {
-        let Some(last_ms) = self.last_ms else {
+        let is_restored = std::mem::take(&mut self.is_restored);
+        let last_ms = self.last_ms.filter(|last_ms| !is_restored || now_ms.saturating_sub(*last_ms) >= IDLE_MS);
+        let elapsed_ms = last_ms.map_or(0, |last_ms| now_ms.saturating_sub(last_ms));
+        if n > 0 {
+            let pause_min_ms = LONG_PAUSE_MS.min(PAUSE_SHARE_OF_WINDOW * self.window_ms);
+            self.rhythm.observe(elapsed_ms as f64, n as f64, pause_min_ms);
+            self.batches = self.rhythm.batches();
+        }
+        let Some(last_ms) = last_ms else {
             self.last_ms = Some(now_ms);
             return;
         };
@@ -218,7 +264,8 @@ impl Traffic {
             return;
         }
         let n = n as f64;
-        let elapsed_ms = self.without_outage_ms(last_ms, now_ms).min(HOURS as f64 * HOUR_MS as f64);
+        let elapsed_ms =
+            elapsed_ms.min(if self.is_known() { HOURS as u64 * HOUR_MS } else { BEFORE_FIRST_MAX_MS }) as f64;
         self.last_ms = Some(now_ms);
         if elapsed_ms < 1.0 {
             // The same moment as the last call.
@@ -238,24 +285,47 @@ impl Traffic {
         }
     }
 
-    /// Returns how much of a time without opportunities counts towards the rate of traffic. A single long gap is taken
-    /// for an outage, so most of it is ignored. Long gaps that follow each other closely are the pauses of a ranker
-    /// that works in batches, so they count.
-    fn without_outage_ms(&mut self, from_ms: u64, until_ms: u64) -> f64 {
-        let usual_ms = self.level.value().map_or(OUTAGE_MS, |level| OUTAGE_MS.max(OUTAGE_SPACINGS / level));
-        let silence_ms = (until_ms - from_ms) as f64;
-        if silence_ms <= usual_ms {
-            return silence_ms;
+    /// Leaves out the time up to this moment, in which the campaign may have counted nothing. The pauses between batches
+    /// count anyway.
+    pub(crate) fn skip_until(&mut self, at_ms: u64) {
+        if self.batches.is_none() && self.last_ms.is_some_and(|last_ms| at_ms > last_ms) {
+            self.last_ms = Some(at_ms);
         }
-        let (began_ms, ended_ms) = std::mem::replace(&mut self.silence_ms, (from_ms, until_ms));
-        let previous_ms = ended_ms - began_ms;
-        let is_pause = from_ms.saturating_sub(ended_ms) <= previous_ms;
-        silence_ms.min(if is_pause { usual_ms.max(2.0 * previous_ms as f64) } else { usual_ms })
     }
 
-    /// Opportunities expected between two moments; `None` while nothing is known of the traffic.
+    /// The batches, if traffic comes in batches.
+    pub fn batches(&self) -> Option<&Batches> {
+        self.batches.as_ref()
+    }
+
+    /// The batches, if one of them is probably running now.
+    pub fn running_batch(&self, now_ms: u64) -> Option<&Batches> {
+        let since_ms = now_ms.saturating_sub(self.last_ms?) as f64;
+        self.batches().filter(|batches| {
+            // The first opportunities of a batch still count for the previous cycle.
+            let may_begin = since_ms <= batches.batch_ms && batches.current_ms >= 0.75 * batches.period_ms;
+            may_begin || batches.current_ms + since_ms <= 1.5 * batches.batch_ms
+        })
+    }
+
+    /// The time that the plan has reached. A batch moves it ahead of the clock.
+    pub fn reached_ms(&self, now_ms: u64) -> u64 {
+        let ahead = self.batches.zip(self.last_ms);
+        ahead.map_or(now_ms, |(batches, last_ms)| now_ms.max(last_ms.min(now_ms) + batches.ahead_ms as u64))
+    }
+
+    /// Opportunities expected between two moments of the plan; `None` while nothing is known of the traffic.
     pub fn expected(&self, from_ms: u64, until_ms: u64) -> Option<f64> {
-        self.level.value().map(|level| level * self.shape.mass(from_ms, until_ms))
+        let shape = self.shape();
+        let level = match self.batches.zip(self.last_ms) {
+            Some((batches, last_ms)) => {
+                let began_ms = last_ms.saturating_sub(batches.current_ms as u64);
+                let mass = shape.mass(began_ms.saturating_sub(batches.past_ms as u64), began_ms);
+                batches.opportunities * batches.past_ms / batches.period_ms / mass.max(1.0)
+            }
+            None => self.level.value()?,
+        };
+        Some(level * shape.mass(from_ms, until_ms))
     }
 
     /// Whether the level of the traffic is known.
@@ -268,9 +338,9 @@ impl Traffic {
         &self.prior
     }
 
-    /// The shape as learned so far.
+    /// The shape that the plan follows.
     pub fn shape(&self) -> &Shape {
-        &self.shape
+        if self.batches.is_some_and(|batches| batches.period_ms >= OWN_HOURS_FROM_MS) { &FLAT } else { &self.shape }
     }
 
     fn note_hours(&mut self, from_ms: u64, until_ms: u64, n: f64, mass: f64) {
@@ -362,6 +432,10 @@ pub struct Parts {
     pub level: Ratio,
     /// The hours that were observed.
     pub hours: Vec<SeenHour>,
+    /// The batches and pauses.
+    pub rhythm: Rhythm,
+    /// The time of the latest opportunity, or 0.
+    pub last_ms: u64,
 }
 
 /// An hour of the week that was observed.
@@ -426,15 +500,22 @@ mod tests {
     }
 
     #[test]
-    fn silence_of_an_outage_leaves_the_forecast_as_it_was() {
+    fn a_pause_counts_alike_whether_or_not_the_actor_was_running() {
         let mut traffic = Traffic::new(Arc::new(Shape::flat()), DAY_MS, None);
         for second in 0..7200 {
             traffic.observe(MONDAY_MS + second * 1000, 10);
         }
-        let before = traffic.expected(MONDAY_MS, MONDAY_MS + HOUR_MS).unwrap();
-        traffic.observe(MONDAY_MS + 4 * HOUR_MS, 10);
-        let after = traffic.expected(MONDAY_MS, MONDAY_MS + HOUR_MS).unwrap();
-        assert!((after / before - 1.0).abs() < 0.02, "{before} {after}");
+        let hourly = |traffic: &Traffic| traffic.expected(MONDAY_MS, MONDAY_MS + HOUR_MS).unwrap();
+        let restored = Traffic::restore(Arc::new(Shape::flat()), DAY_MS, &traffic.parts());
+        let mut resumed = restored.clone();
+        resumed.skip_until(MONDAY_MS + 4 * HOUR_MS);
+        let before = hourly(&traffic);
+        let [running, restored, resumed] = [traffic, restored, resumed].map(|mut traffic| {
+            traffic.observe(MONDAY_MS + 4 * HOUR_MS, 10);
+            hourly(&traffic) / before
+        });
+        assert!(running < 0.5 && (running - restored).abs() < 0.01, "{running} {restored}");
+        assert!((resumed - 1.0).abs() < 0.02, "a campaign that was paused has seen no pause of the traffic: {resumed}");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::cell::{Cell, SlateTerms, Standing};
+use andante_actor::cell::{BidTerms, Cell, Standing};
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{goal::GoalKind, merge::Offer, score::Intent};
 
@@ -41,6 +41,8 @@ pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &
             // The catalog may still list a campaign for a track that it no longer contains.
             if reason != DecisionReason::Unspecified {
                 let (steady_score, relevance_needed) = steady(scoring, placing, position, cell);
+                // A winner has the score of its quote already.
+                let score = if reason == DecisionReason::Promoted { score } else { scoring.shown_score(cell, score) };
                 decisions.push(Decided { position, cell, reason, score, steady_score, relevance_needed });
             }
         }
@@ -85,13 +87,11 @@ fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Ce
     if is_opt_in && query.opt_ins.terms().is_err() {
         return (0.0, f64::MAX);
     }
-    let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
-        return (cell.steady_score(query, track, relevance), cell.relevance_needed(query, track));
-    };
+    let Some(awarded) = &placing.awarded else { return cell.steady_bid(query, scoring.terms, (track, relevance)) };
     let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
-    let terms = SlateTerms { cutoff: standing(&awarded.contest, position as u32).cutoff, ..auction.terms };
-    let (score, needed) = cell.steady_bid(query, track, terms);
-    (if relevance >= needed && !scoring.organic.contains(position as u32, relevance) { score } else { 0.0 }, needed)
+    let terms = BidTerms { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.terms };
+    let (score, needed) = cell.steady_bid(query, terms, (track, relevance));
+    (if scoring.organic.contains(position as u32, relevance) { 0.0 } else { score }, needed)
 }
 
 impl Decided<'_> {

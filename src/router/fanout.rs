@@ -138,7 +138,7 @@ impl<'a> FanOut<'a> {
 
     /// The part of the request for the node that leads these shards.
     fn part(&self, shards: ShardSet) -> NodePart {
-        let terms = self.scoring.auction.as_ref().map(|auction| auction.terms);
+        let terms = self.scoring.terms;
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
@@ -149,9 +149,11 @@ impl<'a> FanOut<'a> {
                 offers: self.scoring.query.intent == Intent::Offers,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
-                cutoff: terms.map(|terms| terms.cutoff),
-                ceiling: terms.map_or(0.0, |terms| terms.ceiling.boost),
-                usual_price_micros: terms.map_or(0.0, |terms| terms.ceiling.usual_micros),
+                cutoff: terms.has_slate.then_some(terms.cutoff),
+                slot_cutoff: terms.cutoff,
+                has_choice: terms.has_choice,
+                ceiling: terms.ceiling.boost,
+                usual_price_micros: terms.ceiling.usual_micros,
                 opt_in: self.scoring.query.opt_ins.terms().ok().map(|terms| peer::OptInTerms {
                     ceiling: terms.ceiling,
                     floor_share: terms.floor_share,

@@ -2,7 +2,7 @@
 
 use std::iter::repeat;
 
-use andante_actor::cell::{OptInAccess, ScoreQuery, SlateTerms};
+use andante_actor::cell::{BidTerms, OptInAccess, ScoreQuery};
 use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent, token::Origin};
 use andante_cluster::ShardId;
 use tonic::Status;
@@ -57,7 +57,12 @@ impl Router {
         };
         let query = ScoreQuery { typical_relevance, skip_margin, opt_ins, seed: request.seed, ..query };
         let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
-        let terms = request.cutoff.map(|cutoff| SlateTerms { cutoff, ceiling, has_choice: false });
+        let terms = BidTerms {
+            has_slate: request.cutoff.is_some(),
+            cutoff: request.cutoff.unwrap_or(request.slot_cutoff),
+            ceiling,
+            has_choice: request.has_choice,
+        };
         let catalog = self.topology.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);
@@ -66,11 +71,7 @@ impl Router {
                 if self.blocked.stops(&cell.view().settings.owner, *track) {
                     continue;
                 }
-                let bid = match terms {
-                    Some(terms) => cell.bid_alone(&query, terms, (*track, *relevance)),
-                    None => cell.bid(&query, *track, *relevance).ok(),
-                };
-                if let Some(bid) = bid {
+                if let Some(bid) = cell.bid_alone(&query, terms, (*track, *relevance)) {
                     if intent == Intent::Offers {
                         cell.traffic().offered();
                     }

@@ -141,6 +141,7 @@ impl Surface {
             opt_in_cost: all.mean(all.opt_in_cost),
             unprotected_tracks: all.tracks,
             displaced_share: all.displaced_share(),
+            displaced_share_limit: as_numbers(limits)[1],
             unmeasured: requests,
             ..shown
         }

@@ -58,8 +58,7 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             if is_taken || is_withdrawn || !depends_on_chance(reason) {
                 return 0.0;
             }
-            let terms = scoring.auction.as_ref().map(|auction| auction.terms);
-            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, terms, (track, relevance));
+            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.terms, (track, relevance));
             let won = if is_opt_in { &opt_ins } else { &paid }.probability(candidate, cell.key, price_micros, score_at);
             if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
         };
@@ -88,7 +87,7 @@ fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[D
     };
     let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, place, bid)| {
         let campaign = scoring.entries(candidate as usize)[place as usize].key();
-        bid.offer(&scoring.query, auction.terms, (candidate, place), campaign)
+        bid.offer(&scoring.query, (candidate, place), campaign)
     });
     let is_free = |bid: &&Offer| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
     [paid.filter(has_competed).collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]

@@ -22,6 +22,11 @@ use crate::topology::Entry;
 impl Router {
     /// Makes the reply, and counts its content.
     pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
+        for winner in placing.shown.iter_mut().chain(placing.placed.iter_mut().map(|(offer, _)| offer)) {
+            if let Some(entry) = scoring.entry(winner) {
+                winner.score = scoring.shown_score(&entry.cell, winner.score);
+            }
+        }
         let mut offers =
             if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
         let mut decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use andante_actor::{
     auction::Auction,
-    cell::{Bid, OptInAccess, ScoreQuery, SlateTerms, track_key},
+    cell::{Bid, BidTerms, Cell, OptInAccess, ScoreQuery, track_key},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
 use andante_base::{blocked::OwnerBlocks, feature};
@@ -67,8 +67,7 @@ pub(super) struct Scoring<'a, L> {
     pub(super) organic: Organic,
     /// Present if the request says where its slate ends.
     pub(super) auction: Option<Auction>,
-    /// Present if it does not, and its surface has a ceiling.
-    unmeasured: Option<SlateTerms>,
+    pub(super) terms: BidTerms,
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
     /// The cluster's promoted share, and how many more promoted tracks the listener may have.
@@ -96,6 +95,15 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// The campaign behind an offer.
     pub(super) fn entry(&self, offer: &Offer) -> Option<&Entry> {
         self.entries(offer.candidate as usize).get(offer.place as usize)
+    }
+
+    /// The score that the reply shows for a bid of this campaign. Without a slate, bids compete before the ceiling applies.
+    pub(super) fn shown_score(&self, cell: &Cell, score: f64) -> f64 {
+        if self.terms.has_slate || self.terms == BidTerms::OPEN {
+            score
+        } else {
+            score.min(cell.view().ceiling(self.terms))
+        }
     }
 
     /// Appends the bids of this node's cells in the shards that `is_local` accepts. The auction keeps those of opt-ins.
@@ -130,10 +138,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     }
                     (None, None) => entry
                         .cell
-                        .bid_as(query, track, relevance, is_dry_run)
-                        .and_then(|bid| {
-                            self.unmeasured.map_or(Ok(bid), |terms| entry.cell.limit_bid(query, terms, relevance, bid))
-                        })
+                        .bid_without_slate(query, self.terms, (track, relevance), is_dry_run)
                         .map(|bid| Some(offer(query, (i as u32, place), entry.key(), bid))),
                 };
                 match bid {
@@ -169,7 +174,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
-            unmeasured,
+            terms,
             skipped,
             promoted_share,
             listener_room,
@@ -189,7 +194,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
-            unmeasured,
+            terms,
             skipped,
             promoted_share,
             listener_room,
@@ -217,14 +222,14 @@ impl Router {
         let source = slate::source(request, surface.hash);
         let limits = settings.limits(&request.surface, self.feature_level());
         let explains = request.explain || self.decision_log.samples(listener);
-        let (auction, unmeasured, opt_ins) = if organic.has_slate() {
+        let (terms, auction, opt_ins) = if organic.has_slate() {
             let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
             let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
             let is_exact = explains || request.dry_run || intent(request) == Intent::Preview;
             auction.passes_out_of_reach = !is_exact && self.feature_level() >= feature::OUT_OF_REACH;
-            (Some(auction), None, opt_ins.into())
+            (auction.terms, Some(auction), opt_ins.into())
         } else {
-            (None, self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), OptInAccess::NoSlate)
+            (self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), None, OptInAccess::NoSlate)
         };
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
@@ -262,7 +267,7 @@ impl Router {
             candidates,
             organic,
             auction,
-            unmeasured,
+            terms,
             skipped,
             promoted_share: settings.promoted_share,
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),

@@ -2,7 +2,7 @@
 
 use andante_actor::{
     auction::{Auction, Awarded, Lot},
-    cell::{Cell, SlateTerms},
+    cell::{BidTerms, Cell},
 };
 use andante_api::v1;
 use andante_base::records::SurfaceCost;
@@ -43,13 +43,15 @@ impl Router {
         limits: Option<Limits>,
         intent: Intent,
         relevances: &[f64],
-    ) -> Option<SlateTerms> {
-        let (ceiling, length) = self.listener_costs.unmeasured(source, limits, intent != Intent::Preview)?;
+    ) -> BidTerms {
+        let Some((ceiling, length)) = self.listener_costs.unmeasured(source, limits, intent != Intent::Preview) else {
+            return BidTerms::OPEN;
+        };
         let cutoff = match intent {
             Intent::Slots => Organic::new(SlateRule { length, ..SlateRule::default() }, relevances).cutoff(),
             Intent::Offers | Intent::Preview => 0.0,
         };
-        Some(SlateTerms { cutoff, ceiling, has_choice: false })
+        BidTerms { cutoff, ceiling, ..BidTerms::OPEN }
     }
 }
 

@@ -3,6 +3,7 @@
 mod allocation;
 mod api;
 mod audience;
+mod bids;
 mod broken_links;
 mod cluster_router;
 mod connections;

@@ -18,6 +18,7 @@ mod joining;
 mod large_markets;
 mod market;
 mod python;
+mod shocked_markets;
 mod stops;
 mod storage;
 mod terminal;

@@ -7,29 +7,19 @@ use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
     goal::GoalKind,
-    listener_cost::{Ceiling, SlateCost},
+    listener_cost::SlateCost,
     merge::{Offer, chance},
     opt_in::OptInSlate,
     quote::quoted_score,
-    score::{Intent, bounded, need, scattered, value_of_need},
+    score::{need, value_of_need},
     slate::Contest,
 };
 
 use super::{
-    Bid, Cell, ScoreQuery, View,
+    Bid, BidTerms, Cell, ScoreQuery,
+    bid::Drawn,
     scoring::{Admitted, Refusal},
 };
-
-/// What all bids of a request have in common.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct SlateTerms {
-    /// The lowest relevance in the slate without promotion.
-    pub cutoff: f64,
-    /// The limit on the boosts of paid campaigns.
-    pub ceiling: Ceiling,
-    /// Whether a new campaign with a small budget can count on better opportunities than its first one.
-    pub has_choice: bool,
-}
 
 /// A campaign's boost for one candidate that it may promote.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +35,8 @@ pub struct SlateBid {
     price_micros: u64,
     money_micros: u64,
     is_opt_in: bool,
+    /// Whether the score beats the cutoff of the slate without promotion.
+    is_enough: bool,
     pub(super) is_disliked: bool,
     is_held_back: bool,
     /// Why the campaign would get no placement even if its score were enough.
@@ -55,10 +47,10 @@ impl SlateBid {
     /// The bid as it enters the contest. `position` has its [candidate](Offer::candidate) and its
     /// [place](Offer::place). The result is `None` if it cannot win.
     #[inline]
-    pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, position: (u32, u32), campaign: u64) -> Option<Offer> {
+    pub fn offer(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Offer> {
         let Self { score, price_micros, .. } = *self;
         let (candidate, place) = position;
-        self.can_win(terms).then(|| Offer {
+        self.can_win().then(|| Offer {
             candidate,
             place,
             campaign,
@@ -70,15 +62,15 @@ impl SlateBid {
 
     /// Whether the bid would win if it were the only one, and no track were protected.
     #[inline]
-    pub fn can_win(&self, terms: SlateTerms) -> bool {
-        self.refusal.is_none() && self.score > need(self.relevance, terms.cutoff)
+    pub fn can_win(&self) -> bool {
+        self.refusal.is_none() && self.is_enough
     }
 
     /// Whether the bid has lost although it would have won alone, and its campaign cannot win by raising its boost. All
     /// opt-ins share one ceiling, so none of them can.
-    pub fn is_shut_out(&self, terms: SlateTerms, standing: Standing) -> bool {
+    pub fn is_shut_out(&self, standing: Standing) -> bool {
         let is_highest = self.is_opt_in || self.score < self.wanted || self.wanted >= quoted_score(self.cap).into();
-        self.can_win(terms) && standing.winner.is_none() && (is_highest || standing.cutoff.is_infinite())
+        self.can_win() && standing.winner.is_none() && (is_highest || standing.cutoff.is_infinite())
     }
 
     /// The campaign's score for the candidate.
@@ -92,7 +84,7 @@ impl SlateBid {
     }
 
     /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
-    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, terms: SlateTerms, cost: f64) -> SlateCost {
+    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, terms: BidTerms, cost: f64) -> SlateCost {
         let mut is_lowered = false;
         let mut sum_micros = 0.0;
         let mut prices = 0u32;
@@ -132,21 +124,6 @@ impl Standing {
     }
 }
 
-/// The score of a candidate with this factor, and the score without the ceiling of paid campaigns. Both fit into a quote
-/// exactly. A disliked track gets nothing from its artist's floor.
-#[inline]
-fn scores(view: &View, query: &ScoreQuery, (factor, is_disliked): (f64, bool), terms: SlateTerms) -> [f64; 2] {
-    let boosts = if view.settings.goal == GoalKind::OptIn {
-        let floor_factor = if is_disliked { 1.0 } else { f64::from(view.weights.floor_factor) };
-        [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
-    } else {
-        let boost = view.weights.for_intent(query.intent).boost(view.settings.price_micros);
-        let boost = if terms.has_choice { boost.min(view.weights.patient_boost()) } else { boost };
-        [boost.min(terms.ceiling.at(view.settings.money(view.settings.price_micros))), boost]
-    };
-    boosts.map(|boost| quoted_score((boost * factor).min(view.weights.boost_cap)).into())
-}
-
 impl Cell {
     /// The campaign's boost for a candidate outside the slate, or the reason why the candidate is no opportunity. Call
     /// [`Cell::conclude`] or [`Cell::conclude_opt_in`] for every bid.
@@ -154,15 +131,14 @@ impl Cell {
     pub fn bid_for_slate(
         &self,
         query: &ScoreQuery,
-        terms: SlateTerms,
+        terms: BidTerms,
         (track, relevance): (u64, f64),
         is_dry_run: bool,
     ) -> Result<SlateBid, DecisionReason> {
         let view = self.view.load();
-        let Admitted { quality, is_disliked, is_held_back } =
-            self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let factor = scattered(quality, query.random(self.key, track));
-        let [score, wanted] = scores(&view, query, (factor, is_disliked), terms);
+        let Admitted { liking, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let Drawn { factor, wanted, score, competing } =
+            view.bid_at(query, terms, relevance, liking, query.random(self.key, track));
         let refusal = match is_held_back {
             true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
             // The checks cost more than the rest, and most candidates are out of reach.
@@ -182,7 +158,8 @@ impl Cell {
             price_micros,
             money_micros,
             is_opt_in,
-            is_disliked,
+            is_enough: competing > 0.0,
+            is_disliked: liking.is_disliked,
             is_held_back,
             refusal,
         })
@@ -208,10 +185,13 @@ impl Cell {
         self.refuse(query, refusal)
     }
 
-    /// Takes both steps for a contest on another node. The campaign counts as the only bidder.
-    pub fn bid_alone(&self, query: &ScoreQuery, terms: SlateTerms, candidate: (u64, f64)) -> Option<Bid> {
+    /// The bid for a request on another node. With a slate, it takes both steps, and the campaign counts as the only bidder.
+    pub fn bid_alone(&self, query: &ScoreQuery, terms: BidTerms, candidate: (u64, f64)) -> Option<Bid> {
+        if !terms.has_slate {
+            return self.bid_without_slate(query, terms, candidate, false).ok();
+        }
         let bid = self.bid_for_slate(query, terms, candidate, false).ok()?;
-        let winner = bid.offer(query, terms, (0, 0), self.key).map(|offer| offer.campaign);
+        let winner = bid.offer(query, (0, 0), self.key).map(|offer| offer.campaign);
         let standing = Standing { cutoff: terms.cutoff, winner };
         if bid.is_opt_in {
             self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default(), false);
@@ -240,63 +220,8 @@ impl Cell {
         self.refuse(query, (Some(LostReason::Organic), DecisionReason::NoSlot))
     }
 
-    /// Applies the surface's ceiling to a bid of a request that does not say where its slate ends. A caller plays a slot
-    /// whatever its score, so a slot is refused unless the ceiling would lift its candidate above the cutoff.
-    ///
-    /// # Errors
-    /// The candidate is too far from the cutoff.
-    #[inline]
-    pub fn limit_bid(
-        &self,
-        query: &ScoreQuery,
-        terms: SlateTerms,
-        relevance: f64,
-        bid: Bid,
-    ) -> Result<Bid, DecisionReason> {
-        let ceiling = terms.ceiling.at(self.view.load().settings.money(bid.price_micros));
-        if query.intent == Intent::Slots && relevance * (1.0 + ceiling) < terms.cutoff {
-            return Err(self.refuse(query, (Some(LostReason::ListenerCost), DecisionReason::ListenerCost)));
-        }
-        Ok(Bid { score: bid.score.min(ceiling), ..bid })
-    }
-
-    /// What chance can make of an opportunity, for the decision log. Returns the probability that its track is not held
-    /// back, the price, and the score for a draw from 0 to 1. That score is 0 if the campaign would make no bid.
-    pub fn bid_by_draw<'a>(
-        &self,
-        query: &'a ScoreQuery,
-        terms: Option<SlateTerms>,
-        (track, relevance): (u64, f64),
-    ) -> (f64, u64, impl Fn(f64) -> f64 + use<'a>) {
-        let view = self.view.load();
-        let quality = view.qualities.get(track);
-        let price_micros = view.settings.price_micros;
-        let is_disliked = quality.is_held_back(query.skip_margin);
-        let (admitted, quality) =
-            if is_disliked { (view.weights.probe_chance, 1.0) } else { (1.0, quality.factor.into()) };
-        let score_at = move |draw| match terms {
-            Some(terms) => {
-                let [score, _] = scores(&view, query, (scattered(quality, draw), is_disliked), terms);
-                if score > need(relevance, terms.cutoff) { score } else { 0.0 }
-            }
-            None => {
-                let value = quality * scattered(bounded(relevance / query.typical_relevance), draw);
-                view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros).score()
-            }
-        };
-        (admitted.min(1.0), price_micros, score_at)
-    }
-
     /// Whether the throttle, the frequency cap and the tokens allow a bid.
     pub fn can_deliver(&self, query: &ScoreQuery) -> bool {
         self.check_delivery(query, &self.view.load()).is_ok()
-    }
-
-    /// A track's score without the random factor, and the relevance from which that score beats the cutoff.
-    pub fn steady_bid(&self, query: &ScoreQuery, track: u64, terms: SlateTerms) -> (f64, f64) {
-        let view = self.view.load();
-        let quality = view.qualities.get(track);
-        let [score, _] = scores(&view, query, (quality.factor.into(), quality.is_held_back(query.skip_margin)), terms);
-        (score, (terms.cutoff / (1.0 + score)).max(view.floor(query)).min(f64::MAX))
     }
 }

@@ -10,10 +10,10 @@ use std::{
 };
 
 use andante_base::feature;
-use andante_campaign::controller::schedule::Site;
+use andante_campaign::{controller::schedule::Site, quality::usual::UsualSkips};
 use andante_cluster::ShardId;
 use andante_machine::mutant;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::NodeMemory;
 
@@ -113,6 +113,11 @@ impl LocalShard {
             issued: Mutex::default(),
             unseen_take_ms: AtomicU64::new(0),
         })
+    }
+
+    /// Locks what all shards of this node have learned about skips. Take no other lock meanwhile.
+    pub fn usual_skips(&self) -> MutexGuard<'_, UsualSkips> {
+        self.memory.usual_skips.lock()
     }
 
     /// Whether this node runs the actors of the shard's campaigns.

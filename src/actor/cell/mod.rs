@@ -4,7 +4,7 @@
 //!
 //! | type | job | used by |
 //! |---|---|---|
-//! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
+//! | [`Cell::bid_without_slate`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
 //! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
 //! | [`Cell::is_out_of_reach`] | Pass a candidate that needs more than the boost cap. | the router |
 //! | [`Cell::conclude_opt_in`] | Count an opt-in's bid towards its artist's floor. | the router |
@@ -22,6 +22,7 @@
 //! cell suspends itself. The score path takes a lock only for the frequency cap and for the first request after a step.
 
 mod auction;
+mod bid;
 mod block;
 mod claiming;
 mod follower;
@@ -49,10 +50,11 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+pub use self::bid::BidTerms;
 pub use andante_campaign::token::track_key;
 
 pub use self::{
-    auction::{SlateBid, SlateTerms, Standing},
+    auction::{SlateBid, Standing},
     block::{Block, Granted},
     claiming::{ClaimRefused, WaitingClaim},
     follower::Follower,
@@ -72,7 +74,7 @@ use andante_campaign::{
     book::CampaignState,
     controller::{Guidance, PacingStatus},
     guardrails::{FrequencyFilter, Heard},
-    proto::Spec,
+    proto::{Spec, TrackPlays},
     quality::Qualities,
     score::Weights,
     traffic::HOUR_MS,
@@ -126,14 +128,15 @@ impl Cell {
     /// Creates a dormant cell for a campaign in this node's book.
     pub fn new(shard: Arc<LocalShard>, campaign: &CampaignState, weights: Weights) -> Self {
         let settings = Arc::new(CellSettings::new(campaign));
-        let own = Qualities::of(&campaign.tracks, 0);
+        let plays = shard.usual_skips().compare(&campaign.tracks);
+        let own = Qualities::of(&plays, 0);
         let played_ms = campaign.tracks.iter().map(|plays| u64::from(plays.hour) * HOUR_MS).max().unwrap_or(0);
         let booking = settings.booking(campaign.key, campaign.incarnation);
         let mut known = shard.memory.skips.lock();
         known.observe(booking, &Qualities::default(), &own, played_ms);
-        known.pool(booking, &campaign.tracks, played_ms);
+        known.pool(booking, &plays, played_ms);
         let now_ms = played_ms.max(campaign.updated_ms);
-        let qualities = known.inherit(booking, own, &settings.tracks, &campaign.tracks, now_ms);
+        let qualities = known.inherit(booking, own, &settings.tracks, &plays, now_ms);
         drop(known);
         let view = View { settings, weights, qualities };
         let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
@@ -274,12 +277,12 @@ impl Cell {
     }
 
     /// Publishes the qualities that the campaign's `own` plays show, completed by what the node knows of its tracks.
-    pub(crate) fn publish_own_qualities(&self, own: Qualities, campaign: &CampaignState, now_ms: u64) {
+    pub(crate) fn publish_own_qualities(&self, own: Qualities, plays: &[TrackPlays], now_ms: u64) {
         let settings = self.view.load().settings.clone();
         let booking = settings.booking(self.key, self.incarnation);
         let mut known = self.shard.memory.skips.lock();
-        known.pool(booking, &campaign.tracks, now_ms);
-        let qualities = known.inherit(booking, own, &settings.tracks, &campaign.tracks, now_ms);
+        known.pool(booking, plays, now_ms);
+        let qualities = known.inherit(booking, own, &settings.tracks, plays, now_ms);
         drop(known);
         self.publish_qualities(qualities, now_ms);
     }

@@ -3,7 +3,11 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use andante_base::owners;
-use andante_campaign::{day::DAY_MS, protection::FREE_SPARES_PER_DAY, quality::known::KnownSkips};
+use andante_campaign::{
+    day::DAY_MS,
+    protection::FREE_SPARES_PER_DAY,
+    quality::{known::KnownSkips, usual::UsualSkips},
+};
 use parking_lot::Mutex;
 
 /// Owners whose names have the same hash share their free spares.
@@ -15,12 +19,17 @@ const USED_BITS: u32 = 8;
 #[derive(Debug)]
 pub struct NodeMemory {
     pub(super) skips: Mutex<KnownSkips>,
+    pub(super) usual_skips: Mutex<UsualSkips>,
     free_spares: Box<[AtomicU32]>,
 }
 
 impl Default for NodeMemory {
     fn default() -> Self {
-        Self { skips: Mutex::default(), free_spares: (0..OWNER_SLOTS).map(|_| AtomicU32::new(0)).collect() }
+        Self {
+            skips: Mutex::default(),
+            usual_skips: Mutex::default(),
+            free_spares: (0..OWNER_SLOTS).map(|_| AtomicU32::new(0)).collect(),
+        }
     }
 }
 

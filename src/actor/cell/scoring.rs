@@ -9,10 +9,10 @@ use andante_campaign::{
     goal::GoalKind,
     guardrails::Capped,
     merge::chance,
-    score::{Intent, Verdict, bounded, scattered},
+    score::{Intent, bounded, scattered},
 };
 
-use super::{Cell, CellSettings, HolderState, OptInAccess, View};
+use super::{BidTerms, Cell, CellSettings, HolderState, OptInAccess, View, bid::Liking};
 
 /// The parts of a score request that are the same for all its candidates.
 #[derive(Debug, Clone, Copy)]
@@ -131,10 +131,8 @@ impl OffTarget {
 /// What a campaign knows about the track of an opportunity.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Admitted {
-    /// The factor on its value.
-    pub(super) quality: f64,
-    /// Whether listeners skip it too often, and whether it must stay out of this request for that reason.
-    pub(super) is_disliked: bool,
+    pub(super) liking: Liking,
+    /// Whether it must stay out of this request, because listeners skip it too often.
     pub(super) is_held_back: bool,
 }
 
@@ -157,44 +155,48 @@ impl View {
         if relevance < self.floor(query) {
             return Err(DecisionReason::RelevanceFloor);
         }
-        let quality = self.qualities.get(track);
-        if quality.is_held_back(query.skip_margin) {
-            // The few candidates that a disliked track keeps must be able to win, so that it can recover. All its
-            // campaigns share the draw, so that further campaigns do not give it more.
-            let is_held_back = query.random(0, track) >= self.weights.probe_chance;
-            return Ok(Admitted { quality: 1.0, is_disliked: true, is_held_back });
-        }
-        Ok(Admitted { quality: quality.factor.into(), is_disliked: false, is_held_back: false })
+        let liking = self.liking(query, track);
+        // All campaigns of a track share the draw, so that further campaigns do not give it more candidates.
+        Ok(Admitted { liking, is_held_back: liking.is_disliked && query.random(0, track) >= self.weights.probe_chance })
     }
 }
 
 impl Cell {
-    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
-    /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
-    pub fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
-        self.bid_as(query, track, relevance, false)
+    /// The bid for a request without a slate and without a limit.
+    #[cfg(test)]
+    pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
+        self.bid_without_slate(query, BidTerms::OPEN, (track, relevance), false)
     }
 
-    /// Like [`Cell::bid`]. A preview that is a dry run is not counted and does not wake the campaign's actor.
-    pub fn bid_as(
+    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
+    /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
+    ///
+    /// The reply must lower a winner's score to its [ceiling](View::ceiling). A preview that is a dry run is not counted
+    /// and does not wake the campaign's actor.
+    pub fn bid_without_slate(
         &self,
         query: &ScoreQuery,
-        track: u64,
-        relevance: f64,
+        terms: BidTerms,
+        (track, relevance): (u64, f64),
         is_dry_run: bool,
     ) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
-        let Admitted { quality, is_held_back, .. } = self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let value = quality * query.value(self.key, track, relevance);
+        let Admitted { liking, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let drawn = view.bid_at(query, terms, relevance, liking, query.random(self.key, track));
+        let value = drawn.factor * bounded(relevance / query.typical_relevance);
         let price_micros = view.settings.price_micros;
         self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
         if is_held_back {
             return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));
         }
-        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
-        let Verdict::Promote(score) = verdict else { return Err(self.why_paced(query)) };
+        if drawn.wanted <= 0.0 {
+            return Err(self.why_paced(query));
+        }
         self.check_delivery(query, &view).map_err(|refusal| self.refuse(query, refusal))?;
-        Ok(Bid { score, price_micros })
+        if drawn.competing <= 0.0 {
+            return Err(self.refuse(query, (Some(LostReason::ListenerCost), DecisionReason::ListenerCost)));
+        }
+        Ok(Bid { score: drawn.competing, price_micros })
     }
 
     /// Checks that a candidate is an opportunity.
@@ -338,21 +340,6 @@ impl Cell {
             return Err(DecisionReason::Unspecified);
         }
         if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
-    }
-
-    /// The relevance that a candidate of this request needs to pass the floors and the pacing threshold.
-    pub fn relevance_needed(&self, query: &ScoreQuery, track: u64) -> f64 {
-        let view = self.view.load();
-        let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
-        (value / f64::from(view.qualities.get(track).factor) * query.typical_relevance).max(view.floor(query))
-    }
-
-    /// The score that a candidate of this request would get without the random factor.
-    pub fn steady_score(&self, query: &ScoreQuery, track: u64, relevance: f64) -> f64 {
-        let view = self.view.load();
-        let value = f64::from(view.qualities.get(track).factor) * bounded(relevance / query.typical_relevance);
-        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, view.settings.price_micros);
-        if relevance < view.settings.relative_floor * query.typical_relevance { 0.0 } else { verdict.score() }
     }
 
     /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be

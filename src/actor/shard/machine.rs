@@ -59,7 +59,7 @@ impl Machine for BookMachine {
                 // Outcomes are handled before closings, so that the frequency cap counts a played token without a gap.
                 book.last_effects().reported.iter().for_each(|reported| shard.reported(&book, reported));
                 if !book.last_effects().played.is_empty() {
-                    let mut usual_skips = shard.usual_skips.lock();
+                    let mut usual_skips = shard.local.usual_skips();
                     book.last_effects().played.iter().for_each(|played| usual_skips.observe(played));
                 }
                 for effect in &book.last_effects().events {

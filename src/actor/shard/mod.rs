@@ -43,7 +43,6 @@ use andante_campaign::{
     controller::restore_pacer,
     key_hash::KeyState,
     pacing::Pacer,
-    quality::usual::UsualSkips,
 };
 
 /// The most cells whose stale weights are updated at one tick.
@@ -68,7 +67,6 @@ pub struct ShardTable {
     shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
     tick_ms: u64,
     weeks: Arc<MarketWeeks>,
-    usual_skips: Arc<Mutex<UsualSkips>>,
     memory: Arc<NodeMemory>,
     observer: Arc<dyn CellObserver>,
     books: Option<Arc<dyn BookObserver>>,
@@ -82,22 +80,14 @@ impl ShardTable {
         observer: Arc<dyn CellObserver>,
         books: Option<Arc<dyn BookObserver>>,
     ) -> Self {
-        Self {
-            shards: Mutex::default(),
-            tick_ms,
-            weeks,
-            usual_skips: Arc::default(),
-            memory: Arc::default(),
-            observer,
-            books,
-        }
+        Self { shards: Mutex::default(), tick_ms, weeks, memory: Arc::default(), observer, books }
     }
 
     /// The shard of this id; created empty on first use.
     pub fn get(&self, id: ShardId) -> Arc<Shard> {
         let new = || {
             let local = LocalShard::of_node(id, self.tick_ms, self.memory.clone());
-            Shard::of_node(local, self.weeks.clone(), self.usual_skips.clone(), self.observer.clone())
+            Shard::of_node(local, self.weeks.clone(), self.observer.clone())
         };
         self.shards.lock().entry(id).or_insert_with(new).clone()
     }
@@ -145,8 +135,6 @@ pub struct Shard {
     roles: watch::Sender<Role>,
     /// The weekly shape of traffic that a new pacer starts with.
     weeks: Arc<MarketWeeks>,
-    /// What all shards of this node have learned about skips.
-    usual_skips: Arc<Mutex<UsualSkips>>,
     observer: Arc<dyn CellObserver>,
     /// The clock with which a mutant breaks the rule that `apply` reads no clock.
     #[cfg(andante_mutants)]
@@ -156,16 +144,11 @@ pub struct Shard {
 impl Shard {
     /// An empty shard, whose campaigns expect typical weeks.
     pub fn new(id: ShardId, tick_ms: u64, observer: Arc<dyn CellObserver>) -> Arc<Self> {
-        Self::of_node(LocalShard::new(id, tick_ms), Arc::default(), Arc::default(), observer)
+        Self::of_node(LocalShard::new(id, tick_ms), Arc::default(), observer)
     }
 
-    /// An empty shard that shares `weeks` and `usual_skips` with the other shards of its node.
-    fn of_node(
-        local: Arc<LocalShard>,
-        weeks: Arc<MarketWeeks>,
-        usual_skips: Arc<Mutex<UsualSkips>>,
-        observer: Arc<dyn CellObserver>,
-    ) -> Arc<Self> {
+    /// An empty shard that shares `weeks` with the other shards of its node.
+    fn of_node(local: Arc<LocalShard>, weeks: Arc<MarketWeeks>, observer: Arc<dyn CellObserver>) -> Arc<Self> {
         let id = local.id;
         Arc::new(Self {
             id,
@@ -188,7 +171,6 @@ impl Shard {
             role: AtomicU8::new(Role::Following as u8),
             roles: watch::Sender::new(Role::Following),
             weeks,
-            usual_skips,
             observer,
             #[cfg(andante_mutants)]
             own_clock: std::sync::OnceLock::new(),

@@ -226,7 +226,7 @@ async fn propose(target: &Target, batch: Batch, urgent: usize) -> (usize, Durati
 
 async fn settle_all(target: &Target, mut batch: Batch) {
     let Target { host, shard, clock, metrics, surfaces } = target;
-    let usual_skips = &shard.usual_skips;
+    let local = &shard.local;
     let shard = shard.id;
     let mut retried = false;
     let mut backoff = RETRY;
@@ -234,7 +234,7 @@ async fn settle_all(target: &Target, mut batch: Batch) {
         let now = Instant::now();
         let until = last.checked_sub(REPLY_RESERVE).unwrap_or(last).min(now + TRY_TIMEOUT);
         let mut outcomes = batch.outcomes();
-        usual_skips.lock().stamp(&mut outcomes);
+        local.usual_skips().stamp(&mut outcomes);
         let directory = host.directory().borrow().clone();
         let settle = feature::settle(feature::level(&directory), outcomes, clock.now_ms(), &surfaces.get(&directory));
         let kind = proto::command::Kind::Settle(settle);

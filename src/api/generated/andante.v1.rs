@@ -7074,6 +7074,13 @@ pub struct GetClusterStatusResponse {
     /// The number of items that GetSetup lists and that were not declined. They do not affect `health`.
     #[prost(uint32, tag = "15")]
     pub open_setup_items: u32,
+    /// The budgets of all scheduled and running campaigns, in micros. It lacks the shards whose leader did not answer or runs
+    /// a program below feature level 7.
+    #[prost(uint64, tag = "16")]
+    pub booked_micros: u64,
+    /// The part of those budgets that is projected to stay unspent, in micros. Both figures may be a few minutes old.
+    #[prost(uint64, tag = "17")]
+    pub unspent_micros: u64,
 }
 /// What the loss of all nodes in one zone would stop now.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7130,6 +7137,10 @@ pub struct SurfaceCost {
         ::prost::alloc::string::String,
         f64,
     >,
+    /// The cluster setting whose limit holds promotion back: `listener_cost_limit` or `displaced_share_limit`. It is empty if
+    /// promotion stays below both limits.
+    #[prost(string, tag = "11")]
+    pub binding_limit: ::prost::alloc::string::String,
 }
 /// One schedule of backups, as its scheduler last reported it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

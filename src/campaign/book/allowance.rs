@@ -189,6 +189,12 @@ impl Allowance {
         Bitmap::count_where(skips, [&self.settled, &self.released])
     }
 
+    /// The outstanding tokens without any report of their play.
+    pub(super) fn silent(&self) -> u32 {
+        let reported = [&self.notes[Note::Skip as usize], &self.notes[Note::ShortStream as usize], &self.cancelled];
+        self.outstanding() - Bitmap::count_where(reported, [&self.settled, &self.released])
+    }
+
     /// Money of the outstanding tokens.
     pub fn outstanding_micros(&self) -> u64 {
         u64::from(self.outstanding()) * self.price_micros
@@ -213,7 +219,7 @@ impl Allowance {
 
     /// The outstanding tokens that have not been given up after the closing.
     pub(super) fn unused(&self) -> u32 {
-        self.outstanding() - Bitmap::count_where([&self.cancelled; 2], [&self.settled, &self.released])
+        self.outstanding() - Bitmap::count_where([&self.cancelled], [&self.settled, &self.released])
     }
 
     /// Until when it is kept, without margin and retry window. An allowance that closed early is kept at least until

@@ -245,7 +245,7 @@ impl Book {
         }
         check_safe(spec).map_err(|field| Refused::new(Refusal::Invalid, format!("{field} is invalid")))?;
 
-        let late_reserve = self.late.reserve(spec, if update.keeps_terms { state.created_ms } else { 0 });
+        let late_reserve = self.late_reserve(spec, if update.keeps_terms { state.created_ms } else { 0 });
         let now_ms = self.time(update.now_ms);
         let cut_reserves = update.keeps_terms.then(|| self.cut_reserves_after(state, spec));
         self.longest_late_window_ms = self.longest_late_window_ms.max(spec.late_window_ms);

@@ -38,6 +38,8 @@ struct Rules<'a> {
     archives: bool,
     /// Whether histories count tracks and listeners by month and by week.
     by_period: bool,
+    /// Whether a track's plays are counted for each surface.
+    by_surface: bool,
     /// Whether late plays count for their tracks, and a tail records the outcomes that do not bill.
     follows_late_reports: bool,
     /// The names of the surfaces by number.
@@ -101,6 +103,7 @@ impl Book {
             recording: Recording { overflows, pages_plays },
             archives,
             by_period: by_period && archives,
+            by_surface: settle.by_surface,
             follows_late_reports: self.silences.is_some(),
             surfaces,
             reversal,

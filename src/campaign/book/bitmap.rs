@@ -56,12 +56,12 @@ impl Bitmap {
     }
 
     /// The number of bits that are set in one of `any` and in none of `none`.
-    pub(super) fn count_where(any: [&Self; 2], none: [&Self; 2]) -> u32 {
-        let union = |bitmaps: [&Self; 2], at: usize| {
+    pub(super) fn count_where<const N: usize>(any: [&Self; N], none: [&Self; 2]) -> u32 {
+        let union = |bitmaps: &[&Self], at: usize| {
             bitmaps.iter().filter_map(|bitmap| bitmap.bytes.get(at)).fold(0u8, |union, byte| union | byte)
         };
-        let bytes = any[0].bytes.len().max(any[1].bytes.len());
-        (0..bytes).map(|at| (union(any, at) & !union(none, at)).count_ones()).sum()
+        let bytes = any.iter().map(|bitmap| bitmap.bytes.len()).max().unwrap_or(0);
+        (0..bytes).map(|at| (union(&any, at) & !union(&none, at)).count_ones()).sum()
     }
 
     /// Whether no bit is set in both.

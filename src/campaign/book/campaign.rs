@@ -70,7 +70,7 @@ pub struct CampaignState {
     pub closed: BTreeMap<u32, Arc<Allowance>>,
     /// The recent plays of each listener, if the campaign has a frequency cap.
     pub heard: Heard,
-    /// The recent plays of its tracks, sorted by track.
+    /// The recent plays of its tracks, sorted by track and surface.
     pub tracks: Vec<TrackPlays>,
     /// Its tracks that it must not promote, sorted by track. See [`CampaignState::promotable_tracks`].
     pub bars: Arc<[Bar]>,

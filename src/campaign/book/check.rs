@@ -221,7 +221,10 @@ impl CampaignState {
             (self.state != State::Unspecified, "the state is set"),
             (self.state != State::Ended || self.ended_ms > 0, "an ended campaign has an end time"),
             (self.plan_from_ms <= TIME_MAX_MS, "the time of the latest change is in range"),
-            (self.tracks.is_sorted_by(|a, b| a.track < b.track), "the plays are sorted by track"),
+            (
+                self.tracks.is_sorted_by(|a, b| (a.track, a.surface) < (b.track, b.surface)),
+                "the plays are sorted by track",
+            ),
             (self.recalled_below <= self.next_allowance, "only allowances that were granted are recalled"),
             (self.plan_from_micros <= self.ledger.settled_micros(), "the plan starts from settled money"),
             (

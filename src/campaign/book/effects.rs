@@ -29,6 +29,8 @@ pub struct Played {
     pub track: u64,
     /// What the outcome said.
     pub change: Change,
+    /// The time of its command.
+    pub at_ms: u64,
 }
 
 /// One change to a campaign.

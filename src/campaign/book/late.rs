@@ -1,5 +1,7 @@
 //! Learns how many plays come late, and how much of a budget must be kept for them.
 //!
+//! Only logs from before feature level 7 keep this reserve. From then on, pacing alone keeps money for late plays.
+//!
 //! A late play bills from free money. During a flight there is plenty of that, so only the plays that come after its
 //! end need a reserve. The same holds for a day and its cap. One campaign ends before most of its late plays are known,
 //! so a shard learns from all its campaigns with a late window.
@@ -11,7 +13,7 @@
 //! different amounts from the same log.
 
 use crate::{
-    book::day::DAY_MS,
+    book::{Book, day::DAY_MS},
     proto::{LateCounts, Spec},
 };
 
@@ -37,6 +39,16 @@ pub struct LateReserve {
     pub flight_micros: u64,
     /// The part of each day's cap.
     pub day_micros: u64,
+}
+
+impl Book {
+    /// The reserve that a grant or an update sets.
+    pub(super) fn late_reserve(&self, spec: &Spec, from_ms: u64) -> LateReserve {
+        if self.silences.as_ref().is_some_and(|silences| silences.replaces_reserves) {
+            return LateReserve::default();
+        }
+        self.late.reserve(spec, from_ms)
+    }
 }
 
 impl LateCounts {

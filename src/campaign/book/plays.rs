@@ -7,8 +7,12 @@ use crate::{
 
 /// The counts are in thousandths of a play.
 pub(crate) const PLAY: u32 = 1_000;
-/// Older plays fade beyond this count, so that a track with much traffic can recover as soon as one with little.
-const MEMORY: u32 = 200 * PLAY;
+/// Without a surface, older plays fade beyond this count.
+pub(crate) const MEMORY: u32 = 200 * PLAY;
+/// With a surface, they do so only when the counts would overflow.
+const COUNT_MAX: u32 = 4_000_000 * PLAY;
+/// The most pairs of track and surface. A campaign with the most tracks has room for four surfaces of each.
+const ENTRIES_MAX: usize = 2_048;
 /// Counts lose a 64th each hour, which is half in 44 hours. After this many hours nothing is left of them.
 const FORGOTTEN_HOURS: u32 = 800;
 
@@ -25,18 +29,27 @@ pub enum Change {
     Saved,
 }
 
-/// Counts an outcome of a track. `usual_permille` is the usual share of skips on its surface, or 0 if that is unknown.
-pub(crate) fn record(tracks: &mut Vec<TrackPlays>, track: u64, change: Change, usual_permille: u32, now_ms: u64) {
+/// Counts an outcome of a track on a surface. `usual_permille` is the usual share of skips there, or 0 if that is unknown.
+pub(crate) fn record_on(
+    tracks: &mut Vec<TrackPlays>,
+    (track, surface): (u64, Option<u32>),
+    change: Change,
+    usual_permille: u32,
+    now_ms: u64,
+) {
     let hour = hour(now_ms);
-    let find = |tracks: &[TrackPlays]| tracks.binary_search_by_key(&track, |plays| plays.track);
-    if tracks.len() >= TRACKS_REMEMBERED && find(tracks).is_err() {
+    let memory = if surface.is_some() { COUNT_MAX } else { MEMORY };
+    let entries_max = if surface.is_some() { ENTRIES_MAX } else { TRACKS_REMEMBERED };
+    let find =
+        |tracks: &[TrackPlays]| tracks.binary_search_by_key(&(track, surface), |plays| (plays.track, plays.surface));
+    if tracks.len() >= entries_max && find(tracks).is_err() {
         let oldest = (0..tracks.len()).min_by_key(|at| (tracks[*at].hour, tracks[*at].plays));
         tracks.remove(oldest.expect("the list is full"));
     }
     let at = find(tracks).unwrap_or_else(|at| {
         // Most campaigns have a few tracks.
         tracks.reserve_exact(1);
-        tracks.insert(at, TrackPlays { track, hour, ..TrackPlays::default() });
+        tracks.insert(at, TrackPlays { track, surface, hour, ..TrackPlays::default() });
         at
     });
     let mut counts = faded(tracks[at], hour);
@@ -50,9 +63,9 @@ pub(crate) fn record(tracks: &mut Vec<TrackPlays>, track: u64, change: Change, u
             }
         }
         Change::StreamedAfterSkip => counts.skips = counts.skips.saturating_sub(PLAY),
-        Change::Saved => counts.saves = counts.saves.saturating_add(PLAY).min(MEMORY),
+        Change::Saved => counts.saves = counts.saves.saturating_add(PLAY).min(memory),
     }
-    tracks[at] = if counts.plays > MEMORY { scaled(counts, MEMORY.into(), counts.plays.into()) } else { counts };
+    tracks[at] = if counts.plays > memory { scaled(counts, memory.into(), counts.plays.into()) } else { counts };
 }
 
 pub(crate) fn hour(now_ms: u64) -> u32 {
@@ -73,6 +86,12 @@ fn scaled(mut counts: TrackPlays, numerator: u64, denominator: u64) -> TrackPlay
         *count = (u64::from(*count) * numerator / denominator) as u32;
     }
     counts
+}
+
+/// Counts an outcome of a track, as logs from before feature level 7 do.
+#[cfg(test)]
+pub(crate) fn record(tracks: &mut Vec<TrackPlays>, track: u64, change: Change, usual_permille: u32, now_ms: u64) {
+    record_on(tracks, (track, None), change, usual_permille, now_ms);
 }
 
 #[cfg(test)]

@@ -1,11 +1,16 @@
 //! Counts what becomes of silent tokens. A token is *silent* if its allowance has closed before any report of its play,
 //! and its late window is open. `apply` decides nothing by these counts. Pacing reads them.
 
+use std::sync::Arc;
+
 use crate::{
     book::{
         Book, CampaignState,
+        allowance::Allowance,
+        day::{DAY_MS, HOUR_MS},
         late::{advance, age_and_weight},
-        tails,
+        limits::ALLOWANCE_LIFE_MAX_MS,
+        tails::{self, remembered::Remembered},
     },
     proto::Silences,
 };
@@ -20,15 +25,57 @@ pub(super) enum Report {
     PlayedAfterSkip,
 }
 
-/// The silent tokens of one allowance.
+/// The tokens of one closed allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SilentTokens {
-    /// Their summed price.
-    pub(crate) micros: u64,
+pub(crate) struct ClosedTokens {
+    pub(crate) tokens: u32,
+    /// Those without a report of their play, and those that have billed.
+    pub(crate) silent: u32,
+    pub(crate) billed: u32,
+    pub(crate) price_micros: u64,
     /// When the last of them could have been issued.
     pub(crate) issued_ms: u64,
+    /// The end of their late window if they have one, and otherwise of their hold time.
+    pub(crate) bills_until_ms: u64,
+    pub(crate) has_window: bool,
     /// The day whose cap they bill against.
     pub(crate) day: u32,
+}
+
+impl ClosedTokens {
+    fn of(allowance: &Allowance) -> Self {
+        Self {
+            tokens: allowance.n,
+            silent: allowance.silent(),
+            billed: allowance.settled_count,
+            price_micros: allowance.price_micros,
+            issued_ms: allowance.issue_until_ms,
+            bills_until_ms: allowance.promised_until_ms() + allowance.late_window_ms,
+            has_window: allowance.late_window_ms > 0,
+            day: allowance.first_day().number,
+        }
+    }
+
+    /// A tail knows only the day of an allowance and the end of its window. The campaign's settings give the exact time,
+    /// unless they have changed since. The tokens then count as issued as late as possible, but not after `latest_ms`.
+    fn of_tail(allowance: &Remembered, state: &CampaignState, latest_ms: u64) -> Self {
+        let bills_until_ms = allowance.until_s.saturating_mul(1_000);
+        let by_settings_ms = bills_until_ms.saturating_sub(state.spec.hold_ms + state.spec.late_window_ms);
+        let day = state.terms_from(allowance.number).first().and_then(|terms| terms.day);
+        let day = day.filter(|day| day.number == allowance.day);
+        let ends_ms = day.map_or((u64::from(allowance.day) + 1) * DAY_MS, |day| day.ends_ms);
+        let possible_ms = ends_ms.saturating_sub(DAY_MS + HOUR_MS)..=ends_ms.min(latest_ms) + ALLOWANCE_LIFE_MAX_MS;
+        Self {
+            tokens: allowance.n,
+            silent: allowance.silent(),
+            billed: allowance.billed(),
+            price_micros: allowance.price_micros,
+            issued_ms: if possible_ms.contains(&by_settings_ms) { by_settings_ms } else { ends_ms.min(latest_ms) },
+            bills_until_ms,
+            has_window: true,
+            day: allowance.day,
+        }
+    }
 }
 
 impl Silences {
@@ -72,15 +119,23 @@ impl Book {
         self.late.on_time.iter().map(|count| *count as f64).sum()
     }
 
-    /// A campaign's silent tokens, beginning with the latest allowances.
-    pub(crate) fn silent_tokens<'a>(&'a self, state: &'a CampaignState) -> impl Iterator<Item = SilentTokens> + 'a {
-        let closed = state.closed.values().rev().filter(|allowance| allowance.late_window_ms > 0);
-        let remembered = closed.map(|allowance| allowance.remembered(0, true));
-        let window_ms = state.spec.hold_ms + state.spec.late_window_ms;
-        remembered.chain(tails::latest_first(state.id(), &self.archive)).map(move |allowance| SilentTokens {
-            micros: u64::from(allowance.silent()).saturating_mul(allowance.price_micros),
-            issued_ms: allowance.until_s.saturating_mul(1_000).saturating_sub(window_ms),
-            day: allowance.day,
-        })
+    /// A campaign's tokens whose hold times have ended by `until_ms`, oldest first. Of its tail, only the tokens since
+    /// `from_ms` are read.
+    pub(crate) fn closed_tokens(&self, state: &CampaignState, from_ms: u64, until_ms: u64) -> Vec<ClosedTokens> {
+        // An allowance without a holder has only kept money back after a restore or a recovery.
+        let is_over = |of: &&Arc<Allowance>| of.n > 0 && of.bills_until_ms().is_some_and(|ms| ms <= until_ms);
+        let mut all: Vec<_> = state.closed.values().filter(is_over).map(|closed| ClosedTokens::of(closed)).collect();
+        let mut latest_ms = all.first().map_or(until_ms, |oldest| oldest.issued_ms);
+        for allowance in tails::latest_first(state.id(), &self.archive) {
+            let tokens = ClosedTokens::of_tail(&allowance, state, latest_ms);
+            if tokens.issued_ms < from_ms {
+                break;
+            }
+            // Each allowance gets a time of its own, so that they keep their order.
+            latest_ms = tokens.issued_ms.saturating_sub(1);
+            all.push(tokens);
+        }
+        all.sort_by_key(|tokens| tokens.issued_ms);
+        all
     }
 }

@@ -33,6 +33,10 @@ impl Book {
             self.silences = Some(proto::Silences::default());
             self.changes.meta = true;
         }
+        if let Some(silences) = self.silences.as_mut().filter(|of| tick.ends_late_reserves && !of.replaces_reserves) {
+            silences.replaces_reserves = true;
+            self.changes.meta = true;
+        }
         for shrink in &tick.shrinks {
             self.shrink(shrink);
         }
@@ -108,7 +112,7 @@ impl Book {
             return Err(GrantStatus::NothingFree);
         }
 
-        let late_reserve = self.late.reserve(spec, if tick.keeps_terms { state.created_ms } else { 0 });
+        let late_reserve = self.late_reserve(spec, if tick.keeps_terms { state.created_ms } else { 0 });
         let n = (free_micros / price_micros).min(tokens_max).min(grant.n.into()) as u32;
         let n = self.change_ledger(at, |ledger| ledger.grant(n, price_micros));
         let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };

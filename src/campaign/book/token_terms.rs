@@ -111,7 +111,7 @@ impl CampaignState {
     }
 
     /// The terms of an allowance, followed by the later ones. It is empty if the campaign has recorded none.
-    fn terms_from(&self, number: u32) -> &[TokenTerms] {
+    pub(super) fn terms_from(&self, number: u32) -> &[TokenTerms] {
         &self.token_terms[self.token_terms.partition_point(|terms| terms.from_allowance <= number).saturating_sub(1)..]
     }
 

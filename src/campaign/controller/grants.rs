@@ -6,7 +6,7 @@ use crate::{
     day::Today,
     goal::Goal,
     limits::CLOSED_ALLOWANCES_MAX,
-    pacing::{DaySpend, Holds, LatePlays, Pacer, StepInput},
+    pacing::{DaySpend, Holds, Pacer, Silence, StepInput},
     proto::{Grant, Holder},
 };
 
@@ -37,7 +37,7 @@ pub(super) fn money(
     campaign: &CampaignState,
     today: Option<Today>,
     currents: impl Iterator<Item = Current> + Clone,
-    late: LatePlays,
+    silence: Silence,
     traffic: StepInput,
 ) -> StepInput {
     let day =
@@ -45,12 +45,17 @@ pub(super) fn money(
             starts_ms,
             ends_ms: day.ends_ms,
             settled_micros,
-            holds: Holds { late_micros: late.today_micros, ..holds(campaign, currents.clone(), Some(day.number)) },
+            holds: Holds {
+                late_micros: silence.late_today_micros,
+                missing_micros: silence.missing_today_micros,
+                ..holds(campaign, currents.clone(), Some(day.number))
+            },
         });
     let settled_micros = campaign.ledger.settled_micros();
     let open_micros = campaign.ledger.open_micros();
-    let holds = Holds { late_micros: late.micros, ..holds(campaign, currents, None) };
-    StepInput { settled_micros, open_micros, holds, day, ..traffic }
+    let Silence { late_micros, missing_micros, share, .. } = silence;
+    let holds = Holds { late_micros, missing_micros, ..holds(campaign, currents, None) };
+    StepInput { settled_micros, open_micros, holds, day, share, ..traffic }
 }
 
 /// The money that grants may reserve.

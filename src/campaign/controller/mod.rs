@@ -26,14 +26,14 @@ pub mod sharing;
 use std::sync::Arc;
 
 use crate::{
-    book::CampaignState,
+    book::{Book, CampaignState},
     day::{DAY_MS, Today},
     explain::{Diagnosis, Hindrances, LostReason},
-    pacing::{LatePlays, Pacer, Settings, StepInput},
-    proto::{Checkpoint, Control, Counters, Grant, Holder},
-    quality::{self, Qualities},
+    pacing::{Pacer, Settings, Silence, StepInput},
+    proto::{Checkpoint, Control, Counters, Grant, Holder, TrackPlays},
+    quality::{self, Qualities, refresh::Refresh, usual::UsualSkips},
     score::{Throttle, Weights},
-    traffic::{HOUR_MS, Shape},
+    traffic::{IDLE_MS, Shape},
 };
 use grants::{Current, GrantLimits, Grantable, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
@@ -66,8 +66,6 @@ const EXPECTED_GAPS: f64 = 10.0;
 const EXPECTED_MAX_MS: u64 = DAY_MS;
 /// Size limit of a standby allowance, so that a large budget is not reserved for a few candidates.
 const STANDBY_TOKENS: u32 = 20;
-/// An actor is idle after this time without an opportunity, unless one is still expected.
-const IDLE_MS: u64 = 120_000;
 /// The allowances of all capped campaigns of a time zone end at midnight. The actors without traffic wake up within
 /// this time afterwards, so that they do not delay those with traffic.
 const MIDNIGHT_SPREAD_MS: u64 = 120_000;
@@ -114,8 +112,10 @@ pub struct Observation {
     pub reports: Vec<Report>,
     /// When the cell's [`PacingStatus`] was last updated, in UTC milliseconds.
     pub status_at_ms: u64,
-    /// What the campaign's silent tokens are expected to bill.
-    pub late: LatePlays,
+    /// The result of [`Controller::watch_silence`].
+    pub silence: Silence,
+    /// The result of [`Controller::compare_plays`].
+    pub plays: Option<Vec<TrackPlays>>,
 }
 
 /// The result of a step.
@@ -138,7 +138,7 @@ pub struct Decision {
     pub checkpoint: Option<Checkpoint>,
     /// When to step again even without traffic, in UTC milliseconds.
     pub wake_ms: u64,
-    /// Whether the actor can end, because the campaign holds no allowance and expects no traffic.
+    /// Whether the actor can end, because the campaign holds no allowance, and expects neither traffic nor reports.
     pub idle: bool,
     /// A new status for operators, if one is due.
     pub status: Option<PacingStatus>,
@@ -174,6 +174,8 @@ pub struct PacingStatus {
     pub claimed_share: f64,
     /// Reserved money that is not expected to be billed.
     pub stranded_micros: u64,
+    /// The money that is kept for late plays.
+    pub late_micros: u64,
     /// What blocks the campaign.
     pub diagnosis: Diagnosis,
     /// What has blocked it so far.
@@ -198,8 +200,7 @@ pub struct Controller {
     revision_since_ms: u64,
     /// The outcomes that the pacer has learned from.
     counters: Counters,
-    /// The hour since 1970 in which the qualities were last computed.
-    qualities_hour: Option<u64>,
+    refresh: Refresh,
     /// The pacer has learned from the allowances that closed up to this shard time.
     closed_until_ms: u64,
     /// The skipped tokens that the pacer has counted as unbilled, and that were not released or closed since.
@@ -232,7 +233,7 @@ impl Controller {
             revision_since_ms: time.now_ms,
             // The first step learns from the outcomes since the checkpoint.
             counters: control.and_then(|control| control.learned).unwrap_or(campaign.counters),
-            qualities_hour: None,
+            refresh: Refresh::default(),
             closed_until_ms: time.shard_time_ms,
             skips_counted: skipped(campaign),
             grants_in_flight: false,
@@ -253,11 +254,19 @@ impl Controller {
         self.holder
     }
 
+    /// Reads what has become of the campaign's tokens, for the next step's [`Observation`].
+    pub fn watch_silence(&mut self, time: StepTime, book: &Book, campaign: &CampaignState) -> Silence {
+        self.pacer.watch_silence(book, campaign, time.today.map(|today| today.day.number), time.now_ms)
+    }
+
     /// Learns from what the cells observed and from the campaign's ledger, and decides what happens next.
     pub fn step(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> Decision {
         let now_ms = time.now_ms;
         let traffic = self.learn_traffic(time, campaign, seen);
-        let qualities = self.learn_qualities(now_ms, campaign);
+        let qualities = seen.plays.as_ref().map(|plays| {
+            self.pacer.set_quality(quality::of_campaign(plays, now_ms));
+            Qualities::of(plays, now_ms)
+        });
         let weights = self.pace(time, campaign, seen, traffic);
         let has_traffic = saved_candidates(&traffic) > 0;
         let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
@@ -269,6 +278,18 @@ impl Controller {
         let grants = self.plan_grants(time, campaign, need);
         let quiet_ms = self.quiet_ms(now_ms, campaign);
         let token_throttle = self.pacer.token_throttle();
+        let is_quiet = now_ms >= idle_at_ms && usable.is_none();
+        let reading_ms = seen.silence.due_ms;
+        let awaits_holds = is_quiet && reading_ms.is_some() && self.has_unread_tokens(now_ms, campaign, seen);
+        if awaits_holds {
+            // The last checkpoint must have what becomes of them.
+            self.unsaved = self.unsaved.max(1);
+        }
+        let wake_ms = match usable {
+            Some(allowance) => wake_ms(campaign, time.today, allowance.issue_until_ms + 1),
+            None if awaits_holds => u64::MAX,
+            None => idle_at_ms,
+        };
         Decision {
             weights,
             qualities,
@@ -277,11 +298,20 @@ impl Controller {
             grants,
             capped_until_ms: self.capped_until_ms(time, campaign),
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
-            wake_ms: usable.map_or(idle_at_ms, |allowance| wake_ms(campaign, time.today, allowance.issue_until_ms + 1)),
-            idle: now_ms >= idle_at_ms && usable.is_none(),
+            wake_ms: wake_ms.min(reading_ms.unwrap_or(u64::MAX)),
+            idle: is_quiet && !awaits_holds,
             status,
             traffic,
         }
+    }
+
+    /// Whether the pacer has yet to learn from issued tokens at the end of their hold time.
+    fn has_unread_tokens(&self, now_ms: u64, campaign: &CampaignState, seen: &Observation) -> bool {
+        let unused = seen.allowance.filter(|own| own.current.issued == 0).map(|own| own.current.number);
+        let mut issued =
+            campaign.open.values().chain(campaign.closed.values()).filter(|of| of.n > 0 && Some(of.number) != unused);
+        campaign.is_eligible(now_ms)
+            && issued.any(|allowance| allowance.bills_until_ms() > Some(self.pacer.read_until_ms()))
     }
 
     /// Records that the entry with the latest grants was applied or has failed. Until then steps return no grants.
@@ -330,14 +360,15 @@ impl Controller {
         traffic
     }
 
-    /// Computes the qualities of the tracks again if they have new plays or have faded.
-    fn learn_qualities(&mut self, now_ms: u64, campaign: &CampaignState) -> Option<Qualities> {
-        let plays = |counters: &Counters| [counters.streams, counters.short_streams, counters.skips, counters.saves];
-        let is_new_hour = self.qualities_hour.replace(now_ms / HOUR_MS) != Some(now_ms / HOUR_MS);
-        (is_new_hour || plays(&self.counters) != plays(&campaign.counters)).then(|| {
-            self.pacer.set_quality(quality::of_campaign(&campaign.tracks, now_ms));
-            Qualities::of(&campaign.tracks, now_ms)
-        })
+    /// Compares the plays of the campaign's tracks with what is usual, for the next step's [`Observation`]. The result is
+    /// `None` unless the plays are new or have faded, or something else is usual.
+    pub fn compare_plays(
+        &mut self,
+        now_ms: u64,
+        campaign: &CampaignState,
+        usual: &UsualSkips,
+    ) -> Option<Vec<TrackPlays>> {
+        self.refresh.compare(now_ms, campaign, usual)
     }
 
     /// Gives the pacer the traffic, the new outcomes and the ledger, and returns its weights.
@@ -345,6 +376,7 @@ impl Controller {
         if campaign.revision != self.revision {
             (self.revision, self.revision_since_ms) = (campaign.revision, time.now_ms);
             self.pacer.set(Settings::from(campaign));
+            self.pacer.was_changed(campaign.updated_ms.min(time.now_ms));
         }
         let before = std::mem::replace(&mut self.counters, campaign.counters);
         let after = campaign.counters;
@@ -368,13 +400,13 @@ impl Controller {
         // A late play has counted already, with the chance that it had when its token expired.
         let in_time = |counters: Counters| counters.billed.saturating_sub(counters.billed_late);
         let billed = in_time(after).saturating_sub(in_time(before));
-        let awaited = silent.min(unbilled) as f64 * seen.late.share;
+        let awaited = silent.min(unbilled) as f64 * seen.silence.late_chance;
         self.pacer.count_pause(time.now_ms, &before, campaign.updated_ms);
         self.pacer.step(&money(
             campaign,
             time.today,
             currents,
-            seen.late,
+            seen.silence,
             StepInput { now_ms: time.now_ms, billed, unbilled, awaited, ..traffic },
         ))
     }
@@ -488,6 +520,7 @@ impl Controller {
             billable_share: self.pacer.billable_share(),
             claimed_share: self.pacer.claimed_share(),
             stranded_micros: self.pacer.stranded_micros(),
+            late_micros: self.pacer.late_micros().0.min(campaign.ledger.free_micros()),
             diagnosis,
             hindrances: self.pacer.count_hindrance(&diagnosis, campaign.updated_ms),
             at_ms: now_ms,
@@ -543,8 +576,9 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
         None => Pacer::new(settings, week),
     };
     pacer.set_paid_plays(paid_plays(campaign));
+    pacer.was_changed(campaign.updated_ms);
     // The plays have faded up to their latest outcome. The first step lets them fade until now.
-    pacer.set_quality(quality::of_campaign(&campaign.tracks, 0));
+    pacer.set_quality(quality::of_campaign(&UsualSkips::default().compare(&campaign.tracks), 0));
     pacer
 }
 
@@ -558,7 +592,7 @@ pub fn take_over(
     limits: GrantLimits,
 ) -> (Weights, Option<Grant>) {
     let traffic = StepInput { now_ms, ..StepInput::default() };
-    let weights = pacer.step(&money(campaign, today, std::iter::empty(), LatePlays::default(), traffic));
+    let weights = pacer.step(&money(campaign, today, std::iter::empty(), Silence::default(), traffic));
     (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, limits))
 }
 

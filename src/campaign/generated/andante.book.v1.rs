@@ -821,6 +821,10 @@ pub struct Tick {
     /// Whether a campaign may have 256 open allowances instead of 64. Feature level 6.
     #[prost(bool, tag = "9")]
     pub allows_many_holders: bool,
+    /// Whether grants and updates keep no late reserve from now on, because pacing keeps that money. It needs
+    /// `follows_late_reports`. Feature level 7.
+    #[prost(bool, tag = "10")]
+    pub ends_late_reserves: bool,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -928,6 +932,9 @@ pub struct Settle {
     /// Whether histories also count tracks and listeners by month and by week. It needs `archives`. Feature level 5.
     #[prost(bool, tag = "8")]
     pub by_period: bool,
+    /// Whether a track's plays are counted for each surface, and fade only with time. Feature level 7.
+    #[prost(bool, tag = "9")]
+    pub by_surface: bool,
 }
 /// Reverses plays. A billed token is credited once. Any other token is released. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1635,6 +1642,9 @@ pub struct TrackPlays {
     /// The skips that would have been usual for those plays.
     #[prost(uint32, tag = "7")]
     pub usual_skips: u32,
+    /// The number of the surface of these plays. Without it, they are from all surfaces. Feature level 7.
+    #[prost(uint32, optional, tag = "8")]
+    pub surface: ::core::option::Option<u32>,
 }
 /// Counts of outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1900,6 +1910,9 @@ pub struct Silences {
     /// Those that were skipped or released, by the same delay.
     #[prost(uint64, repeated, tag = "4")]
     pub dropped: ::prost::alloc::vec::Vec<u64>,
+    /// Whether a Tick has had `ends_late_reserves`. Feature level 7.
+    #[prost(bool, tag = "5")]
+    pub replaces_reserves: bool,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3031,4 +3044,90 @@ pub struct PacingEstimates {
     /// How often protection has spared one of the campaign's tracks. Older programs ignore it.
     #[prost(uint64, tag = "33")]
     pub spared: u64,
+    /// The batches and pauses of the traffic. Older programs ignore it.
+    #[prost(message, optional, tag = "34")]
+    pub rhythm: ::core::option::Option<TrafficRhythm>,
+    /// What became of the tokens that can no longer bill. Older programs ignore it.
+    #[prost(message, optional, tag = "35")]
+    pub past: ::core::option::Option<PastTokens>,
+}
+/// The batches and pauses of a campaign's traffic, as of its latest opportunity. The current cycle consists of its batch, a
+/// lull that may be its pause, and a rise that may be the beginning of the next batch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrafficRhythm {
+    /// The latest complete cycles, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub cycles: ::prost::alloc::vec::Vec<TrafficCycle>,
+    /// The length of the current cycle so far.
+    #[prost(double, tag = "2")]
+    pub length_ms: f64,
+    /// Its opportunities.
+    #[prost(double, tag = "3")]
+    pub count: f64,
+    /// The length of the lull.
+    #[prost(double, tag = "4")]
+    pub lull_ms: f64,
+    /// Its opportunities.
+    #[prost(double, tag = "5")]
+    pub lull_count: f64,
+    /// The length of the rise.
+    #[prost(double, tag = "6")]
+    pub rise_ms: f64,
+    /// Its opportunities.
+    #[prost(double, tag = "7")]
+    pub rise_count: f64,
+    /// How far the plan is ahead of the clock.
+    #[prost(double, tag = "8")]
+    pub ahead_ms: f64,
+}
+/// A batch and the pause after it.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct TrafficCycle {
+    /// The length of the batch.
+    #[prost(float, tag = "1")]
+    pub batch_ms: f32,
+    /// The length of the pause.
+    #[prost(float, tag = "2")]
+    pub pause_ms: f32,
+    /// The opportunities of both.
+    #[prost(float, tag = "3")]
+    pub count: f32,
+    /// The opportunities of the pause.
+    #[prost(float, tag = "4")]
+    pub pause_count: f32,
+}
+/// The tokens of a campaign that can no longer bill.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PastTokens {
+    /// The tokens, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub cohorts: ::prost::alloc::vec::Vec<Cohort>,
+    /// All tokens that stopped billing up to this time have been counted, in UTC milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+    /// The day of the latest token.
+    #[prost(uint32, tag = "3")]
+    pub day: u32,
+    /// The silent tokens of that day.
+    #[prost(uint64, tag = "4")]
+    pub silent_on_day: u64,
+}
+/// Tokens that were issued one after the other, and whose hold times have ended.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cohort {
+    /// About when the first one was issued, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// About when the last one was issued.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+    /// Their number.
+    #[prost(uint64, tag = "3")]
+    pub tokens: u64,
+    /// Those without a report of their play.
+    #[prost(uint64, tag = "4")]
+    pub silent: u64,
+    /// Those that have billed.
+    #[prost(uint64, tag = "5")]
+    pub billed: u64,
 }

@@ -1,13 +1,21 @@
 //! Learns the share of a campaign's placements that bill.
 
 /// The prior of the billable share weighs as much as this number of placements.
-const SHARE_PRIOR: f64 = 20.0;
+pub(super) const SHARE_PRIOR: f64 = 20.0;
 
 /// Older placements fade beyond this number, so that the share follows a change.
-const SHARE_MEMORY: f64 = 5_000.0;
+pub(super) const SHARE_MEMORY: f64 = 5_000.0;
 
 /// Lowest billable share believed: with a lower one, a few tokens would be planned to hold the whole budget.
 const MIN_BILLABLE_SHARE: f64 = 0.001;
+
+/// A billable share that is known from other tokens than those with the latest outcomes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct KnownShare {
+    pub(super) share: f64,
+    /// The number of those tokens.
+    pub(super) tokens: f64,
+}
 
 /// Learned probability that a placement becomes billable.
 ///
@@ -52,6 +60,12 @@ impl BillableShare {
         if plays > 0.0 {
             self.billed = (self.billed + plays).min(self.known);
         }
+    }
+
+    /// Forgets what it has learned, and continues from this share. The owner's guess no longer counts.
+    pub(super) fn replace(&mut self, KnownShare { share, tokens }: KnownShare) {
+        let known = tokens.min(SHARE_MEMORY);
+        *self = Self::restore(share, share * known, known);
     }
 
     /// The probability, in [`MIN_BILLABLE_SHARE`] to 1.

@@ -3,14 +3,14 @@
 use prost::Message;
 
 use super::{
-    BillableShare, ClaimedShare, Contests, Means, Pacer,
+    BillableShare, ClaimedShare, Contests, Means, Pacer, SilenceWatch,
     ratios::{self, Bin, Ratios},
 };
 use crate::{
     explain::Hindrances,
     opt_in::Uptake,
     proto::PacingEstimates,
-    traffic::{HOURS, Parts, Ratio, SeenHour, Traffic},
+    traffic::{HOURS, Parts, Ratio, Rhythm, SeenHour, Traffic},
 };
 
 /// Version of the meaning of the fields.
@@ -58,6 +58,8 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         floor_due: pacer.uptake.due,
         floor_deficit: pacer.uptake.deficit,
         spared: pacer.protection.spared,
+        rhythm: Some(traffic.rhythm.stored()),
+        past: Some(pacer.silence.past().clone()),
         ..PacingEstimates::default()
     };
     pacer.hindrances.store(estimates).encode_to_vec()
@@ -131,7 +133,9 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     pacer.hindrances = Hindrances::restore(&stored);
     pacer.share = BillableShare::restore(pacer.settings.expected_billable_share, stored.billed, stored.known);
     let level = Ratio { count: stored.level_count, mass: stored.level_mass_ms };
-    let parts = Parts { level, hours: hours(&stored).unwrap_or_default() };
+    pacer.silence = SilenceWatch::restore(stored.past.take().unwrap_or_default());
+    let rhythm = Rhythm::restore(stored.rhythm.take().unwrap_or_default());
+    let parts = Parts { level, hours: hours(&stored).unwrap_or_default(), rhythm, last_ms: pacer.last_seen_ms };
     let shape = pacer.traffic.prior().clone();
     pacer.traffic = Traffic::restore(shape, pacer.settings.flight_ms(), &parts);
 }

@@ -1,6 +1,6 @@
 //! What a pacer is told at each step.
 
-use super::SAMPLES;
+use super::{KnownShare, SAMPLES};
 use crate::explain::Losses;
 
 /// What happened since the last step, and where the money is. Counts are since the last step, sums of money are totals.
@@ -46,6 +46,8 @@ pub struct StepInput {
     pub unbilled: u64,
     /// How many of those are expected to bill late.
     pub awaited: f64,
+    /// The billable share, if these counts must teach nothing.
+    pub share: Option<KnownShare>,
     /// Billed so far, in total.
     pub settled_micros: u64,
     /// Reserved in open allowances and neither settled nor released, as in the ledger.
@@ -133,9 +135,16 @@ pub struct Holds {
     pub skipped_micros: u64,
     /// Beside these, what the tokens of closed allowances are expected to bill late.
     pub late_micros: u64,
+    /// The price of the plays that can no longer bill, and that must not be replaced while reports are missing.
+    pub missing_micros: u64,
 }
 
 impl Holds {
+    /// What the plan counts as spent for the tokens of closed allowances.
+    pub(super) fn silent_micros(&self) -> u64 {
+        self.late_micros.saturating_add(self.missing_micros)
+    }
+
     /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
     /// zero although unbilled tokens stay open until their allowance closes.
     pub(super) fn expected_micros(&self, share: f64) -> f64 {

@@ -1,9 +1,20 @@
 //! Chooses for how long the tokens of an allowance are issued.
 
-use crate::limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS};
+use crate::{
+    limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS},
+    traffic::Batches,
+};
 
 /// The longest life that only saves grants. A deleted campaign stays until its allowances close.
 const LIFE_BY_FLIGHT_MAX_MS: u64 = 600_000;
+
+/// An allowance lasts for at most this share of a batch, so that its unused money can serve the same batch again.
+const SHARE_OF_BATCH: f64 = 0.05;
+
+/// The longest life during a batch.
+pub(super) fn in_batch_ms(batches: &Batches) -> u64 {
+    ((SHARE_OF_BATCH * batches.batch_ms) as u64).max(ALLOWANCE_LIFE_MIN_MS)
+}
 
 /// How long an allowance's tokens are issued. The life covers ten takes, so that allowances are not renewed all the time.
 /// It is short beside the hold time, because both strand money. In a long flight it is longer, because that strands

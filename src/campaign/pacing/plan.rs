@@ -3,8 +3,10 @@
 //! A large budget spreads what is left over the traffic that is left, and chance evens out. A small budget would drift
 //! from its plan that way. It therefore makes up for any difference within a few plays. Any budget stops bidding while it
 //! is too far ahead.
+//!
+//! If requests come in batches, each batch spends what is due until the next one.
 
-use super::{DaySpend, Holds, Pacer, Settings};
+use super::{DaySpend, Holds, Pacer, Settings, life};
 use crate::{day::DAY_MS, goal::Goal, score::Throttle, traffic::hour_of_week};
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
@@ -29,6 +31,11 @@ const WINDOW: f64 = 0.003;
 const HASTE_MAX: f64 = 3.0;
 /// A campaign that is ahead spends at least this share of that rate, so that its threshold stays meaningful.
 const HASTE_MIN: f64 = 0.25;
+
+/// The plan allows for a last batch that is smaller than usual by this share.
+const BATCH_DOUBT: f64 = 0.3;
+/// An allowance has at most this share of a batch's tokens, because a crash strands it for the rest of the batch.
+const ALLOWANCE_SHARE_OF_BATCH: f64 = 0.125;
 
 /// A campaign is throttled when it is ahead by this share of its budget.
 const LEAD: f64 = 0.04;
@@ -160,6 +167,11 @@ impl Pacer {
     /// most until its allowance closes. Early outcomes make it short, whatever the hold time.
     pub(super) fn turn_ms(&self) -> f64 {
         let longest_ms = self.settings.escrow_ms(self.life_ms()) as f64;
+        if let Some(batches) = self.traffic.batches() {
+            let longest_ms = longest_ms.min(self.settings.escrow_ms(life::in_batch_ms(batches)) as f64);
+            // The plan's time passes faster during a batch, and the money of a batch is back before the next one.
+            return (longest_ms * batches.period_ms / batches.batch_ms).min(batches.period_ms.max(longest_ms));
+        }
         let out_micros = self.last.holds.pending_micros();
         match self.flow.value() {
             Some(micros_per_ms) => (out_micros / micros_per_ms).min(longest_ms),
@@ -172,7 +184,7 @@ impl Pacer {
 impl Plan<'_> {
     /// Money that is neither billed nor expected to be billed by open holds or late plays, micros.
     pub(super) fn left_micros(&self) -> f64 {
-        let expected = self.holds.expected_micros(self.pacer.share.mean()) + self.holds.late_micros as f64;
+        let expected = self.holds.expected_micros(self.pacer.share.mean()) + self.holds.silent_micros() as f64;
         (self.settings.goal.amount() as f64 - self.settled_micros as f64 - expected).max(0.0)
     }
 
@@ -181,9 +193,26 @@ impl Plan<'_> {
         self.settings.price_micros.max(1) as f64 * self.pacer.share.mean()
     }
 
+    /// The time within the flight that the plan has reached.
+    fn reached_ms(&self, now_ms: u64) -> u64 {
+        self.pacer.traffic.reached_ms(now_ms).clamp(self.settings.start_ms, self.settings.end_ms)
+    }
+
+    /// The opportunities that the current batch will probably still bring within the flight.
+    fn rest_of_batch(&self, now_ms: u64) -> f64 {
+        self.pacer.traffic.batches().map_or(0.0, |batches| {
+            let all = (1.0 - BATCH_DOUBT) * batches.opportunities;
+            (all - batches.current).min(all * self.settings.flight_left_ms(now_ms) as f64 / batches.batch_ms)
+        })
+    }
+
     /// Tokens that the plan hands out within `life_ms`.
     pub(super) fn tokens_within(&self, life_ms: u64) -> u64 {
-        let now_ms = self.pacer.last.now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
+        let now_ms = self.reached_ms(self.pacer.last.now_ms);
+        let life_ms = self.pacer.traffic.batches().map_or(life_ms, |batches| {
+            let share = (life_ms as f64 / batches.batch_ms).min(ALLOWANCE_SHARE_OF_BATCH);
+            life_ms.max((share * batches.period_ms) as u64)
+        });
         let shape = self.pacer.traffic.shape();
         let rest = shape.mass(now_ms, self.horizon_ms(now_ms));
         let life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));
@@ -215,18 +244,25 @@ impl Plan<'_> {
             if escrow_ms <= LAST_PLAYS_SHARE * flight_ms { LAST_PLAYS_SHARE } else { LAST_PLAYS_SHARE / 2.0 };
         let last_plays_ms = last_plays_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms);
         let remaining_ms = self.settings.flight_left_ms(now_ms) as f64;
-        self.settings.end_ms - last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms.min(remaining_ms)) as u64
+        let spare_ms = match self.pacer.traffic.batches() {
+            // A batch cannot reserve the same money twice, so the last batches must all be left for the last parts.
+            Some(batches) => last_parts_ms.min(flight_ms / 2.0).max(last_plays_ms) + BATCH_DOUBT * batches.period_ms,
+            None => last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms),
+        };
+        self.settings.end_ms - spare_ms.min(remaining_ms) as u64
     }
 
     /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
     fn rho_micros(&self, now_ms: u64) -> Option<f64> {
-        let now_ms = now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
-        let expected = self.pacer.traffic.expected(now_ms, self.horizon_ms(now_ms))?;
+        let rest_of_batch = self.rest_of_batch(now_ms);
+        let now_ms = self.reached_ms(now_ms);
+        let expected = self.pacer.traffic.expected(now_ms, self.horizon_ms(now_ms))?.max(rest_of_batch);
         // The last opportunity may spend all that is left.
         let plan = self.left_micros() / expected.max(1.0) / self.pacer.share.mean() * self.course(now_ms).haste();
         // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
         // decide which opportunities find nothing free.
         let turn = self.pacer.traffic.expected(now_ms, now_ms + self.pacer.turn_ms() as u64)?;
+        let turn = if self.pacer.traffic.batches().is_some() { turn.min(expected) } else { turn };
         let unbilled = self.settings.goal.amount().saturating_sub(self.settled_micros + self.holds.late_micros) as f64;
         Some(plan.min(unbilled / turn.max(1.0)))
     }
@@ -251,7 +287,8 @@ impl Plan<'_> {
     /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
     fn throttle(&self, claimed_share: f64) -> Throttle {
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
-        let Course { plays, due, done } = self.course(at_ms);
+        let ahead_ms = self.pacer.traffic.batches().map_or(0, |batches| batches.longest_ms as u64);
+        let Course { plays, due, done } = self.course(at_ms + ahead_ms);
         // Before its first step, the pacer does not know what has been spent since the plan began.
         let (due, done) = if self.pacer.last.now_ms == 0 { (0.0, 0.0) } else { (due, done) };
         let allowed = due + plays * LEAD;
@@ -277,7 +314,7 @@ impl Plan<'_> {
         let share = pacer.peak_share.at_least(pacer.share.mean());
         // The start of a large campaign is a surge too. It shows only in the learned share.
         let has_surged = pacer.surge.was_seen() || pacer.share.mean() < SURGE_DIP * share;
-        if !has_surged || plays <= 1.0 {
+        if !has_surged || plays <= 1.0 || pacer.traffic.batches().is_some() {
             return Throttle::OPEN;
         }
         let shape = pacer.traffic.prior();
@@ -291,7 +328,7 @@ impl Plan<'_> {
         let undecided = pacer.plays(self.holds.undecided_micros());
         let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
-        let room = allowed - pacer.plays((self.settled_micros + self.holds.late_micros) as f64) - billing;
+        let room = allowed - pacer.plays(self.settled_micros as f64 + self.holds.silent_micros() as f64) - billing;
         // Every new placement may bill, and the offer for the last play may be claimed however few others are.
         let claimed_share = if room < 1.0 { 1.0 } else { claimed_share };
         let plays_per_ms =

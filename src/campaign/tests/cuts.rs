@@ -2,7 +2,7 @@
 
 use andante_campaign::{
     day::{DAY_MS, HOUR_MS},
-    proto::{Outcome, OutcomeStatus, Refusal, Spec, Update, owner_command::Command},
+    proto::{Outcome, OutcomeStatus, Refusal, Spec, Tick, Update, command, owner_command::Command},
 };
 
 use crate::stage::{PRICE_MICROS, Stage};
@@ -71,4 +71,20 @@ fn a_start_in_the_past_does_not_lower_the_late_reserve() {
         stage.campaign().late_reserve.flight_micros
     });
     assert!(reserves[0] > 0 && reserves[1] == reserves[0], "{reserves:?}");
+}
+
+#[test]
+fn the_reserve_of_an_older_log_ends_with_the_first_grant_at_level_7() {
+    let (mut stage, late) = after_cut(CUTS[0]);
+    stage.settle(late);
+    let end_ms = stage.campaign().created_ms + DAY_MS;
+    update(&mut stage, |spec| (spec.end_ms, spec.budget_micros) = (end_ms, 1_000 * PRICE_MICROS));
+    stage.grant(1);
+    assert!(stage.campaign().late_reserve.flight_micros > 0);
+    let tick = Tick { now_ms: stage.now_ms, keeps_terms: true, ends_late_reserves: true, ..Tick::default() };
+    stage.apply(command::Kind::Tick(tick));
+    stage.grant(1);
+    assert_eq!(stage.campaign().late_reserve.flight_micros, 0);
+    update(&mut stage, |spec| spec.budget_micros += PRICE_MICROS);
+    assert_eq!(stage.campaign().late_reserve.flight_micros, 0);
 }

@@ -285,6 +285,7 @@ impl Maker {
                     overflows: newest,
                     pages_plays: newest,
                     by_period: newest,
+                    by_surface: newest,
                 })
             }
             Op::Close { step, aim, margin, retry, purge } => {

@@ -140,6 +140,7 @@ impl Stage {
             archives,
             surfaces,
             by_period: self.by_period,
+            by_surface: false,
         };
         self.apply(command::Kind::Settle(settle)).outcomes().collect()
     }

@@ -87,7 +87,9 @@
 //!
 //!   Outside the log, patient reports wait ([`PATIENCE`]), cells sample the candidates that they cannot win
 //!   ([`OUT_OF_REACH`]), and serve-only nodes let the others count for forecasts ([`FORWARDED_COUNTS`]).
-//! - **7** This level is not released yet, and has no features so far.
+//! - **7** This level is not released yet. In the book:
+//!   - Grants keep no reserve for late plays, because pacing keeps that money ([`NO_LATE_RESERVE`]).
+//!   - A track's plays are counted by surface, and fade only with time ([`PLAYS_BY_SURFACE`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -115,6 +117,12 @@ pub const FEATURE_LEVEL: u32 = 7;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;
+
+/// From this level on only pacing keeps money for late plays.
+pub const NO_LATE_RESERVE: u32 = 7;
+
+/// From this level on a track's quality does not depend on the order of reports.
+pub const PLAYS_BY_SURFACE: u32 = 7;
 
 /// From this level on owners can opt in tracks.
 pub const OPT_INS: u32 = 5;
@@ -336,6 +344,7 @@ pub fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &Su
         surfaces: used,
         pages_plays,
         by_period: level >= AUDIENCES,
+        by_surface: level >= PLAYS_BY_SURFACE,
     }
 }
 

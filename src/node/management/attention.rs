@@ -2,7 +2,8 @@
 //!
 //! A read judges a campaign from its present state, so an edit shows at once. Each leader also goes through its campaigns
 //! in the background. It remembers which ones are flagged, because a flag outlasts its threshold, and it projects those
-//! that may fall short. The flags are not stored, so a new leader finds them again.
+//! that may fall short. The flags are not stored, so a new leader finds them again. Each round also adds up the
+//! budgets, and what will stay unspent of them.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
@@ -168,7 +169,22 @@ impl Campaigns {
         flag.filter(|flag| matches!(flag, Trouble::Short(revision, _) if *revision == campaign.revision))
     }
 
-    /// The same in words, if the cluster's feature level has them.
+    /// The money that a watched campaign is projected to leave unspent.
+    fn unspent_micros(&self, campaign: &CampaignState, shard: &Shard, trouble: Option<Trouble>, now_ms: u64) -> u64 {
+        if trouble.is_none() && !(has_run_enough(campaign, false, now_ms) && may_fall_short(campaign, shard, now_ms)) {
+            return 0;
+        }
+        let delivery = self.delivery(campaign, shard, now_ms);
+        let offered = match trouble {
+            Some(Trouble::Short(_, offered)) => offered.map(|plays| scaled(plays, delivery.left_ms)),
+            _ => None,
+        };
+        let expected = delivery.project(offered).map_or(delivery.most, |(at_end, _)| at_end.expected);
+        let spec = &campaign.spec;
+        spec.money(spec.budget_micros.saturating_sub((expected.round() as u64).saturating_mul(spec.price_micros)))
+    }
+
+    /// A campaign's trouble in words, if the cluster's feature level has them.
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
         let trouble =
             self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
@@ -216,6 +232,8 @@ impl Diagnoses {
             if ids != led {
                 self.campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
                 metrics.set_attention(|kind| self.campaigns.flags.count(kind));
+                metrics.booked.set(0);
+                metrics.projected_unspent.set(0);
                 (led, latest, projected) = (ids, None, Projected::default());
             }
             let count = topology.catalog.campaigns();
@@ -241,6 +259,8 @@ impl Diagnoses {
         let mut doubtful = Vec::new();
         let mut tracks = 0;
         let mut is_cut = false;
+        let mut booked_micros = 0i64;
+        let mut unspent_micros = 0i64;
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
             let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);
@@ -250,6 +270,11 @@ impl Diagnoses {
                 trouble = None;
             }
             flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
+            if is_watched(&campaign, now_ms) {
+                booked_micros = booked_micros.saturating_add_unsigned(campaign.spec.money(campaign.spec.budget_micros));
+                let unspent = self.campaigns.unspent_micros(&campaign, shard, trouble, now_ms);
+                unspent_micros = unspent_micros.saturating_add_unsigned(unspent);
+            }
             let is_next =
                 if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
             let is_doubtful = is_next
@@ -263,6 +288,8 @@ impl Diagnoses {
                 doubtful.push((campaign, shard));
             }
         }
+        self.topology.metrics.booked.set(booked_micros);
+        self.topology.metrics.projected_unspent.set(unspent_micros);
         projected.round_ms = now_ms;
         if is_due {
             let last = doubtful.last().filter(|_| is_cut);

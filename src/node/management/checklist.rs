@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use andante_actor::{
     cell::{HolderState, track_key},
-    shard::Role,
+    shard::{Role, Shard},
 };
 use andante_api::v1::{self, CampaignPhase, CheckResult};
 use andante_base::{blocked::Blocked, settings::SettingsInForce, work::Workload};
@@ -133,7 +133,7 @@ impl Diagnoses {
         let has_actor = is_leader && cell.state() == HolderState::Running;
         let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
         let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
-        let tracks = track_qualities(&campaign, &cell.view().qualities, settings.skip_margin, now_ms);
+        let tracks = track_qualities(&campaign, shard, &cell.view().qualities, settings.skip_margin, now_ms);
         let trouble = match cell.state() {
             _ if is_leader && self.topology.host.disk_full() => Some(DISK_FULL),
             HolderState::Quarantined => Some(QUARANTINED),
@@ -202,11 +202,18 @@ fn first_block(checks: &[v1::DeliveryCheck]) -> i32 {
 
 /// The campaign's tracks that have recent plays or an inherited quality, with the lowest quality first. `used` are the
 /// qualities in its cell.
-fn track_qualities(campaign: &CampaignState, used: &Qualities, skip_margin: f64, now_ms: u64) -> Vec<v1::TrackQuality> {
+fn track_qualities(
+    campaign: &CampaignState,
+    shard: &Shard,
+    used: &Qualities,
+    skip_margin: f64,
+    now_ms: u64,
+) -> Vec<v1::TrackQuality> {
+    let plays = shard.local.usual_skips().compare(&campaign.tracks);
     let quality_of = |track_id: &String| {
         let track = track_key(track_id) & TRACK_MASK;
-        let counts = campaign.tracks.binary_search_by_key(&track, |plays| plays.track);
-        let recent = counts.map(|at| Recent::of(&campaign.tracks[at], now_ms)).unwrap_or_default();
+        let counts = plays.binary_search_by_key(&track, |plays| plays.track);
+        let recent = counts.map(|at| Recent::of(&plays[at], now_ms)).unwrap_or_default();
         let quality = Some(used.get(track)).filter(|used| used.is_inherited).unwrap_or_else(|| Quality::of(&recent));
         (recent.plays > 0.0 || quality.is_inherited).then(|| v1::TrackQuality {
             track_id: track_id.clone(),

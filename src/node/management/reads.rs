@@ -258,7 +258,7 @@ impl Campaigns {
     }
 
     /// Adds the number of open allowances, the plan and the explanation to a campaign's record.
-    pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
+    pub(super) fn view(&self, mut campaign: proto::Campaign) -> CampaignView {
         let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
         let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
         let open_allowances = shard.map_or(0, open);
@@ -279,6 +279,11 @@ impl Campaigns {
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });
+        if let Some(cell) =
+            shard.and_then(|shard| shard.cell(campaign.key)).filter(|cell| cell.state() == HolderState::Running)
+        {
+            campaign.late_reserve_micros = campaign.late_reserve_micros.max(cell.status().late_micros);
+        }
         CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention }
     }
 }

@@ -135,6 +135,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         open_setup_items: 0,
         collected_ms: seen.now_ms,
         listener_costs,
+        booked_micros: seen.conditions.values().map(|of| of.booked_micros).fold(0, u64::saturating_add),
+        unspent_micros: seen.conditions.values().map(|of| of.unspent_micros).fold(0, u64::saturating_add),
         zones,
     }
 }

@@ -8,6 +8,9 @@ use andante_files::value::percent;
 
 use super::Condition;
 
+/// A limit binds from this use on. The measured share varies around a limit that binds.
+const BINDING_USE: f64 = 0.8;
+
 /// One surface, summed over some nodes.
 #[derive(Default)]
 struct Sum<'a> {
@@ -15,6 +18,7 @@ struct Sum<'a> {
     nodes_with_opt_ins: f64,
     unprotected_tracks: f64,
     unmeasured: f64,
+    displaced_share_limit: f64,
     /// The slates and the mean cost of each ranking model.
     models: BTreeMap<&'a str, (f64, f64)>,
 }
@@ -38,6 +42,7 @@ impl<'a> Sum<'a> {
         add_to_mean(&mut shown.opt_in_cost, shown.slates, part.opt_in_cost, part.slates);
         self.unprotected_tracks += part.unprotected_tracks;
         add_to_mean(&mut shown.displaced_share, self.unprotected_tracks, part.displaced_share, part.unprotected_tracks);
+        self.displaced_share_limit = self.displaced_share_limit.max(part.displaced_share_limit);
         self.unmeasured += part.unmeasured;
         shown.is_limiting |= part.ceiling > 0.0;
         if part.opt_in_ceiling > 0.0 {
@@ -51,13 +56,29 @@ impl<'a> Sum<'a> {
         }
     }
 
+    /// The setting whose limit promotion has reached, or an empty text.
+    fn binding_limit(&self) -> &'static str {
+        let used = |value: f64, limit: f64| if limit > 0.0 && limit < 1.0 { value / limit } else { 0.0 };
+        let highest_cost = self.models.values().map(|(_, cost)| *cost).fold(self.shown.cost, f64::max);
+        let of_cost = used(highest_cost, self.shown.limit);
+        let of_share = used(self.shown.displaced_share, self.displaced_share_limit);
+        if of_cost.max(of_share) < BINDING_USE {
+            ""
+        } else if of_share > of_cost {
+            "displaced_share_limit"
+        } else {
+            "listener_cost_limit"
+        }
+    }
+
     fn finish(self, surface: &str) -> SurfaceCost {
+        let binding_limit = self.binding_limit().to_owned();
         let unmeasured_share = self.unmeasured / (self.unmeasured + self.shown.slates).max(f64::MIN_POSITIVE);
         let mut model_costs = BTreeMap::new();
         if self.models.len() > 1 {
             model_costs.extend(self.models.into_iter().map(|(model, (_, cost))| (model.to_owned(), cost)));
         }
-        SurfaceCost { surface: surface.into(), unmeasured_share, model_costs, ..self.shown }
+        SurfaceCost { surface: surface.into(), unmeasured_share, model_costs, binding_limit, ..self.shown }
     }
 }
 
@@ -88,6 +109,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_limit_that_is_used_up_binds() {
+        for (cost, displaced_share, displaced_share_limit, expected) in [
+            (0.005, 0.24, 0.25, "displaced_share_limit"),
+            (0.0098, 0.21, 0.25, "listener_cost_limit"),
+            (0.005, 0.9, 1.0, ""),
+            (0.002, 0.1, 0.25, ""),
+        ] {
+            let shown = SurfaceCost { cost, limit: 0.01, displaced_share, ..SurfaceCost::default() };
+            assert_eq!(Sum { shown, displaced_share_limit, ..Sum::default() }.binding_limit(), expected);
+        }
+    }
+
+    #[test]
     fn each_slate_counts_alike_and_only_a_surface_without_a_limit_gets_advice() {
         let part = |surface: &str, slates, cost, limit| records::SurfaceCost {
             surface: surface.into(),
@@ -99,6 +133,7 @@ mod tests {
             opt_in_ceiling: cost,
             unprotected_tracks: 10.0,
             displaced_share: cost,
+            displaced_share_limit: limit,
             unmeasured: 5.0,
             models: vec![records::ModelCost { model: format!("m{slates}"), slates, cost }],
         };
@@ -116,6 +151,7 @@ mod tests {
             opt_in_ceiling: 0.5,
             displaced_share: 0.25,
             unmeasured_share: 0.2,
+            binding_limit: "listener_cost_limit".into(),
             model_costs: [("m10".into(), 0.0), ("m30".into(), 0.5)].into(),
         };
         assert_eq!((&surfaces[1], advice(&surfaces[1..])), (&radio, None));

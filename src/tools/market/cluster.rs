@@ -31,7 +31,6 @@ use andante_campaign::{
     controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
     explain::Losses,
     proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
-    quality::usual::UsualSkips,
     token::TRACK_MASK,
     traffic::Shape,
 };
@@ -61,7 +60,6 @@ pub(super) struct Cluster {
     /// The log entry that is proposed and not yet applied.
     entry: Option<Tick>,
     outcomes: BinaryHeap<Reverse<PendingOutcome>>,
-    usual_skips: UsualSkips,
     /// The stranded money that each campaign's actor reports.
     stranded_micros: Vec<u64>,
     /// The lost placements that the controllers have seen.
@@ -147,7 +145,6 @@ impl Cluster {
             wakes: TimerQueue::default(),
             entry: None,
             outcomes: BinaryHeap::new(),
-            usual_skips: UsualSkips::default(),
             stranded_micros: vec![0; keys.len()],
             lost: Losses::default(),
             exchange: Exchange::default(),
@@ -356,6 +353,7 @@ impl Cluster {
             keeps_terms: true,
             follows_late_reports: true,
             allows_many_holders: true,
+            ends_late_reserves: true,
             ahead_ms: GRANT_AHEAD_MS,
             ..Tick::default()
         };
@@ -389,9 +387,13 @@ impl Cluster {
             });
         }
         if !outcomes.is_empty() {
-            self.usual_skips.stamp(&mut outcomes);
+            self.nodes[LEADER].shard.usual_skips().stamp(&mut outcomes);
             self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms));
-            self.book.last_effects().played.iter().for_each(|played| self.usual_skips.observe(played));
+            self.book
+                .last_effects()
+                .played
+                .iter()
+                .for_each(|played| self.nodes[LEADER].shard.usual_skips().observe(played));
         }
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_actor::{
     auction::{Auction, Awarded, Lot},
-    cell::{Bid, Cell, ClaimRefused, OptInAccess, ScoreQuery, SlateTerms, Taken, WaitingClaim},
+    cell::{Bid, BidTerms, Cell, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim},
 };
 use andante_campaign::{
     explain::LostReason,
@@ -130,6 +130,8 @@ impl<'a> Market<'a> {
             let draft = self.serve(visit);
             self.proceed(draft, now_ms);
         }
+        // The last batch may come long before the end.
+        milestones.for_each(|(at_ms, milestone)| self.reach(at_ms, milestone));
         self.advance(self.world.end_ms + AFTER_FLIGHT_MS);
         self.cluster.finish(self.world.end_ms + AFTER_FLIGHT_MS);
         let campaigns = 0..self.world.campaigns.len();
@@ -317,11 +319,8 @@ impl<'a> Market<'a> {
         let node = draft.node;
         let limits = self.limits();
         let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
-        let terms = limits.map(|_| SlateTerms {
-            cutoff: request.cutoff(self.world.slate_length()),
-            ceiling,
-            has_choice: false,
-        });
+        let cutoff = limits.map_or(0.0, |_| request.cutoff(self.world.slate_length()));
+        let terms = BidTerms { cutoff, ceiling, ..BidTerms::OPEN };
         let offers = self.offers(node, request, &draft.query, terms);
         let candidates = request.candidates.len();
         let mut selection;
@@ -331,8 +330,12 @@ impl<'a> Market<'a> {
             self.fill_slots(&mut selection, draft);
         } else {
             selection = Selection::for_ranker(candidates, offers, candidates);
-            let offers = selection.winners();
-            offers.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
+            let mut offers = selection.winners();
+            for offer in &mut offers {
+                let cell = self.cluster.cell(node, offer.campaign as usize);
+                cell.traffic().offered();
+                offer.score = offer.score.min(cell.view().ceiling(terms));
+            }
             let wanted = request.to_claim(self.world.claiming(), offers, |offer| (offer.candidate, offer.score));
             draft.claims.extend(wanted.into_iter().map(|offer| (offer, None)));
         }
@@ -411,17 +414,16 @@ impl<'a> Market<'a> {
         Slate { tracks, paid }
     }
 
-    /// The bids of one node's cells for a request without a slate length. It has `terms` if its surface has a limit.
-    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, terms: Option<SlateTerms>) -> Vec<Offer> {
+    /// The bids of one node's cells for a request without a slate length.
+    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, terms: BidTerms) -> Vec<Offer> {
         let mut offers = Vec::new();
         for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
             for &campaign in &self.world.promoted[track as usize] {
                 let cell = self.cluster.cell(node, campaign);
                 let track = self.world.track_keys[track as usize];
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
-                let limited =
-                    |bid: Bid| terms.map_or(Some(bid), |terms| cell.limit_bid(query, terms, relevance, bid).ok());
-                if let Some(Bid { score, price_micros }) = cell.bid(query, track, relevance).ok().and_then(limited) {
+                if let Ok(Bid { score, price_micros }) = cell.bid_without_slate(query, terms, (track, relevance), false)
+                {
                     let campaign = campaign as u64;
                     let chance = chance(query.seed, cell.key);
                     offers.push(Offer { candidate, place: 0, campaign, score, price_micros, chance });

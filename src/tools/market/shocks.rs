@@ -41,6 +41,8 @@ pub struct Shocks {
     pub stall: Option<Stall>,
     /// The order of the reports within a log or a backlog.
     pub order: ReportOrder,
+    /// The hold time of all campaigns, if it is not the default.
+    pub hold_ms: Option<u64>,
     /// The late window of all campaigns.
     pub late_window_ms: u64,
     /// At this time, that window is doubled.

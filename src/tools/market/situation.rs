@@ -11,6 +11,10 @@ const SPLIT_HITS: usize = 5;
 /// A boost cap that moves no track, and the plays of a budget that is therefore never spent.
 const IDLE_BOOST_CAP: f64 = 1e-4;
 const IDLE_PLAYS: u64 = 1_000;
+/// The labels that own the tracks, those of them that book their catalogues, and the plays of each budget.
+const LABELS: usize = 25;
+const CATALOGUES: usize = 20;
+const CATALOGUE_PLAYS: u64 = 100;
 /// A flat scale has the usual relevances to this power.
 const FLAT_POWER: f64 = 0.1;
 /// The share of the visits whose caller withholds the slate's length, and of the offers that a selective ranker uses.
@@ -31,6 +35,8 @@ pub enum Situation {
     Thrifty,
     /// That label splits the tracks among 100 campaigns, whose boost caps are too low to spend anything.
     ThriftySplit,
+    /// Twenty labels with four fifths of all tracks book their catalogues, each for a hundred plays.
+    Catalogues,
     /// All relevances are close together, as the probabilities of a confident model are.
     FlatScale,
     /// Half of the listeners have a second ranking model, with such a flat scale.
@@ -51,6 +57,14 @@ impl Situation {
         by_plays: &[usize],
         spec: impl Fn(&[usize], u64) -> Spec,
     ) -> Vec<(Spec, Vec<usize>)> {
+        if self == Self::Catalogues {
+            let catalogue = |label: usize| {
+                let tracks: Vec<usize> = by_plays.iter().copied().skip(label).step_by(LABELS).take(HITS).collect();
+                let name = format!("market-catalogue-{label}");
+                (Spec { owner: name.clone(), name, ..spec(&tracks, CATALOGUE_PLAYS) }, tracks)
+            };
+            return (0..CATALOGUES.min(by_plays.len())).map(catalogue).collect();
+        }
         let hits = &by_plays[..HITS.min(by_plays.len())];
         let idle = |tracks: &[usize]| (Spec { boost_cap: IDLE_BOOST_CAP, ..spec(tracks, IDLE_PLAYS) }, tracks.to_vec());
         let mut campaigns = match self {

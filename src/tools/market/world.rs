@@ -379,6 +379,7 @@ impl World {
             spec.daily_cap_micros = times(spec.daily_cap_micros, demand).min(spec.budget_micros);
         }
         if let Some(shocks) = &self.options.shocks {
+            spec.hold_ms = shocks.hold_ms.unwrap_or(spec.hold_ms);
             spec.late_window_ms = shocks.late_window_ms;
         }
         if late > 0.0 || report_after_ms.is_some_and(|delay_ms| delay_ms >= spec.hold_ms) {

@@ -4,7 +4,8 @@ use super::{
     look::{counted, percent},
     time,
 };
-use andante_api::v1::{Cordon, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
+use andante_api::v1::{Cordon, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
+use andante_files::value::money_text;
 use andante_status::{by, operation::because};
 
 /// How one node reaches another.
@@ -74,6 +75,12 @@ pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
         (true, true, None) => "lowers boosts".into(),
         (true, true, Some(opt_ins)) => format!("lowers boosts, and {opt_ins}"),
     };
+    let effect = match &*surface.binding_limit {
+        limit if !limit.is_empty() && (surface.is_limiting || surface.opt_in_ceiling > 0.0) => {
+            format!("{limit} binds: {effect}")
+        }
+        _ => effect,
+    };
     let limit = if surface.limit > 0.0 { percent::<2>(surface.limit) } else { "none".into() };
     let mut cost = percent::<2>(surface.cost);
     if !surface.model_costs.is_empty() {
@@ -82,6 +89,16 @@ pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
     }
     let [displaced, unmeasured] = [surface.displaced_share, surface.unmeasured_share].map(percent::<0>);
     [surface.surface.clone(), cost, limit, displaced, unmeasured, effect]
+}
+
+/// How much of the booked budgets is projected to stay unspent, if any.
+pub fn unspent(status: &GetClusterStatusResponse) -> Option<String> {
+    const CENT_MICROS: u64 = 10_000;
+    let [unspent, booked] =
+        [status.unspent_micros, status.booked_micros].map(|micros| money_text(micros / CENT_MICROS * CENT_MICROS));
+    let share = percent::<0>(status.unspent_micros as f64 / status.booked_micros.max(1) as f64);
+    (status.unspent_micros >= CENT_MICROS)
+        .then(|| format!("{unspent} of the booked {booked} ({share}) is projected to stay unspent"))
 }
 
 /// A shard's leader, for a table.

@@ -129,6 +129,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
             overflows: true,
             pages_plays: true,
             by_period: false,
+            by_surface: false,
             archives: true,
             surfaces,
         }));

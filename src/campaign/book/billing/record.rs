@@ -43,7 +43,7 @@ impl Book {
             if !matches!(change.money, Money::Stays | Money::Release) {
                 amounts.push(if state.spec.counts_plays { 0 } else { token.price_micros });
             }
-            change_campaign(state, token, outcome, change, now_ms);
+            change_campaign(state, token, outcome, change, rules);
         });
         let tally = change.tally(token);
         if !tally.is_empty() {
@@ -76,7 +76,7 @@ impl Book {
             }
             self.end_silence(token, outcome, change, now_ms);
         }
-        self.add_effects(at, token, outcome, change);
+        self.add_effects(at, token, outcome, change, now_ms);
         self.mark_token(at, &mut token.place, outcome, change.mark);
     }
 
@@ -119,9 +119,9 @@ impl Book {
 
     /// Tells the actors and the cells.
     #[inline]
-    fn add_effects(&mut self, at: u32, token: &Token, outcome: &Outcome, change: &Change) {
+    fn add_effects(&mut self, at: u32, token: &Token, outcome: &Outcome, change: &Change, at_ms: u64) {
         if let Some(change) = change.play {
-            self.effects.played.push(Played { surface: outcome.surface, track: outcome.track, change });
+            self.effects.played.push(Played { surface: outcome.surface, track: outcome.track, change, at_ms });
         }
         let delta = self.delta(at);
         delta.settled_micros += change.billed_micros(token);
@@ -133,7 +133,7 @@ impl Book {
 
 /// Changes the ledger, the counters and the plays of the track.
 #[inline]
-fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, change: &Change, now_ms: u64) {
+fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, change: &Change, rules: &Rules<'_>) {
     match change.money {
         Money::BillReserved => state.ledger.settle(token.price_micros),
         Money::BillFree => state.ledger.settle_late(token.price_micros),
@@ -143,7 +143,8 @@ fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, 
     change.count(token, &mut state.counters);
     change.take_back(&mut state.counters, u64::saturating_sub);
     if let Some(play) = change.play {
-        plays::record(&mut state.tracks, outcome.track, play, outcome.usual_skips_permille, now_ms);
+        let place = (outcome.track, rules.by_surface.then_some(outcome.surface));
+        plays::record_on(&mut state.tracks, place, play, outcome.usual_skips_permille, rules.now_ms);
     }
 }
 

@@ -69,9 +69,15 @@ impl Remembered {
 
     /// The number of those whose play was not reported as skipped or short.
     pub(crate) fn silent(&self) -> u32 {
-        let noted = self.notes.iter().map(Bitmap::end).max().unwrap_or(0);
+        let unused = self.unused();
+        let noted = if unused > 0 { self.notes.iter().map(Bitmap::end).max().unwrap_or(0) } else { 0 };
         let is_skipped = |sequence: &u32| self.fate(*sequence) == Fate::Unused && self.marks(*sequence).is_skipped();
-        self.unused().saturating_sub((0..noted).filter(is_skipped).count() as u32)
+        unused.saturating_sub((0..noted).filter(is_skipped).count() as u32)
+    }
+
+    /// The number of tokens that have billed, whether or not they were reversed.
+    pub(crate) fn billed(&self) -> u32 {
+        self.states.iter().map(|byte| (byte & 0x55).count_ones()).sum()
     }
 
     /// What is recorded for a token. A tail cannot tell a released token from a finished one.

@@ -129,6 +129,7 @@ fn rows(recorder: &mut Recorder) {
             overflows: round > 0,
             pages_plays: false,
             by_period: false,
+            by_surface: false,
             archives: true,
             surfaces: (1..count.min(70)).map(|number| (number, name_of(number))).collect(),
         }));

@@ -394,6 +394,7 @@ impl Draw {
         tick.keeps_terms = self.level >= 5;
         tick.follows_late_reports = self.level >= 6;
         tick.allows_many_holders = self.level >= 6;
+        tick.ends_late_reserves = self.level >= 7;
         for _ in 0..2 {
             let name = self.pick(&NAMES);
             let n = self.pick(&[1, 2, 5, 9]);
@@ -483,6 +484,7 @@ impl Draw {
             overflows: self.level >= 4,
             pages_plays: self.level >= 5,
             by_period: self.level >= 5,
+            by_surface: self.level >= 7,
             archives: self.level >= 4,
             surfaces: self.since(4, (1..).zip(SURFACES.map(str::to_owned)).collect()),
         }

@@ -194,6 +194,10 @@ metrics! {
         "Campaigns that hand out no tokens because their actor failed too often";
     attention: GaugeBy<&'static str> = "attention", "campaigns",
         "Campaigns that need attention in the shards that this node leads, by kind: `blocked`, `behind` or `falls_short`";
+    pub booked: Gauge = "booked", "micros",
+        "Budgets of the scheduled and running campaigns in the shards that this node leads";
+    pub projected_unspent: Gauge = "projected_unspent", "micros",
+        "The part of those budgets that is projected to stay unspent";
     pub actor_restarts: Counter = "actor", "restarts",
         "Restarts of campaign actors after a failure";
     pub cells: Gauge = "published", "cells",

@@ -123,6 +123,8 @@ async fn sample(sampled: Arc<Sampled>) {
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
             listener_costs: router.sample_listener_costs(),
+            booked_micros: metrics.booked.get().cast_unsigned(),
+            unspent_micros: metrics.projected_unspent.get().cast_unsigned(),
         });
         metrics.cut_off.set(host.is_out_of_service().into());
         metrics.unfit.set(host.unfit().is_some().into());

@@ -48,7 +48,7 @@ pub struct ScoreRequest {
     /// The lowest relevance in the request's slate, if it names one. Feature level 5.
     #[prost(double, optional, tag = "15")]
     pub cutoff: ::core::option::Option<f64>,
-    /// With `cutoff`, the highest boost at the usual price, and that price. Feature level 5.
+    /// With `cutoff` or `slot_cutoff`, the highest boost at the usual price, and that price. Feature level 5.
     #[prost(double, tag = "16")]
     pub ceiling: f64,
     #[prost(double, tag = "17")]
@@ -56,6 +56,12 @@ pub struct ScoreRequest {
     /// With `cutoff`, what opt-ins bid. It is unset if the surface has no limit on listener cost. Feature level 5.
     #[prost(message, optional, tag = "18")]
     pub opt_in: ::core::option::Option<OptInTerms>,
+    /// Without `cutoff`, the relevance that a slot must be able to reach under the ceiling. Older programs ignore it.
+    #[prost(double, tag = "19")]
+    pub slot_cutoff: f64,
+    /// Whether the request has so many candidates that a small budget can wait for better ones. Older programs ignore it.
+    #[prost(bool, tag = "20")]
+    pub has_choice: bool,
 }
 /// What all opt-ins have in common in one request.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -148,6 +148,7 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
+    let unspent = andante_ui_shared::status::unspent(status).map(|line| format!("{line}\n")).unwrap_or_default();
     // Scripts take the verdict of a cluster without problems from the last line.
     let setup = match status.open_setup_items {
         0 => String::new(),
@@ -156,7 +157,7 @@ fn describe(status: &GetClusterStatusResponse) -> String {
         }
     };
     let verdict =
-        format!("{nodes}\n{links}{shards}\n{costs}{setup}{}: {}", json::name(status.health()), status.verdict);
+        format!("{nodes}\n{links}{shards}\n{costs}{unspent}{setup}{}: {}", json::name(status.health()), status.verdict);
     status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command }| {
         let next = if command.is_empty() { String::new() } else { format!("\nnext: {command}") };
         format!("{said}\n{text}{next}")

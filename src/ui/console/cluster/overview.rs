@@ -89,6 +89,7 @@ struct Cluster<'a> {
     shards: Vec<ShardRow>,
     traffic: Traffic,
     listener_costs: Vec<[String; 6]>,
+    unspent: Option<String>,
     backups: Vec<BackupRow<'a>>,
 }
 
@@ -118,6 +119,7 @@ impl<'a> Cluster<'a> {
             shards: numbered.chain(directory).collect(),
             traffic: Traffic::new(&status.nodes),
             listener_costs: status.listener_costs.iter().map(status::listener_cost).collect(),
+            unspent: status::unspent(status),
             backups: status.backups.iter().map(|backup| BackupRow::new(backup, status.collected_ms)).collect(),
         }
     }

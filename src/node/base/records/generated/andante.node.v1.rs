@@ -597,6 +597,12 @@ pub struct ReadConditionResponse {
     /// True if clients should avoid the node although it has its links, because they keep failing.
     #[prost(bool, tag = "18")]
     pub failing_link: bool,
+    /// The budgets of the scheduled and running campaigns that the node leads. 0 before level 7.
+    #[prost(uint64, tag = "19")]
+    pub booked_micros: u64,
+    /// The part of them that is projected to stay unspent.
+    #[prost(uint64, tag = "20")]
+    pub unspent_micros: u64,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -642,6 +648,9 @@ pub struct SurfaceCost {
     /// The slates and the cost of each ranking model. An older node sends none.
     #[prost(message, repeated, tag = "11")]
     pub models: ::prost::alloc::vec::Vec<ModelCost>,
+    /// The limit on the displaced share, or 0 without a limit on the cost. An older node sends 0.
+    #[prost(double, tag = "12")]
+    pub displaced_share_limit: f64,
 }
 /// The hash of a shard's whole state after one log entry. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

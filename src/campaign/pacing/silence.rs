@@ -1,0 +1,316 @@
+//! Estimates what a campaign's silent tokens mean for its plan.
+//!
+//! A token is *silent* if its hold time has ended without a report of its play. Its money is free again, but pacing must
+//! not spend it twice. The [`watermark`](super::watermark) divides the silent tokens into two kinds.
+//!
+//! - Usual silence is evidence. Such a token counts with the chance that it still bills [`late`](super::late).
+//! - A token in a gap counts at the billable share of the tokens outside the gaps, and teaches nothing. That holds even if
+//!   it can no longer bill, because replacing it would only give away further plays until the reports resume.
+
+use super::{
+    billable::{KnownShare, SHARE_MEMORY, SHARE_PRIOR},
+    late::Chances,
+    watermark::{Watermark, join},
+};
+use crate::{
+    book::{Book, CampaignState, ClosedTokens},
+    day::DAY_MS,
+    goal::Goal,
+    proto::{Cohort, Counters, PastTokens},
+};
+
+/// A campaign's tokens are read this many times in its flight, within these bounds on the interval.
+const READINGS: u64 = 1_000;
+const READING_INTERVAL_MS: (u64, u64) = (1_000, 600_000);
+/// They are read sooner if this many have expired, which would otherwise move the billable share.
+const EXPIRED_UNREAD_MAX: u64 = 100;
+/// With a late window of this length, the book remembers enough by itself. Its long tail is costly to read, so the interval
+/// is this many times as long until one in so many of the budget's plays has expired or come late.
+const LONG_WINDOW_MS: u64 = DAY_MS;
+const CALM_INTERVALS: u64 = 6;
+const CALM_PART: u64 = 100;
+/// Otherwise an allowance is read at most this long after its hold time. By default, the book forgets it after twice as long.
+const READ_WITHIN_MS: u64 = 300_000;
+/// The most cohorts in a checkpoint.
+const PAST_COHORTS_MAX: usize = 12;
+/// The book's allowances are put into about this many cohorts, apart from this many latest ones.
+const COHORTS: usize = 48;
+const LATEST_ALLOWANCES: usize = 12;
+/// The memory of the usual share of reports, and the part of the flight that it lasts at most.
+const USUAL_MEMORY_MS: u64 = 3 * DAY_MS / 2;
+const USUAL_MEMORY_PART: u64 = 5;
+/// A gap that the watermark has passed awaits its backlog for this long, or for this part of the rest of the flight.
+const BACKLOG_WAIT_MS: u64 = 2 * DAY_MS;
+const BACKLOG_WAIT_PART: u64 = 3;
+/// No token counts as missing for longer.
+const MISSING_MAX_MS: u64 = 8 * DAY_MS;
+/// If most plays come late, days of spend rest on the billable share. The shard's then weighs as much as this many tokens.
+const LATE_SHARE_PRIOR: f64 = 300.0;
+/// If this share of the tokens outlives its hold time, the punctual reports say too little about the billable share.
+const OFTEN_SILENT: f64 = 0.1;
+
+/// What a campaign's silent tokens mean for its plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Silence {
+    /// The money that they are expected to bill late.
+    pub late_micros: u64,
+    /// The part of it that belongs to the current day.
+    pub late_today_micros: u64,
+    /// The price of the plays whose reports are missing, and which can no longer bill.
+    pub missing_micros: u64,
+    /// The part of it that belongs to the current day.
+    pub missing_today_micros: u64,
+    /// The chance that a token bills which has just become silent.
+    pub late_chance: f64,
+    /// The billable share, if the pacer must not learn it from the latest outcomes.
+    pub share: Option<KnownShare>,
+    /// The actor must step by this time, so that it reads each allowance before the book forgets it.
+    pub due_ms: Option<u64>,
+}
+
+/// Keeps a campaign's [`Silence`] up to date. Between two readings of the book, it follows the campaign's counters.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SilenceWatch {
+    /// The tokens that can no longer bill, which the book forgets.
+    past: PastTokens,
+    read: Silence,
+    /// The time, the day and the counters of that reading.
+    at_ms: u64,
+    day: Option<u32>,
+    counters: Counters,
+}
+
+impl SilenceWatch {
+    /// Continues from stored tokens, unless they are damaged.
+    pub(super) fn restore(past: PastTokens) -> Self {
+        let is_sound = past.cohorts.len() <= PAST_COHORTS_MAX && past.cohorts.iter().all(Cohort::is_sound);
+        if is_sound { Self { past, ..Self::default() } } else { Self::default() }
+    }
+
+    /// The tokens to store.
+    pub(super) fn past(&self) -> &PastTokens {
+        &self.past
+    }
+
+    /// The estimate for a campaign of this book. `day` is the current one, if the campaign has days of its own.
+    pub(super) fn update(&mut self, book: &Book, campaign: &CampaignState, day: Option<u32>, now_ms: u64) -> Silence {
+        let spec = &campaign.spec;
+        if day != self.day || self.is_due(campaign, now_ms) {
+            self.at_ms = now_ms;
+            self.day = day;
+            self.counters = campaign.counters;
+            self.read = self.read_book(book, campaign);
+        }
+        let expired = self.since_reading(campaign, ever_expired);
+        let reported = self.since_reading(campaign, late_plays);
+        let added_micros = (expired as f64 * self.read.late_chance * spec.price_micros as f64) as u64;
+        let reported_micros = reported.saturating_mul(spec.price_micros);
+        Silence {
+            late_micros: self.read.late_micros.saturating_add(added_micros).saturating_sub(reported_micros),
+            late_today_micros: self.read.late_today_micros.saturating_add(added_micros),
+            ..self.read
+        }
+    }
+
+    fn is_due(&self, campaign: &CampaignState, now_ms: u64) -> bool {
+        let spec = &campaign.spec;
+        let (shortest_ms, longest_ms) = READING_INTERVAL_MS;
+        let mut interval_ms = (spec.end_ms.saturating_sub(spec.start_ms) / READINGS).clamp(shortest_ms, longest_ms);
+        let expired = self.since_reading(campaign, ever_expired);
+        let changes = expired + self.since_reading(campaign, late_plays);
+        if spec.late_window_ms >= LONG_WINDOW_MS && changes <= spec.budget_micros / spec.price_micros / CALM_PART {
+            interval_ms *= CALM_INTERVALS;
+        }
+        now_ms.abs_diff(self.at_ms) >= interval_ms
+            || expired >= EXPIRED_UNREAD_MAX
+            || expired > 0 && ever_expired(&self.counters) == 0
+            || self.read.due_ms.is_some_and(|due_ms| now_ms >= due_ms)
+    }
+
+    fn since_reading(&self, campaign: &CampaignState, count: fn(&Counters) -> u64) -> u64 {
+        count(&campaign.counters).saturating_sub(count(&self.counters))
+    }
+
+    fn read_book(&mut self, book: &Book, campaign: &CampaignState) -> Silence {
+        let now_ms = self.at_ms;
+        let spec = &campaign.spec;
+        let has_silence = ever_expired(&campaign.counters) > 0;
+        let chances = if has_silence { Chances::of(book, campaign, now_ms) } else { Chances::none(spec, now_ms) };
+        // Completely reported allowances close early. They count only once the others of their time have closed too.
+        let open_until_ms = campaign.open.values().filter_map(|open| open.bills_until_ms()).min().unwrap_or(u64::MAX);
+        let closed_until_ms = now_ms.min(open_until_ms - 1);
+        // An opt-in has no plan that missing reports could mislead.
+        let has_plan = spec.goal() != Goal::OptIn;
+        let age_max_ms = chances.age_max_ms().max(if has_silence && has_plan { MISSING_MAX_MS } else { 0 });
+        let from_ms = now_ms.saturating_sub(age_max_ms);
+        let billable = self.remember(book.closed_tokens(campaign, from_ms, closed_until_ms), campaign, closed_until_ms);
+
+        let held = campaign.closed.values().filter(|closed| closed.n > 0).map(|closed| closed.promised_until_ms());
+        let next_ms = held.filter(|ms| *ms > closed_until_ms).fold(open_until_ms, u64::min);
+        let due_ms = next_ms.clamp(now_ms, now_ms + spec.hold_ms) + READ_WITHIN_MS;
+        let due_ms = (has_plan && spec.late_window_ms < LONG_WINDOW_MS).then_some(due_ms);
+        if !has_silence {
+            return Silence { due_ms, ..Silence::default() };
+        }
+        let memory_ms = USUAL_MEMORY_MS.min(spec.end_ms.saturating_sub(spec.start_ms) / USUAL_MEMORY_PART).max(1);
+        let watermark = Watermark::of(self.cohorts(&billable), now_ms, memory_ms as f64);
+        let reading = Reading { campaign, past: &self.past, billable, chances, watermark, now_ms };
+        Silence { due_ms, ..reading.estimate(self.day) }
+    }
+
+    /// Adds the tokens that have stopped billing since the previous reading to the past. Returns the others.
+    fn remember(
+        &mut self,
+        mut closed: Vec<ClosedTokens>,
+        campaign: &CampaignState,
+        until_ms: u64,
+    ) -> Vec<ClosedTokens> {
+        // The book drops an allowance at the end of its late window, so the last reading must come before that.
+        let early_ms = READING_INTERVAL_MS.1.min(campaign.spec.late_window_ms / 8);
+        let final_ms = |of: &ClosedTokens| of.bills_until_ms.saturating_sub(if of.has_window { early_ms } else { 0 });
+        let past = &mut self.past;
+        if past.until_ms > self.at_ms + READ_WITHIN_MS {
+            // The clock was ahead.
+            *past = PastTokens::default();
+        }
+        for tokens in closed.extract_if(.., |tokens| final_ms(tokens) <= until_ms) {
+            if final_ms(&tokens) > past.until_ms {
+                past.cohorts.push(cohort(&tokens));
+                join(&mut past.cohorts, PAST_COHORTS_MAX, f64::EPSILON);
+                let before = if past.day == tokens.day { past.silent_on_day } else { 0 };
+                past.silent_on_day = before.saturating_add(tokens.silent.into());
+                past.day = tokens.day;
+            }
+        }
+        past.until_ms = past.until_ms.max(until_ms);
+        closed
+    }
+
+    /// The past and these later tokens, as a bounded number of cohorts.
+    fn cohorts(&self, billable: &[ClosedTokens]) -> Vec<Cohort> {
+        let (older, latest) = billable.split_at(billable.len().saturating_sub(LATEST_ALLOWANCES));
+        let mut cohorts = self.past.cohorts.clone();
+        for run in older.chunks(older.len() / COHORTS + 1).chain(latest.chunks(1)) {
+            let mut sum = cohort(&run[0]);
+            run[1..].iter().for_each(|tokens| sum.append(&cohort(tokens)));
+            cohorts.push(sum);
+        }
+        cohorts.sort_by_key(|cohort| cohort.from_ms);
+        cohorts
+    }
+}
+
+fn ever_expired(counters: &Counters) -> u64 {
+    counters.expired + counters.billed_late
+}
+
+fn late_plays(counters: &Counters) -> u64 {
+    counters.billed_late + counters.unfunded
+}
+
+fn cohort(of: &ClosedTokens) -> Cohort {
+    let [tokens, silent, billed] = [of.tokens, of.silent, of.billed].map(u64::from);
+    Cohort { from_ms: of.issued_ms, until_ms: of.issued_ms, tokens, silent, billed }
+}
+
+/// A campaign's closed tokens at one moment.
+struct Reading<'a> {
+    campaign: &'a CampaignState,
+    past: &'a PastTokens,
+    /// The tokens whose late windows are open, oldest first.
+    billable: Vec<ClosedTokens>,
+    chances: Chances,
+    watermark: Watermark,
+    now_ms: u64,
+}
+
+impl Reading<'_> {
+    fn estimate(&self, day: Option<u32>) -> Silence {
+        let CampaignState { spec, counters, .. } = self.campaign;
+        let share = self.share_outside_gaps();
+        let mut late_micros = 0.0;
+        let mut late_today_micros = 0.0;
+        for tokens in self.billable.iter().filter(|tokens| tokens.silent > 0) {
+            let chance = match self.watermark.gap_at(tokens.issued_ms) {
+                Some(gap) if self.awaits_backlog(gap, tokens.issued_ms) => self.chance_in(gap, share),
+                Some(_) => self.chances.learned(tokens.issued_ms),
+                None => self.chances.assumed(tokens.issued_ms),
+            };
+            let micros = f64::from(tokens.silent) * tokens.price_micros as f64 * chance;
+            late_micros += micros;
+            if Some(tokens.day) == day {
+                late_today_micros += micros;
+            }
+        }
+        let (missing, missing_chance) = self.missing_plays(share);
+        let silent_today = if Some(self.past.day) == day { self.past.silent_on_day } else { 0 };
+        let missing_today = missing.min(silent_today as f64 * missing_chance);
+        let closed = counters.billed + counters.released + counters.expired;
+        let has_window = spec.late_window_ms > 0;
+        let is_often_silent = has_window && ever_expired(counters) as f64 >= OFTEN_SILENT * closed as f64;
+        let late_chance = match self.watermark.gaps.last().filter(|_| self.watermark.is_stalled()) {
+            _ if !has_window => 0.0,
+            Some(gap) => self.chance_in(gap, share),
+            None => self.chances.assumed(self.now_ms),
+        };
+        Silence {
+            late_micros: late_micros as u64,
+            late_today_micros: late_today_micros as u64,
+            missing_micros: (missing * spec.price_micros as f64) as u64,
+            missing_today_micros: (missing_today * spec.price_micros as f64) as u64,
+            late_chance,
+            share: (self.watermark.is_stalled() || is_often_silent).then_some(share),
+            due_ms: None,
+        }
+    }
+
+    /// The plays of these billed tokens. The book does not tell an unfunded play from a released token, so the campaign's
+    /// unfunded plays are spread over all its billed ones.
+    fn plays(&self, billed: u64) -> f64 {
+        let counters = &self.campaign.counters;
+        billed as f64 * (1.0 + counters.unfunded as f64 / counters.billed.max(1) as f64)
+    }
+
+    /// The billable share of the latest tokens that are in no gap.
+    fn share_outside_gaps(&self) -> KnownShare {
+        let billable = self.billable.iter().map(|tokens| (cohort(tokens), self.chances.assumed(tokens.issued_ms)));
+        let all = self.past.cohorts.iter().map(|cohort| (*cohort, 0.0)).chain(billable);
+        let mut tokens = 0.0;
+        let mut plays = 0.0;
+        for (cohort, chance) in all.rev().filter(|(cohort, _)| self.watermark.gap_at(cohort.until_ms).is_none()) {
+            tokens += cohort.tokens as f64;
+            plays += self.plays(cohort.billed) + cohort.silent as f64 * chance;
+            if tokens >= SHARE_MEMORY {
+                break;
+            }
+        }
+        let counters = &self.campaign.counters;
+        let prior = if 2 * counters.billed_late > counters.billed { LATE_SHARE_PRIOR } else { SHARE_PRIOR };
+        let share = (plays + prior * self.chances.billable_share) / (tokens + prior);
+        KnownShare { share: share.min(1.0), tokens }
+    }
+
+    /// The chance that a silent token of a gap was played. It does not depend on which reports have come first.
+    fn chance_in(&self, gap: &Cohort, known: KnownShare) -> f64 {
+        ((gap.tokens as f64 * known.share - self.plays(gap.billed)) / gap.silent as f64).clamp(0.0, 1.0)
+    }
+
+    fn awaits_backlog(&self, gap: &Cohort, issued_ms: u64) -> bool {
+        let wait_ms = BACKLOG_WAIT_MS.min(self.campaign.spec.end_ms.saturating_sub(gap.until_ms) / BACKLOG_WAIT_PART);
+        let is_overdue = self.watermark.has_passed(gap) && self.now_ms.saturating_sub(gap.until_ms) >= wait_ms;
+        !is_overdue && self.now_ms.saturating_sub(issued_ms) < MISSING_MAX_MS
+    }
+
+    /// The plays of the past tokens beyond the watermark, and the chance of the latest silent one.
+    fn missing_plays(&self, known: KnownShare) -> (f64, f64) {
+        let from_ms = self.now_ms.saturating_sub(MISSING_MAX_MS);
+        let mut plays = 0.0;
+        let mut chance = 0.0;
+        for cohort in self.past.cohorts.iter().filter(|cohort| cohort.until_ms > self.watermark.at_ms.max(from_ms)) {
+            let recent_part = (cohort.until_ms - from_ms) as f64 / (cohort.until_ms - cohort.from_ms).max(1) as f64;
+            chance = self.watermark.gap_at(cohort.until_ms).map_or(0.0, |gap| self.chance_in(gap, known));
+            plays += cohort.silent as f64 * chance * recent_part.min(1.0);
+        }
+        (plays, chance)
+    }
+}

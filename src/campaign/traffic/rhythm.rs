@@ -1,0 +1,223 @@
+//! Notices that a campaign's requests come in batches, as those for nightly mixes do.
+//!
+//! A *cycle* is a batch and the pause after it. A pause need not be empty, but it has far less traffic than its cycle
+//! has on average. Traffic counts as batched while pauses take up much of the latest cycles. An outage or a quiet night
+//! also ends a cycle, but it is short beside the traffic around it.
+//!
+//! During a batch, the plan runs ahead of the clock. Each opportunity moves it on by the mean time between two
+//! opportunities, so a batch of the usual size spends what is due until the next one.
+
+use crate::{
+    proto::{TrafficCycle, TrafficRhythm},
+    traffic::HOUR_MS,
+};
+
+/// The number of cycles that are remembered.
+const CYCLES: usize = 8;
+/// A pause has at most this share of its cycle's mean rate of traffic.
+const PAUSE_RATE_SHARE: f64 = 0.25;
+/// The logarithm of the likelihood ratio from which a pause is no accident of sparse traffic.
+const EVIDENCE_MIN: f64 = 12.0;
+/// A batch has begun when this share of the previous one has come, and at least this many opportunities.
+const BEGINNING_SHARE: f64 = 0.03;
+const BEGINNING_MIN: f64 = 3.0;
+/// The pause of a batch lasts at least this many times as long as the batch, which no quiet night does.
+const PAUSE_RATIO: f64 = 2.0;
+/// If pauses repeat and have at most this share of the traffic, they may be as short as this.
+const EMPTY_PAUSE_SHARE: f32 = 0.01;
+const EMPTY_PAUSE_RATIO: f64 = 0.85;
+/// Traffic that has lasted longer than this before a single pause was no batch.
+const FIRST_BATCH_MAX_MS: f64 = 12.0 * HOUR_MS as f64;
+/// Traffic beyond this multiple of the largest batch is of another kind, such as a launch after some trial requests.
+const GROWTH_MAX: f64 = 4.0;
+
+/// The latest cycles, and the search for the end of the current one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Rhythm(TrafficRhythm);
+
+/// What is known of batched traffic. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Batches {
+    /// The mean length of a cycle.
+    pub period_ms: f64,
+    /// The length of the longest cycle.
+    pub longest_ms: f64,
+    /// The mean length of a batch.
+    pub batch_ms: f64,
+    /// The mean number of opportunities in a cycle.
+    pub opportunities: f64,
+    /// The opportunities of the current cycle so far.
+    pub current: f64,
+    /// How far the plan was ahead of the clock at the latest opportunity.
+    pub(super) ahead_ms: f64,
+    /// The length of the current cycle at that time, and of all remembered ones together.
+    pub(super) current_ms: f64,
+    pub(super) past_ms: f64,
+}
+
+impl Rhythm {
+    /// Counts opportunities that have come this long after the previous ones. A pause lasts at least `pause_min_ms`.
+    pub(super) fn observe(&mut self, elapsed_ms: f64, count: f64, pause_min_ms: f64) {
+        let state = &mut self.0;
+        let elapsed_ms = if state.count > 0.0 { elapsed_ms } else { 0.0 };
+        state.length_ms += elapsed_ms;
+        state.rise_ms += elapsed_ms;
+        state.ahead_ms = (state.ahead_ms - elapsed_ms).max(0.0);
+        let rate = state.count / state.length_ms.max(1.0);
+        if state.rise_count <= rate * state.rise_ms {
+            state.lull_ms += std::mem::take(&mut state.rise_ms);
+            state.lull_count += std::mem::take(&mut state.rise_count);
+            if state.lull_count > PAUSE_RATE_SHARE * rate * state.lull_ms {
+                state.lull_ms = elapsed_ms;
+                state.lull_count = 0.0;
+            }
+        }
+        state.count += count;
+        state.rise_count += count;
+        if state.rise_count >= BEGINNING_MIN.max(BEGINNING_SHARE * (state.count - state.rise_count)) {
+            self.end_lull(pause_min_ms);
+        }
+        self.0.ahead_ms = match self.batches() {
+            Some(of) => (of.ahead_ms + count * of.period_ms / of.opportunities).min(of.longest_ms),
+            None => 0.0,
+        };
+    }
+
+    /// Traffic has risen again. If the lull before it was a pause, a new cycle begins.
+    fn end_lull(&mut self, pause_min_ms: f64) {
+        let state = &mut self.0;
+        let pause_ms = std::mem::take(&mut state.lull_ms);
+        let pause_count = std::mem::take(&mut state.lull_count);
+        let rise_ms = std::mem::take(&mut state.rise_ms);
+        let rise_count = std::mem::take(&mut state.rise_count);
+        let count = state.count - rise_count;
+        let batch_ms = (state.length_ms - rise_ms - pause_ms).max(1.0);
+        let rate = count / (batch_ms + pause_ms);
+        let evidence = |count: f64, ms: f64| if count > 0.0 { count * (count / (rate * ms)).ln() } else { 0.0 };
+        if pause_ms < pause_min_ms
+            || count < BEGINNING_MIN
+            || evidence(count - pause_count, batch_ms.max(pause_min_ms)) + evidence(pause_count, pause_ms)
+                < EVIDENCE_MIN
+        {
+            return;
+        }
+        if state.cycles.len() >= CYCLES {
+            state.cycles.remove(0);
+        }
+        state.cycles.push(TrafficCycle {
+            batch_ms: batch_ms as f32,
+            pause_ms: pause_ms as f32,
+            count: count as f32,
+            pause_count: pause_count as f32,
+        });
+        state.length_ms = rise_ms;
+        state.count = rise_count;
+    }
+
+    /// The batches, if traffic comes in batches.
+    pub(super) fn batches(&self) -> Option<Batches> {
+        // Steady traffic that came before the batches does not count.
+        let cycles = &self.0.cycles[self.0.cycles.iter().position(is_batch)?..];
+        let sum = |of: fn(&TrafficCycle) -> f32| f64::from(cycles.iter().map(of).sum::<f32>());
+        let most = |of: fn(&TrafficCycle) -> f32| f64::from(cycles.iter().map(of).fold(0.0, f32::max));
+        let number = cycles.len() as f64;
+        let batches_ms = sum(|cycle| cycle.batch_ms);
+        let pauses_ms = sum(|cycle| cycle.pause_ms);
+        let overtime_ms = (self.0.length_ms - self.0.lull_ms - batches_ms / number).max(0.0);
+        let ratio = pauses_ms / (batches_ms + overtime_ms);
+        let is_batched = match cycles.iter().filter(|cycle| is_batch(cycle)).count() {
+            1 => self.0.cycles.len() == 1 && ratio >= PAUSE_RATIO && batches_ms <= FIRST_BATCH_MAX_MS,
+            several => 2 * several >= cycles.len() && ratio >= EMPTY_PAUSE_RATIO,
+        };
+        (is_batched && self.0.count <= GROWTH_MAX * most(|cycle| cycle.count)).then(|| Batches {
+            period_ms: (batches_ms + pauses_ms) / number,
+            longest_ms: most(|cycle| cycle.batch_ms + cycle.pause_ms),
+            batch_ms: batches_ms / number,
+            opportunities: sum(|cycle| cycle.count) / number,
+            current: self.0.count,
+            ahead_ms: self.0.ahead_ms,
+            current_ms: self.0.length_ms,
+            past_ms: batches_ms + pauses_ms,
+        })
+    }
+
+    /// The state to store.
+    pub(crate) fn stored(&self) -> TrafficRhythm {
+        self.0.clone()
+    }
+
+    /// Continues from a stored state, unless that is damaged.
+    pub(crate) fn restore(stored: TrafficRhythm) -> Self {
+        const VALUE_MAX: f64 = 1e15;
+        let TrafficRhythm { ref cycles, length_ms, count, lull_ms, lull_count, rise_ms, rise_count, ahead_ms } = stored;
+        let current = [length_ms, count, lull_ms, lull_count, rise_ms, rise_count, ahead_ms];
+        let mut past = cycles.iter().flat_map(|cycle| [cycle.batch_ms, cycle.pause_ms, cycle.count]);
+        let is_sound = cycles.len() <= CYCLES
+            && current.iter().all(|value| (0.0..VALUE_MAX).contains(value))
+            && past.all(|value| (1.0..VALUE_MAX).contains(&f64::from(value)));
+        if is_sound { Self(stored) } else { Self::default() }
+    }
+}
+
+fn is_batch(cycle: &TrafficCycle) -> bool {
+    let is_empty = cycle.pause_count <= EMPTY_PAUSE_SHARE * cycle.count;
+    f64::from(cycle.pause_ms / cycle.batch_ms) >= if is_empty { EMPTY_PAUSE_RATIO } else { PAUSE_RATIO }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+    use super::*;
+
+    const MINUTE_MS: f64 = 60_000.0;
+    const DAY: u32 = 24 * 60;
+
+    /// The rhythm after each minute with traffic.
+    fn play(minutes: u32, mut opportunities: impl FnMut(u32) -> u32) -> Vec<Option<Batches>> {
+        let mut rhythm = Rhythm::default();
+        let mut found = Vec::new();
+        let mut last = 0;
+        for minute in 0..minutes {
+            let count = opportunities(minute);
+            if count > 0 {
+                rhythm.observe(f64::from(minute - last) * MINUTE_MS, count.into(), 30.0 * MINUTE_MS);
+                rhythm = Rhythm::restore(rhythm.stored());
+                found.push(rhythm.batches());
+                last = minute;
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn the_second_night_spends_a_day_whether_or_not_some_requests_come_in_between() {
+        for between in [0, 1, 10] {
+            let found = play(DAY + 60, |minute| if minute % DAY < 60 { 1_000 } else { between });
+            let batches = found.last().unwrap().unwrap();
+            let [period, ahead] = [batches.period_ms, batches.ahead_ms].map(|ms| ms / MINUTE_MS / f64::from(DAY));
+            assert!((period - 1.0).abs() < 0.01 && (0.7..=1.0).contains(&ahead), "{between}: {batches:?}");
+        }
+    }
+
+    #[test]
+    fn nights_outages_launches_and_sparse_traffic_are_no_batches() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for (case, found) in [
+            ("nights", play(9 * DAY, |minute| if minute % DAY < 8 * 60 { 1 } else { 50 })),
+            ("an outage", play(9 * DAY, |minute| if (DAY..4 * DAY).contains(&minute) { 0 } else { 50 })),
+            ("a launch", play(9 * DAY, |minute| if minute < 3 * DAY { u32::from(minute < 10) } else { 50 })),
+            ("sparse", play(90 * DAY, |_| rng.random_bool(0.005).into())),
+        ] {
+            assert_eq!(found.into_iter().flatten().next(), None, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_service_can_change_to_batches_and_back() {
+        let traffic =
+            |minute| if (9 * DAY..14 * DAY).contains(&minute) { 240 * u32::from(minute % DAY < 60) } else { 10 };
+        assert!(play(13 * DAY, traffic).last().unwrap().is_some());
+        assert!(play(19 * DAY, traffic).last().unwrap().is_none());
+    }
+}
