@@ -214,8 +214,8 @@ groups:
       - alert: AndanteScoresTooLate
         # A caller cancels a call when its deadline passes. Some callers also cancel calls that they no longer need.
         expr: |
-          sum by (job, method) (rate(andante_rpc_requests_total{method=~"Score|Claim",code="CANCELLED"}[5m]))
-          / sum by (job, method) (rate(andante_rpc_requests_total{method=~"Score|Claim"}[5m])) > 0.05
+          sum by (job, method) (rate(andante_rpc_requests_total{method=~"BuildSlate|Score|Claim",code="CANCELLED"}[5m]))
+          / sum by (job, method) (rate(andante_rpc_requests_total{method=~"BuildSlate|Score|Claim"}[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -225,7 +225,7 @@ groups:
       - alert: AndanteScoresIncomplete
         expr: |
           sum by (job, reason) (rate(andante_score_missing_shards_total[5m]))
-          / on (job) group_left () sum by (job) (rate(andante_rpc_requests_total{method="Score"}[5m])) > 0.01
+          / on (job) group_left () sum by (job) (rate(andante_rpc_requests_total{method=~"BuildSlate|Score"}[5m])) > 0.01
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -233,8 +233,10 @@ groups:
           runbook: deploy/alerts.md#andantescoresincomplete
 
       - alert: AndanteScoresSlow
-        # Claim is left out, because it waits for the allowances of idle campaigns on purpose.
-        expr: histogram_quantile(0.99, sum by (job, le) (rate(andante_rpc_duration_seconds_bucket{method="Score"}[5m]))) > 0.1
+        # BuildSlate has a higher limit and Claim has none, because they wait for the allowances of idle campaigns on purpose.
+        expr: |
+          histogram_quantile(0.99, sum by (job, le) (rate(andante_rpc_duration_seconds_bucket{method="Score"}[5m]))) > 0.1
+          or histogram_quantile(0.99, sum by (job, le) (rate(andante_rpc_duration_seconds_bucket{method="BuildSlate"}[5m]))) > 0.4
         for: 10m
         labels: { severity: warning }
         annotations:

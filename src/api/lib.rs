@@ -7,12 +7,14 @@
 //! Features, both off by default: `serde` for JSON as the program `andante` prints and reads it, `clap` for enums as
 //! values of flags.
 
+pub mod hold_out;
 #[cfg(feature = "serde")]
 pub mod json;
 pub mod minor_unit;
 pub mod placement_id;
 pub mod reason;
 pub mod settings;
+mod slate;
 mod unary;
 pub mod v1;
 

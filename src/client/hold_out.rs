@@ -1,14 +1,6 @@
 //! Assigns a stable share of listeners to the hold-out group.
-//!
-//! The Python and Java clients use the same rule, and `tests/hold_outs.tsv` checks all three. The rule must never
-//! change, because listeners would then change groups in the middle of a flight.
-
-use sha2::{Digest as _, Sha256};
 
 use super::ClaimOptions;
-
-/// The bits of a hash that an `f64` holds exactly.
-const POINT_BITS: u32 = f64::MANTISSA_DIGITS;
 
 /// The listeners who get no promotion, so that [`Client::lift`](super::Client::lift) can compare the others with them.
 /// The default holds out nobody and measures nothing.
@@ -47,7 +39,7 @@ impl HoldOut {
 
     /// Whether this listener is held out.
     pub fn contains(&self, listener_id: &str) -> bool {
-        self.share > 0.0 && point(&self.salt, listener_id) < self.share
+        andante_api::hold_out::contains(self.share, &self.salt, listener_id)
     }
 
     /// The options for every claim of this listener. With a share above 0, the claims of both groups count for lift.
@@ -56,12 +48,4 @@ impl HoldOut {
         let measures_lift = self.share > 0.0;
         ClaimOptions { hold_out, measures_lift, hold_out_share: self.share, ..ClaimOptions::default() }
     }
-}
-
-/// Maps a listener to a number from 0 up to 1. The server sorts listeners into buckets with another hash function, so
-/// both groups spread over all its buckets.
-fn point(salt: &str, listener_id: &str) -> f64 {
-    let digest = Sha256::new().chain_update(salt).chain_update([0]).chain_update(listener_id).finalize();
-    let first = u64::from_be_bytes(std::array::from_fn(|i| digest[i]));
-    (first >> (u64::BITS - POINT_BITS)) as f64 / (1_u64 << POINT_BITS) as f64
 }

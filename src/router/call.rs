@@ -9,7 +9,7 @@ use std::ops::Range;
 use andante_actor::cell::track_key;
 use andante_api::v1;
 use bytes::Bytes;
-use prost::{DecodeError, Message as _, decode_length_delimiter};
+use prost::{DecodeError, Message, decode_length_delimiter};
 
 /// The first byte of a field on the wire, which holds its number and its wire type.
 const fn key(number: u8, wire_type: u8) -> u8 {
@@ -20,7 +20,7 @@ const VARINT: u8 = 0;
 const DOUBLE: u8 = 1;
 const DELIMITED: u8 = 2;
 
-/// The fields of `ScoreRequest` that hold candidates.
+/// The fields of `ScoreRequest` and `BuildSlateRequest` that hold candidates.
 const CANDIDATES: u8 = key(5, DELIMITED);
 const TRACK_IDS: u8 = key(10, DELIMITED);
 const RELEVANCES: u8 = key(11, DELIMITED);
@@ -46,6 +46,49 @@ pub struct ScoreCall {
     pub relevances: Vec<f64>,
     /// The number of entries in `candidates`.
     pub messages: usize,
+    /// Whether the node claims the offers itself, so that their quotes do not leave it.
+    pub(super) builds_slate: bool,
+}
+
+/// A request for a finished slate. It is not validated yet.
+#[derive(Debug)]
+pub struct SlateCall {
+    /// The request for its offers.
+    pub score: ScoreCall,
+    /// The share of listeners who are held out.
+    pub hold_out_share: f64,
+    /// Selects those listeners.
+    pub hold_out_salt: String,
+    /// The listener's group, if the caller assigns it.
+    pub hold_out: Option<bool>,
+}
+
+impl SlateCall {
+    /// Decodes a `BuildSlateRequest`.
+    pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
+        if let Some((lists, fields)) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&message) {
+            let call = Self::new(fields, |fields| ScoreCall { fields, buffer: message.clone(), ..lists });
+            if call.score.has_flat_lists_only() {
+                return Ok(call);
+            }
+        }
+        Ok(v1::BuildSlateRequest::decode(message)?.into())
+    }
+
+    fn new(mut request: v1::BuildSlateRequest, score: impl FnOnce(v1::ScoreRequest) -> ScoreCall) -> Self {
+        Self {
+            hold_out_share: request.hold_out_share,
+            hold_out_salt: std::mem::take(&mut request.hold_out_salt),
+            hold_out: request.hold_out,
+            score: ScoreCall { builds_slate: true, ..score(request.into_score_request()) },
+        }
+    }
+}
+
+impl From<v1::BuildSlateRequest> for SlateCall {
+    fn from(request: v1::BuildSlateRequest) -> Self {
+        Self::new(request, |request| ScoreCall::from(&request))
+    }
 }
 
 impl ScoreCall {
@@ -59,6 +102,19 @@ impl ScoreCall {
 
     /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
     fn decode_usual(message: &[u8]) -> Option<Self> {
+        let (lists, fields) = Self::decode_lists(message)?;
+        Some(Self { fields, ..lists }).filter(Self::has_flat_lists_only)
+    }
+
+    /// A candidate in an unusual encoding goes to the generated decoder, and is then missing from the flat lists.
+    fn has_flat_lists_only(&self) -> bool {
+        let v1::ScoreRequest { candidates, track_ids, relevances, .. } = &self.fields;
+        candidates.is_empty() && track_ids.is_empty() && relevances.is_empty()
+    }
+
+    /// Fills in the flat lists, and returns them beside the other fields of the message.
+    fn decode_lists<Fields: Message + Default>(message: &[u8]) -> Option<(Self, Fields)> {
+        let mut fields = Fields::default();
         let expected = message.len() / CANDIDATE_BYTES;
         let mut call = Self {
             ids: Vec::with_capacity(expected),
@@ -91,7 +147,7 @@ impl ScoreCall {
                     continue;
                 }
                 _ => {
-                    call.fields.merge(&field[..field.len() - rest.len()]).ok()?;
+                    fields.merge(&field[..field.len() - rest.len()]).ok()?;
                     continue;
                 }
             };
@@ -100,9 +156,7 @@ impl ScoreCall {
             }
             call.add_track(id.as_ptr().addr() - message.as_ptr().addr(), id);
         }
-        // A candidate in an unusual encoding has gone to the generated decoder.
-        let v1::ScoreRequest { candidates, track_ids, relevances, .. } = &call.fields;
-        (candidates.is_empty() && track_ids.is_empty() && relevances.is_empty()).then_some(call)
+        Some((call, fields))
     }
 
     /// Adds a track whose id begins at this position of the buffer.

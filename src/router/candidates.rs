@@ -45,6 +45,16 @@ impl<'a> Candidates<'a> {
         self.call.is_packed()
     }
 
+    pub(super) fn builds_slate(&self) -> bool {
+        self.call.builds_slate
+    }
+
+    /// The positions of the tracks that have no valid relevance, without repeats.
+    pub(super) fn invalid(&self) -> impl Iterator<Item = usize> {
+        let is_repeat = |position: &usize| self.repeats.binary_search_by_key(position, |repeat| repeat.0).is_ok();
+        (0..self.len()).filter(move |at| self.relevances[*at].is_nan() && !is_repeat(at))
+    }
+
     /// The relevances as the caller gave them.
     pub(super) fn given_relevances(&self) -> &'a [f64] {
         &self.call.relevances

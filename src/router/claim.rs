@@ -54,13 +54,6 @@ type Open<'a> = (usize, Quote<'a>);
 impl Router {
     /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
     pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
-        let terms = Terms {
-            hold_out: request.hold_out,
-            measured: measures_lift(request),
-            hold_out_share: request.hold_out_share,
-            hold_ms: request.hold_ms,
-            for_peer: false,
-        };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
         let mut first_positions = BTreeMap::new();
@@ -77,6 +70,32 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
+        self.claim_open(request, open, &mut results, deadline).await;
+        for (quote, position) in first_positions {
+            self.topology.metrics.claim(results[position].status());
+            if self.decision_log.is_read() {
+                self.log_claim(quote, request, &results[position]);
+            }
+        }
+        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
+        results
+    }
+
+    /// Claims authentic quotes, and writes each result to the quote's position. The request need not list their signed forms.
+    pub(super) async fn claim_open(
+        &self,
+        request: &v1::ClaimRequest,
+        mut open: Vec<Open<'_>>,
+        results: &mut [v1::ClaimResult],
+        deadline: Instant,
+    ) {
+        let terms = Terms {
+            hold_out: request.hold_out,
+            measured: measures_lift(request),
+            hold_out_share: request.hold_out_share,
+            hold_ms: request.hold_ms,
+            for_peer: false,
+        };
         let surfaces: Vec<(usize, u16)> = open.iter().map(|(position, quote)| (*position, quote.surface)).collect();
         let (room, when_full) = self.room_for(request);
         if open.len() > room {
@@ -137,14 +156,6 @@ impl Router {
             let is_placed = results[position].placement.is_some() && !request.hold_out;
             self.counters.note(surface, Fate::Claimed, usize::from(is_placed));
         }
-        for (quote, position) in first_positions {
-            self.topology.metrics.claim(results[position].status());
-            if self.decision_log.is_read() {
-                self.log_claim(quote, request, &results[position]);
-            }
-        }
-        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
-        results
     }
 
     /// The most placements that a claim may make, and the status of the quotes beyond them.
@@ -269,8 +280,10 @@ impl Router {
         quotes: Vec<Open<'a>>,
         deadline: Instant,
     ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
+        let signed =
+            |(position, quote): &Open| request.quotes.get(*position).cloned().unwrap_or_else(|| self.sign(quote));
         let mut call = peer::TakeRequest {
-            quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
+            quotes: quotes.iter().map(signed).collect(),
             hold_out: request.hold_out,
             measures_lift: request.measures_lift || request.hold_out_share > 0.0,
             hold_out_share: request.hold_out_share,

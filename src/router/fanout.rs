@@ -12,7 +12,7 @@ use std::{
 };
 
 use andante_actor::cell::Bid;
-use andante_api::v1::{self, MissingReason};
+use andante_api::v1::MissingReason;
 use andante_campaign::{explain::LostReason, goal::GoalKind, key_hash::KeyState, merge::Offer, score::Intent};
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -22,6 +22,7 @@ use super::{
     Router,
     mint::Token,
     place::Placing,
+    reply::Scored,
     score::{Found, Scoring, offer},
 };
 use crate::{
@@ -71,12 +72,12 @@ struct FanOut<'a> {
 
 impl Router {
     /// Requests the rest from other nodes and makes the reply.
-    pub(super) async fn score_remotely(
-        &self,
-        scoring: Scoring<'_, TrackEntries>,
+    pub(super) async fn score_remotely<'a>(
+        &'a self,
+        scoring: Scoring<'a, TrackEntries>,
         found: Found,
         deadline: Instant,
-    ) -> v1::ScoreResponse {
+    ) -> Scored<'a> {
         let has_slots = scoring.query.intent == Intent::Slots;
         let (offers, routes, retried) = Default::default();
         let mut fan_out = FanOut { router: self, scoring, offers, routes, retried };
@@ -94,7 +95,7 @@ impl Router {
             }
         };
         fan_out.place(&mut placing, until).await;
-        self.response(&fan_out.scoring, placing)
+        self.scored(fan_out.scoring, placing)
     }
 }
 

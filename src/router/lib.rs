@@ -6,7 +6,7 @@
 //! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
 //!   the response, with its `coverage` and its `decisions`.
 //! - `runs` orders the cells that a request reads, and `slate` passes a request with a slate length to the auction.
-//! - `claim` exchanges quotes for tokens, and `mint` signs each token.
+//! - `claim` exchanges quotes for tokens, and `mint` signs each token. `build_slate` scores and claims in one call.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard. Patient ones first
 //!   wait in the `collector`.
@@ -18,6 +18,7 @@
 //! The router finds its way with the [`topology`], and calls other nodes through [`peer`]. The [`exchange`] carries the
 //! reports of cells to their leaders.
 
+mod build_slate;
 mod call;
 mod candidates;
 mod claim;
@@ -65,10 +66,11 @@ use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::call::ScoreCall;
+pub use self::call::{ScoreCall, SlateCall};
 use self::{
     collector::Collector,
     demand::Demand,
+    reply::Scored,
     score::{LocalScore, Surface, intent},
     settle::Settler,
     sources::Sources,
@@ -172,6 +174,10 @@ impl Router {
 
     /// Like [`Router::score`], for a request as the handler decodes it.
     pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
+        self.score_everywhere(call, deadline).await.response
+    }
+
+    async fn score_everywhere<'a>(&'a self, call: &'a ScoreCall, deadline: Instant) -> Scored<'a> {
         let request = &call.fields;
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
         if intent(request) != Intent::Preview {
@@ -186,7 +192,7 @@ impl Router {
             }
         }
         match self.score_locally(call, surface, deadline) {
-            LocalScore::Complete(response) => response,
+            LocalScore::Complete(scored) => scored,
             // Boxed, so that requests without a remote part have small futures.
             LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
         }

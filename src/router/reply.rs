@@ -7,10 +7,12 @@ use andante_campaign::{
     merge::Offer,
     quote::{QUOTE_LIFE_MS, Quote, cluster_tag, expiry_s, quoted_score},
     score::Intent,
+    slate::{Contest, Organic},
 };
 
 use super::{
     Router,
+    candidates::Candidates,
     decisions::{cut_to_fit, decided},
     mint::Token,
     odds::odds,
@@ -19,21 +21,52 @@ use super::{
 };
 use crate::topology::Entry;
 
+/// The reply to a score request, with what is needed to finish its slate.
+pub(super) struct Scored<'a> {
+    pub(super) response: v1::ScoreResponse,
+    pub(super) candidates: Candidates<'a>,
+    pub(super) organic: Organic,
+    pub(super) contest: Option<Contest>,
+    /// If the node builds the slate, the bid and the quote of each offer in the response.
+    pub(super) winners: Vec<Offer>,
+    pub(super) quotes: Vec<Quote<'a>>,
+}
+
 impl Router {
     /// Makes the reply, and counts its content.
-    pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
+    pub(super) fn scored<'a, L: AsRef<[Entry]>>(&self, scoring: Scoring<'a, L>, mut placing: Placing) -> Scored<'a> {
+        let (response, quotes) = self.response(&scoring, &mut placing);
+        Scored {
+            response,
+            candidates: scoring.candidates,
+            organic: scoring.organic,
+            contest: placing.awarded.map(|awarded| awarded.contest),
+            winners: placing.shown,
+            quotes,
+        }
+    }
+
+    fn response<'a, L: AsRef<[Entry]>>(
+        &self,
+        scoring: &Scoring<'a, L>,
+        placing: &mut Placing,
+    ) -> (v1::ScoreResponse, Vec<Quote<'a>>) {
+        let builds_slate = scoring.candidates.builds_slate();
         for winner in placing.shown.iter_mut().chain(placing.placed.iter_mut().map(|(offer, _)| offer)) {
             if let Some(entry) = scoring.entry(winner) {
                 winner.score = scoring.shown_score(&entry.cell, winner.score);
             }
         }
-        let mut offers =
-            if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
-        let mut decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
+        let (mut offers, quotes) = if scoring.query.intent == Intent::Offers {
+            self.offers(scoring, &mut placing.shown)
+        } else {
+            Default::default()
+        };
+        let mut decided = if scoring.explains { decided(scoring, placing) } else { Vec::new() };
         let omitted = cut_to_fit(&mut decided, scoring);
         let is_logged =
             scoring.explains && !scoring.request.dry_run && self.decision_log.samples(scoring.query.listener);
-        let odds = is_logged.then(|| odds(scoring, &placing, &decided));
+        let odds = is_logged.then(|| odds(scoring, placing, &decided));
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let paid_offers = offers.len();
         let mut slate = Vec::new();
@@ -45,7 +78,7 @@ impl Router {
             if has_slots && scoring.request.cutoff == 0.0 {
                 slate = scoring.slate(awarded, &placed);
             }
-            if paid_offers > 0 {
+            if paid_offers > 0 && !builds_slate {
                 offers.extend(scoring.protections(awarded, &placing.shown));
                 offers.sort_unstable_by_key(|offer| offer.candidate);
             }
@@ -60,7 +93,7 @@ impl Router {
             price_micros: token.price_micros,
             hold_out: false,
         };
-        let mut placements: Vec<_> = placing.placed.into_iter().map(placement).collect();
+        let mut placements: Vec<_> = placing.placed.drain(..).map(placement).collect();
         // Placements of later rounds may have higher scores than those of earlier ones.
         placements.sort_by(|a, b| b.score.total_cmp(&a.score));
         let metrics = &self.topology.metrics;
@@ -70,7 +103,7 @@ impl Router {
         metrics.placements.inc_by(placements.len() as u64);
         self.count_request(scoring, placing.room, paid_offers, placements.len());
         let response = v1::ScoreResponse {
-            scores: scores(scoring, &placing.shown),
+            scores: if builds_slate { Vec::new() } else { scores(scoring, &placing.shown) },
             placements,
             coverage: Some(scoring.coverage.report(metrics)),
             offers_expire_ms: if offers.is_empty() { 0 } else { scoring.query.now_ms + QUOTE_LIFE_MS },
@@ -83,16 +116,31 @@ impl Router {
         if let Some(odds) = odds {
             self.log_score(scoring, (&decided, odds), omitted, &response);
         }
-        response
+        (response, quotes)
     }
 
-    /// Signs a quote for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's
-    /// price has changed since the bid.
-    fn offers<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, winners: &mut Vec<Offer>) -> Vec<v1::Offer> {
+    pub(super) fn sign(&self, quote: &Quote) -> Vec<u8> {
         let keys = self.keys.load();
-        let query = &scoring.query;
         let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
-        let is_private = self.feature_level() >= feature::PRIVACY;
+        if self.feature_level() >= feature::PRIVACY {
+            quote.sign_privately(&keys, cluster)
+        } else {
+            quote.sign(&keys, cluster)
+        }
+    }
+
+    /// Makes an offer for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's
+    /// price has changed since the bid. If the node builds the slate, the quotes are returned too.
+    fn offers<'a, L: AsRef<[Entry]>>(
+        &self,
+        scoring: &Scoring<'a, L>,
+        winners: &mut Vec<Offer>,
+    ) -> (Vec<v1::Offer>, Vec<Quote<'a>>) {
+        let query = &scoring.query;
+        let builds_slate = scoring.candidates.builds_slate();
+        // The decision log derives the id of an offer from its signed quote.
+        let signs = !builds_slate || scoring.explains;
+        let mut quotes = Vec::with_capacity(if builds_slate { winners.len() } else { 0 });
         let mut offers = Vec::with_capacity(winners.len());
         winners.retain_mut(|winner| {
             let Some(Entry { cell }) = scoring.entry(winner) else { return false };
@@ -121,13 +169,14 @@ impl Router {
                 campaign: String::from(&*settings.name),
                 owner: String::from(&*settings.owner),
                 price_micros: settings.money(winner.price_micros),
-                quote: if is_private { quote.sign_privately(&keys, cluster) } else { quote.sign(&keys, cluster) },
+                quote: if signs { self.sign(&quote) } else { Vec::new() },
                 protects: false,
                 opt_in: settings.goal == GoalKind::OptIn,
             });
+            quotes.extend(builds_slate.then_some(quote));
             true
         });
-        offers
+        (offers, quotes)
     }
 }
 

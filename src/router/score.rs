@@ -26,15 +26,17 @@ use super::{
     candidates::Candidates,
     coverage::ShardCoverage,
     place::Placing,
+    reply::Scored,
     runs::{CACHED_CAMPAIGNS, Run, Runs},
     slate,
 };
-use crate::topology::{Entry, Route, TrackEntries};
+use crate::topology::{Entry, Route, Topology, TrackEntries};
 
 /// The result of scoring on this node.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum LocalScore<'a> {
     /// The reply.
-    Complete(v1::ScoreResponse),
+    Complete(Scored<'a>),
     /// Other nodes must be asked.
     Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
 }
@@ -293,7 +295,7 @@ impl Router {
             return scoring.partial(Found::Winners(Box::new(placing)));
         }
         placing.count_here(&scoring, |_| false);
-        LocalScore::Complete(self.response(&scoring, placing))
+        LocalScore::Complete(self.scored(scoring, placing))
     }
 
     /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
@@ -306,6 +308,18 @@ impl Router {
             }
             known => known,
         }
+    }
+
+    /// Whether this node can score any shard, by itself or through a leader that it can reach.
+    pub fn can_score(&self) -> bool {
+        let Topology { catalog, clock, host, shards, .. } = &*self.topology;
+        let stale = catalog.stale_shards();
+        let monotonic_ms = clock.monotonic_ms();
+        shards.iter().filter(|shard| !stale.has(shard.id)).any(|shard| match self.route(shard.id, monotonic_ms) {
+            Route::Local => true,
+            Route::Remote(node) => host.away(node).is_none() && !host.is_out_of_service(),
+            Route::NoLeader => false,
+        })
     }
 
     /// The query of a request, with the time now. The fields that only bids need are neutral.

@@ -113,10 +113,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// The tracks to play. Candidates with an invalid relevance fill a slate that would otherwise be too short.
     pub(super) fn slate(&self, awarded: &Awarded, played: &[Offer]) -> Vec<String> {
         let candidates = &self.candidates;
-        let is_repeat =
-            |position: &usize| candidates.repeats().binary_search_by_key(position, |repeat| repeat.0).is_ok();
-        let invalid = (0..candidates.len()).filter(|at| candidates.relevances[*at].is_nan() && !is_repeat(at));
         let valid = awarded.contest.slate(&candidates.relevances, played).into_iter().map(|position| position as usize);
-        valid.chain(invalid).take(self.organic.length()).map(|at| candidates.track_id(at).into()).collect()
+        valid.chain(candidates.invalid()).take(self.organic.length()).map(|at| candidates.track_id(at).into()).collect()
     }
 }

@@ -109,6 +109,9 @@ async fn a_campaign_does_not_pay_for_a_track_that_the_opt_in_of_its_owner_moves(
     set(node, |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.5, 1.0)).await;
     opt_in(node, "e").await;
     until(node, &request(), |response| offers(response) == "~e").await;
+    let mut slates = v1::slate_service_client::SlateServiceClient::new(served.channel.clone());
+    let slate = slates.build_slate(v1::BuildSlateRequest::like(request())).await.expect("builds").into_inner();
+    assert!(slate.tracks[3].track_id == "e" && slate.tracks[3].opt_in, "{slate:?}");
     served.create(v1::CampaignSpec { owner: campaign::spec("e").owner, ..paid_for("e") }).await;
     let response =
         until(node, &request(), |response| decision(response, "paid", "e").reason() == DecisionReason::OwnOptIn).await;

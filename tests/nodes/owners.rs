@@ -290,6 +290,7 @@ impl<'a> Caller<'a> {
                 format!("{:?}", v1::GetServerInfoResponse { now_ms: 0, ..info })
             }
             Score
+            | BuildSlate
             | Claim
             | Report
             | Reverse

@@ -133,7 +133,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
         (_, Method::BookAdjustment | Method::GetSetup | Method::ListTokens | Method::RevokeToken)
         | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
-        (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
+        (Some("andante.v1.ScoreService" | "andante.v1.SlateService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
         (Some("andante.v1.CampaignService" | "andante.v1.OptInService" | "andante.v1.TrackService"), _) => {
             vec![Role::Campaign, Role::Seller]

@@ -1196,7 +1196,7 @@ pub struct ClusterPeriod {
     /// False if a node of that time was down, does not answer now, has left the cluster, or keeps no figures.
     #[prost(bool, tag = "3")]
     pub complete: bool,
-    /// The Score, Claim and Report calls.
+    /// The Score, Claim and Report calls. BuildSlate counts as Score.
     #[prost(message, repeated, tag = "4")]
     pub calls: ::prost::alloc::vec::Vec<PeriodCalls>,
 }
@@ -7243,7 +7243,7 @@ pub struct NodeStatus {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecentCalls {
-    /// The method's name, such as `Score`.
+    /// The method's name, such as `Score`. BuildSlate counts as Score.
     #[prost(string, tag = "1")]
     pub method: ::prost::alloc::string::String,
     /// The time that the figures cover, in milliseconds before the status. It begins at the earliest status of the last
@@ -9850,6 +9850,120 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A listener, their candidate tracks and the length of their slate. ScoreRequest has more about the fields of the same name.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuildSlateRequest {
+    /// An optional id of up to 64 bytes. It is used only for tracing.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.
+    #[prost(string, tag = "2")]
+    pub listener_id: ::prost::alloc::string::String,
+    /// Required. Where the tracks will appear, such as `radio`.
+    #[prost(string, tag = "3")]
+    pub surface: ::prost::alloc::string::String,
+    /// Required. The listener's country, such as `SE`.
+    #[prost(string, tag = "4")]
+    pub market: ::prost::alloc::string::String,
+    /// 1 to 500 candidate tracks, in any order. Give either this field or the cheaper lists `track_ids` and `relevances`.
+    #[prost(message, repeated, tag = "5")]
+    pub candidates: ::prost::alloc::vec::Vec<Candidate>,
+    /// Required. The number of tracks that you will play or show, from 1 to 500.
+    #[prost(uint32, tag = "6")]
+    pub slate_length: u32,
+    /// Candidates down to this rank are not promoted, because the listener would soon hear them anyway.
+    #[prost(uint32, tag = "7")]
+    pub organic_depth: u32,
+    /// The optional name of the model that computed the relevances, up to 64 bytes.
+    #[prost(string, tag = "8")]
+    pub model: ::prost::alloc::string::String,
+    /// The number of promoted tracks and hold-outs that this listener has had recently, for the cluster's `listener_cap`.
+    #[prost(uint32, tag = "9")]
+    pub promoted_recently: u32,
+    /// The candidates' track ids, 1 to 500 of them.
+    #[prost(string, repeated, tag = "10")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The relevance of each track in `track_ids`, in the same order.
+    #[prost(double, repeated, tag = "11")]
+    pub relevances: ::prost::alloc::vec::Vec<f64>,
+    /// Up to 500 tracks that this listener has skipped. They are not promoted.
+    #[prost(string, repeated, tag = "12")]
+    pub skipped_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The group of your experiment that the listener belongs to, from 0 to 65,535. 0 means no experiment.
+    #[prost(uint32, tag = "13")]
+    pub arm: u32,
+    /// The share of listeners who get no promotion, below 1, such as 0.1 for 10 %. Send it for every listener. The node
+    /// selects the same listeners each time, and GetLift compares the two groups.
+    #[prost(double, tag = "14")]
+    pub hold_out_share: f64,
+    /// Optional text of up to 256 bytes, such as the name of an experiment. Another salt holds out other listeners.
+    #[prost(string, tag = "15")]
+    pub hold_out_salt: ::prost::alloc::string::String,
+    /// Set this only if you assign the groups yourself. It says whether this listener is held out, and needs a
+    /// `hold_out_share` above 0.
+    #[prost(bool, optional, tag = "16")]
+    pub hold_out: ::core::option::Option<bool>,
+}
+/// The response of BuildSlate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuildSlateResponse {
+    /// The tracks to play, in order. There are `slate_length` of them, or fewer if the request has fewer different tracks.
+    /// A promoted track has the position of one that it displaced. Candidates with an invalid relevance come last,
+    /// the highest first.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<SlateTrack>,
+    /// The tracks that promotion pushed out of the slate, most relevant first.
+    #[prost(message, repeated, tag = "2")]
+    pub displaced: ::prost::alloc::vec::Vec<SlateTrack>,
+    /// For a listener who is held out, the placements that they would have got. Their tokens never bill. Report their
+    /// outcomes if the listener plays these tracks anyway.
+    #[prost(message, repeated, tag = "3")]
+    pub held_out: ::prost::alloc::vec::Vec<Placement>,
+    /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %.
+    #[prost(double, tag = "4")]
+    pub listener_cost: f64,
+    /// Whether all relevant shards contributed to this response.
+    #[prost(message, optional, tag = "5")]
+    pub coverage: ::core::option::Option<Coverage>,
+    /// The tracks that a campaign wanted to promote but could not pay for. The slate is complete without them.
+    #[prost(message, repeated, tag = "6")]
+    pub refused: ::prost::alloc::vec::Vec<RefusedOffer>,
+}
+/// One track of a slate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlateTrack {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The candidate's position in the request, starting at 0. For a repeated track it is the first position.
+    #[prost(uint32, tag = "2")]
+    pub candidate: u32,
+    /// The relevance in the request. For a repeated track it is the highest valid one.
+    #[prost(double, tag = "3")]
+    pub relevance: f64,
+    /// Set only if the track is promoted. It has the token to report.
+    #[prost(message, optional, tag = "4")]
+    pub placement: ::core::option::Option<Placement>,
+    /// For a promoted track, the campaign's owner.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether an opt-in promotes the track.
+    #[prost(bool, tag = "6")]
+    pub opt_in: bool,
+}
+/// A promotion that got no token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedOffer {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The name of the campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// Why it got no token.
+    #[prost(enumeration = "ClaimStatus", tag = "3")]
+    pub status: i32,
+}
 /// A listener and the tracks that the caller is considering for them.
 #[cfg_attr(
     feature = "serde",
@@ -10519,6 +10633,324 @@ impl MissingReason {
     }
 }
 /// Generated client implementations.
+pub mod slate_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Builds the slate of a ranking service that takes its best candidates in order.
+    #[derive(Debug, Clone)]
+    pub struct SlateServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> SlateServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SlateServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SlateServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Ranks up to 500 candidate tracks for one listener, and returns the tracks to play. Each promoted track has a token,
+        /// and its price is reserved. Report what happened to each token with OutcomeService. If the call fails, play your
+        /// own best tracks.
+        ///
+        /// The node does what a caller of Score with `offers` and of Claim would do, so the slate is the same. If a campaign
+        /// has money but no allowance yet, the call waits for one until shortly before its deadline. That usually takes about
+        /// 100 ms. Without a deadline, the call takes at most one second.
+        ///
+        /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
+        /// UNIMPLEMENTED.
+        ///
+        /// Every call issues new tokens. It is safe to repeat if you play only one of the responses. The tokens of a lost
+        /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
+        pub async fn build_slate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BuildSlateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BuildSlateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.SlateService/BuildSlate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.SlateService", "BuildSlate"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod slate_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SlateServiceServer.
+    #[async_trait]
+    pub trait SlateService: std::marker::Send + std::marker::Sync + 'static {
+        /// Ranks up to 500 candidate tracks for one listener, and returns the tracks to play. Each promoted track has a token,
+        /// and its price is reserved. Report what happened to each token with OutcomeService. If the call fails, play your
+        /// own best tracks.
+        ///
+        /// The node does what a caller of Score with `offers` and of Claim would do, so the slate is the same. If a campaign
+        /// has money but no allowance yet, the call waits for one until shortly before its deadline. That usually takes about
+        /// 100 ms. Without a deadline, the call takes at most one second.
+        ///
+        /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
+        /// UNIMPLEMENTED.
+        ///
+        /// Every call issues new tokens. It is safe to repeat if you play only one of the responses. The tokens of a lost
+        /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
+        async fn build_slate(
+            &self,
+            request: tonic::Request<super::BuildSlateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BuildSlateResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Builds the slate of a ranking service that takes its best candidates in order.
+    #[derive(Debug)]
+    pub struct SlateServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SlateServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SlateServiceServer<T>
+    where
+        T: SlateService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.SlateService/BuildSlate" => {
+                    #[allow(non_camel_case_types)]
+                    struct BuildSlateSvc<T: SlateService>(pub Arc<T>);
+                    impl<
+                        T: SlateService,
+                    > tonic::server::UnaryService<super::BuildSlateRequest>
+                    for BuildSlateSvc<T> {
+                        type Response = super::BuildSlateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BuildSlateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SlateService>::build_slate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BuildSlateSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SlateServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.SlateService";
+    impl<T> tonic::server::NamedService for SlateServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
 pub mod score_service_client {
     #![allow(
         unused_variables,
@@ -10530,7 +10962,7 @@ pub mod score_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Tells a ranking service which of its candidate tracks to promote.
+    /// Tells a ranking service with rules of its own which of its candidate tracks to promote.
     #[derive(Debug, Clone)]
     pub struct ScoreServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10733,7 +11165,7 @@ pub mod score_service_server {
             request: tonic::Request<super::ClaimRequest>,
         ) -> std::result::Result<tonic::Response<super::ClaimResponse>, tonic::Status>;
     }
-    /// Tells a ranking service which of its candidate tracks to promote.
+    /// Tells a ranking service with rules of its own which of its candidate tracks to promote.
     #[derive(Debug)]
     pub struct ScoreServiceServer<T> {
         inner: Arc<T>,

@@ -187,6 +187,9 @@ rpcs! {
         Score: Some(Role::Score), READS, Scores;
         Claim: Some(Role::Score), READS, Claims;
     }
+    SlateService {
+        BuildSlate: Some(Role::Score), READS, Scores;
+    }
     OutcomeService {
         Report: Some(Role::Outcome), WRITES, Outcomes;
         Reverse: Some(Role::Reversal), WRITES, Outcomes;

@@ -7,12 +7,14 @@ use std::{array::from_fn, collections::VecDeque};
 
 use tokio::time::{Duration, Instant};
 
-use super::{RpcMetrics, histogram::Durations, rpc::FROM_THE_START as METHODS};
+use super::{RpcMetrics, histogram::Durations};
 use crate::{
     records::{CountedCalls, RecentCalls},
     rpc::Method,
 };
 
+/// The order is part of the stored form. BuildSlate counts as Score.
+const METHODS: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
 /// A reading covers at most this time, if there was another reading in it.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The least time between two copies, which bounds their number. A shorter window would hold too few calls.
@@ -25,7 +27,8 @@ pub struct CallCounts([(Durations, u64); METHODS.len()]);
 impl CallCounts {
     /// All calls since the node's start.
     pub fn read(metrics: &RpcMetrics) -> Self {
-        Self(METHODS.map(|method| metrics.totals(method)))
+        let slates = Self([metrics.totals(Method::BuildSlate), Default::default(), Default::default()]);
+        Self(METHODS.map(|method| metrics.totals(method))).and(&slates)
     }
 
     /// The calls that were counted after an earlier reading.

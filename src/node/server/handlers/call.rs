@@ -31,7 +31,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::node::Node;
 
-/// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
+/// The deadline of a BuildSlate or Claim whose caller sets none. The call may wait some ticks for an allowance.
 const CLAIM_DEADLINE_MS: u64 = 1_000;
 /// The deadline of a GetReport whose caller sets none. A report may read a million campaigns.
 const REPORT_DEADLINE_MS: u64 = 60_000;
@@ -196,7 +196,9 @@ pub(super) fn work_for(owner: &str, caller: &Caller) {
 fn log_fields(method: Method, request_id: &str) -> Span {
     let method_name = method.name();
     match method {
-        Method::Score | Method::Claim | Method::Report => tracing::debug_span!("rpc", method = method_name, request_id),
+        Method::BuildSlate | Method::Score | Method::Claim | Method::Report => {
+            tracing::debug_span!("rpc", method = method_name, request_id)
+        }
         _ => tracing::info_span!("rpc", method = method_name, request_id),
     }
 }
@@ -219,7 +221,7 @@ impl Deadline {
     ) -> Result<Self, ApiError> {
         let (default_ms, max) = match method {
             Method::Score => (settings.score_deadline_ms, SCORE_DEADLINE_MAX),
-            Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
+            Method::BuildSlate | Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns | Method::ChangeSelection => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
             Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms | Method::SetCreditLimit => {

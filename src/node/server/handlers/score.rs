@@ -1,4 +1,5 @@
-//! `ScoreService`. It is a layer in front of the other services, so that it needs no routing and can have its own codec.
+//! `SlateService` and `ScoreService`. They are a layer in front of the other services, so that they need no routing and can
+//! have their own codec.
 
 use std::{
     sync::{Arc, LazyLock},
@@ -11,8 +12,8 @@ use andante_base::{
     rpc::{Method, Pool},
     work::Refused,
 };
-use andante_management::requests::error::ApiError;
-use andante_router::ScoreCall;
+use andante_management::{ReadError, requests::error::ApiError};
+use andante_router::{ScoreCall, SlateCall};
 use futures::future::{BoxFuture, Either};
 use http::HeaderMap;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ use super::{
     codec::{decode, grpc},
     validate_scores,
 };
+
+const METHODS: [Method; 3] = [Method::BuildSlate, Method::Score, Method::Claim];
 
 /// The headers that refuse a score request and a claim under overload. Encoding them each time would cost too much.
 static REFUSALS: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
@@ -42,7 +45,7 @@ impl<S> Layer<S> for ScoreLayer {
     }
 }
 
-/// Answers `Score` and `Claim`, and passes all other calls on.
+/// Answers `BuildSlate`, `Score` and `Claim`, and passes all other calls on.
 pub(super) struct ScoreService<S> {
     api: Arc<Api>,
     others: S,
@@ -91,14 +94,18 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        let Some(method) = [Method::Score, Method::Claim].into_iter().find(|method| method.path() == path) else {
+        let Some(method) = METHODS.into_iter().find(|method| method.path() == path) else {
             return Either::Right(self.others.call(request));
         };
         if let Some(refusal) = self.shed(method, request.headers_mut()) {
             return Either::Left(Box::pin(async { Ok(refusal) }));
         }
         let api = self.api.clone();
-        if method == Method::Score {
+        if method == Method::BuildSlate {
+            Either::Left(Box::pin(async move {
+                Ok(grpc(SlateCall::decode).unary(service_fn(|call| build_slate(&api, call)), request).await)
+            }))
+        } else if method == Method::Score {
             Either::Left(Box::pin(async move {
                 Ok(grpc(ScoreCall::decode).unary(service_fn(|call| score(&api, call)), request).await)
             }))
@@ -108,6 +115,21 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
             }))
         }
     }
+}
+
+async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<v1::BuildSlateResponse>, Status> {
+    let call = request.get_ref();
+    api.answer(Method::BuildSlate, request.metadata(), &call.score.fields.request_id, |deadline| async move {
+        let place = api.node.workload().admit_counted(Pool::Scores, 1)?;
+        validate_scores::build_slate(call).map_err(ApiError::Invalid)?;
+        require_offers(api)?;
+        if !api.node.router().can_score() {
+            let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
+            return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
+        }
+        Ok(api.node.router().build_slate(call, place, deadline).await)
+    })
+    .await
 }
 
 async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::ScoreResponse>, Status> {

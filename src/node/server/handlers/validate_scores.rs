@@ -6,7 +6,7 @@ use andante_campaign::{
     limits::{HOLD_MAX_MS, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
     spec::{is_market_code, is_surface},
 };
-use andante_router::ScoreCall;
+use andante_router::{ScoreCall, SlateCall};
 use andante_rules::validate::Violations;
 use tonic_types::FieldViolation;
 
@@ -14,11 +14,29 @@ use tonic_types::FieldViolation;
 pub(super) const LISTENER_BYTES_MAX: usize = 128;
 /// Bytes of a model's name.
 const MODEL_BYTES_MAX: usize = 64;
+/// Bytes of the salt of a hold-out group.
+const SALT_BYTES_MAX: usize = 256;
 /// Shortest hold time of a request; a campaign's own limit is higher.
 const REQUEST_HOLD_MIN_MS: u64 = 1_000;
 
 /// Checks a score request. Allocates nothing if it is valid.
 pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
+    violations(call).finish()
+}
+
+/// Checks a request for a finished slate.
+pub(crate) fn build_slate(call: &SlateCall) -> Result<(), Vec<FieldViolation>> {
+    let mut bad = violations(&call.score);
+    let why = || format!("is required. Give the number of tracks that you will play, from 1 to {CANDIDATES_MAX}");
+    bad.check(call.score.fields.slate_length > 0, || "slate_length".into(), why);
+    check_share(&mut bad, call.hold_out_share);
+    bad.bytes("hold_out_salt", &call.hold_out_salt, 0, SALT_BYTES_MAX);
+    let why = "must be above 0 if a listener is held out. Send it for both groups";
+    bad.check(call.hold_out != Some(true) || call.hold_out_share != 0.0, || "hold_out_share".into(), || why.into());
+    bad.finish()
+}
+
+fn violations(call: &ScoreCall) -> Violations {
     let v1::ScoreRequest { request_id, listener_id, surface, market, slots, hold_ms, model, offers, arm, .. } =
         &call.fields;
     let mut bad = Violations::default();
@@ -53,7 +71,7 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
             || format!("must be at most the number of candidates ({count}), but is {slots}"),
         );
     }
-    bad.finish()
+    bad
 }
 
 fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
@@ -108,6 +126,14 @@ fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
     count
 }
 
+fn check_share(bad: &mut Violations, share: f64) {
+    bad.check(
+        (0.0..1.0).contains(&share),
+        || "hold_out_share".into(),
+        || format!("must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}"),
+    );
+}
+
 fn check_hold(bad: &mut Violations, hold_ms: u64) {
     bad.check(
         hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(&hold_ms),
@@ -125,12 +151,7 @@ pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation
         || "quotes".into(),
         || format!("must have 1 to {QUOTES_MAX} entries, but has {count}"),
     );
-    let share = request.hold_out_share;
-    bad.check(
-        (0.0..1.0).contains(&share),
-        || "hold_out_share".into(),
-        || format!("must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}"),
-    );
+    check_share(&mut bad, request.hold_out_share);
     check_hold(&mut bad, request.hold_ms);
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.finish()
