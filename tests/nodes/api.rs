@@ -5,8 +5,6 @@ mod contests;
 mod imports;
 mod told;
 
-use std::time::Duration;
-
 use andante_api::{
     reason,
     v1::{self, CampaignState, OutcomeKind, OutcomeStatus, cluster_service_client::ClusterServiceClient},
@@ -452,33 +450,6 @@ async fn health_and_reflection_tell_what_is_served() {
         assert!(names.contains(&format!("andante.v1.{service}Service")), "{names:?}");
     }
     drop(answers);
-    served.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn connections_beyond_the_limit_wait_for_their_turn() {
-    let served = Served::start().await;
-    let mut idle = Vec::new();
-    for _ in 0..16 {
-        idle.push(Pipes.connect(&served.grpc.to_string()).await.expect("connects"));
-    }
-    let waiting = tokio::spawn({
-        let mut client = served.server();
-        async move { client.get_server_info(v1::GetServerInfoRequest {}).await }
-    });
-    let open = served.node.metrics().grpc_connections.clone();
-    let full = async {
-        while open.get() < 16 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, full).await.expect("all connections are taken");
-    assert_eq!(served.node.metrics().grpc_connections_allowed.get(), 16);
-    assert!(!waiting.is_finished());
-    drop(idle);
-    let answer =
-        tokio::time::timeout(TIMEOUT, waiting).await.expect("a connection is released").expect("does not panic");
-    assert!(answer.is_ok());
     served.stop().await;
 }
 

@@ -78,6 +78,29 @@ async fn old_connections_are_replaced_and_no_call_is_lost() {
     node.shutdown().await.expect("closes well");
 }
 
+#[tokio::test(start_paused = true)]
+async fn beyond_the_limit_clients_take_turns_and_an_operator_is_told_and_can_pause_a_campaign() {
+    let served = Served::start().await;
+    served.create(spec("c1")).await;
+    let connect = || Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("is valid");
+    let mut rankers = Vec::new();
+    for _ in 0..24 {
+        let ranker = connect();
+        ranker.server_info().await.expect("every client gets its turn");
+        rankers.push(ranker);
+        assert!(served.node.metrics().grpc_connections.get() <= 20);
+    }
+    assert_eq!(served.node.metrics().grpc_connections_allowed.get(), 16);
+    let status = connect().cluster_status().await.expect("answers");
+    assert!(status.notes.iter().any(|note| note.text.contains("Raise max_connections")), "{:?}", status.notes);
+    connect()
+        .pause_campaign(v1::PauseCampaignRequest { name: "c1".into(), ..Default::default() })
+        .await
+        .expect("pauses");
+    drop(rankers);
+    served.stop().await;
+}
+
 /// A machine that is off: nobody refuses a connection.
 struct Off;
 
@@ -254,6 +277,11 @@ async fn tools_that_know_only_the_first_version_of_reflection_get_the_services()
     let answer = answers.message().await.expect("answers").expect("an answer").message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
     assert!(list.service.iter().any(|service| service.name == "andante.v1.ScoreService"), "{list:?}");
+    let message_request = Some(MessageRequest::FileContainingSymbol("google.rpc.ErrorInfo".into()));
+    let request = ServerReflectionRequest { message_request, ..Default::default() };
+    answers = client.server_reflection_info(tokio_stream::once(request)).await.expect("answers").into_inner();
+    let answer = answers.message().await.expect("knows the details of errors").expect("an answer").message_response;
+    assert!(matches!(answer, Some(MessageResponse::FileDescriptorResponse(_))), "{answer:?}");
     drop(answers);
     served.stop().await;
 }

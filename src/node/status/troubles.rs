@@ -103,7 +103,20 @@ impl Shown<'_> {
             let verb = if cordon.maintenance { "end-maintenance" } else { "uncordon" };
             Some(remark(text, format!("andante cluster {verb} {}", node.node_id)))
         });
-        self.pair().into_iter().chain(self.unverified_time()).chain(self.held_upgrade()).chain(cordoned).collect()
+        self.pair()
+            .into_iter()
+            .chain(self.unverified_time())
+            .chain(self.held_upgrade())
+            .chain(cordoned)
+            .chain(self.full_ports())
+            .collect()
+    }
+
+    fn full_ports(&self) -> impl Iterator<Item = Remark> {
+        self.seen.conditions.iter().filter(|(_, condition)| condition.connections_full).map(|(node, _)| {
+            let name = self.name(*node);
+            remark(format!("{name} has no free connection, so new clients take turns. Raise max_connections"), "")
+        })
     }
 
     fn unverified_time(&self) -> Option<Remark> {

@@ -115,7 +115,7 @@ documented! {
         /// The number of shards of a new cluster, from 1 to 256. It cannot be changed later. If unset, a new cluster
         /// gets 16.
         pub shards: Option<u32>,
-        /// The maximum number of open client connections. Further clients wait until a connection closes.
+        /// The maximum number of lasting client connections. Further clients take turns on a few spare ones.
         pub max_connections: u32,
         /// The node gracefully closes a client's connection after about this time. The client reconnects, which spreads
         /// the load again after a restart. 0 means never.

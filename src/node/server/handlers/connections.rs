@@ -11,7 +11,7 @@ use andante_cluster::env::Rng;
 use futures::{Stream, StreamExt as _, future::BoxFuture};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use super::incoming::{Connection, until_draining};
+use super::incoming::{Connection, SPARE_TURN, until_draining};
 
 /// Ages of connections differ by up to this part, so that clients that came together do not return together.
 const AGE_SPREAD: f64 = 0.2;
@@ -66,10 +66,12 @@ pub(super) async fn serve_each(
             let aged = ages.reached();
             let stopped = until_draining(draining.clone());
             let farewell = connection.farewell();
+            let is_spare = connection.is_spare;
             let leave = async move {
                 tokio::select! {
                     () = closed => {}
                     () = aged => {}
+                    () = sleep(SPARE_TURN), if is_spare => farewell.store(true, Ordering::Relaxed),
                     () = stopped => farewell.store(true, Ordering::Relaxed),
                 }
             };

@@ -37,6 +37,7 @@ use tonic_health::pb::{
 use tonic_prost::ProstCodec;
 use tower::{Service, service_fn};
 
+use super::incoming::{Arrival, SPARE_TURN};
 use crate::node::Node;
 
 /// The name under which load balancers ask whether they should send calls to this node.
@@ -125,12 +126,14 @@ impl Health for HealthHandler {
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        // A watch must not hold on to a spare connection.
+        let is_spare = request.extensions().get::<Arrival>().is_some_and(|arrival| arrival.is_spare);
         let changes =
             stream::unfold((self.clone(), service_of(request), None), |(mut this, service, sent)| async move {
                 let status = this.next(&service, sent).await?;
                 Some((Ok(answer(status)), (this, service, Some(status))))
             });
-        Ok(Response::new(changes.boxed()))
+        Ok(Response::new(if is_spare { changes.take_until(sleep(SPARE_TURN)).boxed() } else { changes.boxed() }))
     }
 }
 

@@ -34,6 +34,11 @@ use super::batching::Batching;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The shortest time between two warnings that all connections are in use.
 const WARN_EVERY: Duration = Duration::from_secs(60);
+/// Beyond its limit, the gRPC port has a quarter as many spare places, within these bounds.
+const SPARE_MIN: usize = 4;
+const SPARE_MAX: usize = 256;
+/// A client in a spare place is asked to leave after this time, so that an operator's command soon gets its turn.
+pub(super) const SPARE_TURN: Duration = Duration::from_secs(1);
 
 /// Time for a TLS handshake, which takes two round trips and some computation.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,6 +68,8 @@ pub(crate) struct Connection {
     time_over: BoxFuture<'static, ()>,
     /// Few places were left when it came.
     crowded: bool,
+    /// It came when the limit was reached.
+    pub(super) is_spare: bool,
     /// The client has got a farewell that it must answer.
     farewell: Arc<AtomicBool>,
     /// Tells of the connection's end by being dropped.
@@ -73,14 +80,16 @@ pub(crate) struct Connection {
 /// The connections that a server accepts at once.
 pub(crate) struct Places {
     count: usize,
+    /// The free places with the spare ones, and without them.
     free: Arc<Semaphore>,
+    lasting: Arc<Semaphore>,
     open: Gauge,
 }
 
 impl Places {
     /// `open` shows how many are taken.
     pub(crate) fn new(count: usize, open: Gauge) -> Self {
-        Self { count, free: Arc::new(Semaphore::new(count)), open }
+        Self { count, free: Arc::new(Semaphore::new(count)), lasting: Arc::new(Semaphore::new(count)), open }
     }
 
     /// The next connection, once there is a place for it. More connections wait in the listener's queue.
@@ -91,9 +100,11 @@ impl Places {
             match incoming.accept().await {
                 Ok((io, _peer)) => {
                     self.open.inc();
-                    let permit = Permit { open: self.open.clone(), _permit: permit };
-                    let crowded = 2 * self.free.available_permits() < self.count;
-                    return Some(Connection { crowded, ..Connection::new(io, Some(permit)) });
+                    let lasting = Arc::clone(&self.lasting).try_acquire_owned().ok();
+                    let is_spare = lasting.is_none();
+                    let permit = Permit { open: self.open.clone(), _lasting: lasting, _permit: permit };
+                    let crowded = 2 * self.lasting.available_permits() < self.count;
+                    return Some(Connection { crowded, is_spare, ..Connection::new(io, Some(permit)) });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "connection not accepted");
@@ -107,6 +118,7 @@ impl Places {
 /// One of the connections allowed at once, counted as open until it is dropped.
 pub(super) struct Permit {
     open: Gauge,
+    _lasting: Option<OwnedSemaphorePermit>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -127,6 +139,7 @@ impl Connection {
             awaited: 0,
             time_over: Box::pin(pending()),
             crowded: false,
+            is_spare: false,
             farewell: Arc::default(),
             _open: None,
             _permit: permit,
@@ -179,13 +192,14 @@ pub(crate) fn connections(
     draining: watch::Receiver<bool>,
 ) -> impl Stream<Item = Connection> + use<> {
     let places = Places::new(max, metrics.grpc_connections.clone());
+    places.free.add_permits((max / 4).clamp(SPARE_MIN, SPARE_MAX));
     metrics.grpc_connections_allowed.set(max as i64);
     let plain = stream::unfold((incoming, places, Instant::now()), |(mut incoming, places, mut warn_at)| async move {
-        if places.free.available_permits() == 0 && Instant::now() >= warn_at {
+        if places.lasting.available_permits() == 0 && Instant::now() >= warn_at {
             warn_at = Instant::now() + WARN_EVERY;
             tracing::warn!(
                 limit = places.count,
-                "all connections are in use, so new clients wait. Raise max_connections"
+                "all connections are in use, so new clients take turns. Raise max_connections"
             );
         }
         let connection = places.accept(&mut *incoming).await?;
@@ -223,7 +237,7 @@ pub(crate) async fn until_draining(mut draining: watch::Receiver<bool>) {
 /// connection, so that its calls can be told what they lack.
 async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter) -> Option<Connection> {
     let limit = plain.patience(HANDSHAKE_TIMEOUT);
-    let crowded = plain.crowded;
+    let Connection { crowded, is_spare, .. } = plain;
     let shaken = async move {
         let first = plain.read_u8().await?;
         plain.first = Some(first);
@@ -232,7 +246,7 @@ async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter
             return Ok(plain);
         }
         let tls = acceptor.accept(plain).await?;
-        io::Result::Ok(Connection { crowded, ..Connection::new(Box::new(tls), None) })
+        io::Result::Ok(Connection { crowded, is_spare, ..Connection::new(Box::new(tls), None) })
     };
     let why = match timeout(limit, shaken).await {
         Ok(Ok(connection)) => {
@@ -256,6 +270,8 @@ pub(crate) struct Arrival {
     pub(crate) lacks_tls: bool,
     /// A page of the console makes the call.
     pub(crate) is_of_page: bool,
+    /// The connection has a spare place.
+    pub(crate) is_spare: bool,
     /// The person for whom the page calls. It belongs to the connection, so no header of a call can claim it.
     pub(crate) person: Option<Arc<Person>>,
 }
@@ -264,7 +280,12 @@ impl Connected for Connection {
     type ConnectInfo = Arrival;
 
     fn connect_info(&self) -> Arrival {
-        Arrival { lacks_tls: self.lacks_tls, is_of_page: self.is_of_page, person: self.person.clone() }
+        Arrival {
+            lacks_tls: self.lacks_tls,
+            is_of_page: self.is_of_page,
+            is_spare: self.is_spare,
+            person: self.person.clone(),
+        }
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) const WARM_UP_MAX: Duration = Duration::from_secs(10);
 
 /// How to serve.
 pub struct ServeConfig {
-    /// gRPC connections at once; more wait in the listener's queue.
+    /// Lasting gRPC connections at once. Further clients take turns on a few spare ones.
     pub max_connections: u32,
     /// Time that running requests have to finish.
     pub drain: Duration,
@@ -153,6 +153,7 @@ pub async fn serve<'a>(
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
     };
     let failed = "the reflection service can't be built";
     let reflection_v1 = reflection().build_v1().context(failed)?;

@@ -104,6 +104,7 @@ async fn sample(sampled: Arc<Sampled>) {
         metrics.refused_copies.set(refused_copies.len() as i64);
         let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
+        let scored = metrics.rpc.count(Method::Score) + metrics.rpc.count(Method::BuildSlate);
         condition.set(Condition {
             authority_revision,
             certificates,
@@ -112,13 +113,14 @@ async fn sample(sampled: Arc<Sampled>) {
             sync_micros: host.sync_time().as_micros() as u64,
             memory_short: host.is_memory_short(),
             failing_link: host.unfit() == Some(Unfit::FailingLink),
+            connections_full: (1..=metrics.grpc_connections.get()).contains(&metrics.grpc_connections_allowed.get()),
             records_wait_ms: records_wait.as_millis() as u64,
             refused_copies,
             restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
             disk_full: host.disk_full(),
             cpu_micros: 0,
             calls: Vec::new(),
-            scores_per_second: Some(scores.per_second(Instant::now(), metrics.rpc.count(Method::Score))),
+            scores_per_second: Some(scores.per_second(Instant::now(), scored)),
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),

@@ -603,6 +603,9 @@ pub struct ReadConditionResponse {
     /// The part of them that is projected to stay unspent.
     #[prost(uint64, tag = "20")]
     pub unspent_micros: u64,
+    /// True if the node has reached `max_connections`. False before level 7.
+    #[prost(bool, tag = "21")]
+    pub connections_full: bool,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
