@@ -163,7 +163,9 @@ impl<'a> Attempts<'a> {
         let left = self.time_left();
         match self.kind {
             Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
-            Kind::Read | Kind::Write | Kind::Patient => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
+            Kind::Building | Kind::Read | Kind::Write | Kind::Patient => {
+                (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left)
+            }
         }
     }
 
@@ -213,7 +215,7 @@ impl<'a> Attempts<'a> {
         match timeout_at(Instant::now() + limit, answered).await {
             Ok(Ok(answer)) => {
                 // The time that a claim waits for an allowance, or a report for others, says nothing about the node's load.
-                if matches!(self.kind, Kind::Claiming | Kind::Patient) {
+                if matches!(self.kind, Kind::Claiming | Kind::Building | Kind::Patient) {
                     call.end_unmeasured();
                 } else {
                     call.end(None, false);

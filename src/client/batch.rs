@@ -6,7 +6,7 @@
 use andante_macros::boxed;
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll},
     time::Duration,
 };
@@ -18,7 +18,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Client, Reported, config::Deadlines, error::CallError};
+use super::{
+    Client, Reported,
+    config::Deadlines,
+    error::CallError,
+    leftovers::{Leftovers, Pending},
+};
 use andante_api::{EVENTS_MAX, v1::OutcomeEvent};
 
 /// Estimated memory of an event beside its token: the event, its receipt, its queue entries.
@@ -91,7 +96,7 @@ impl Future for Receipt {
 
 /// One pending event with its permits.
 struct Item {
-    event: OutcomeEvent,
+    pending: Pending,
     receipt: oneshot::Sender<Result<Reported, CallError>>,
     _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
@@ -109,13 +114,15 @@ enum Message {
 /// [`Client::report_patiently`]. [`OutcomeBatcher::flush`] and [`OutcomeBatcher::close`] end that wait.
 ///
 /// Share it by reference or in an `Arc`. If it is dropped without [`OutcomeBatcher::close`], it still reports the
-/// pending events as long as the runtime lives.
+/// pending events. With [`Client::production`], the shutdown of the runtime waits up to ten seconds for that.
 pub struct OutcomeBatcher {
     queue: mpsc::UnboundedSender<Message>,
     events: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     events_max: usize,
     bytes_max: u32,
+    /// It is weak, because a batcher in a static variable is never dropped.
+    leftovers: Weak<Leftovers>,
     worker: JoinHandle<()>,
 }
 
@@ -136,6 +143,7 @@ impl OutcomeBatcher {
         let events = Arc::new(Semaphore::new(config.pending_events));
         let bytes = Arc::new(Semaphore::new(config.pending_bytes));
         let worker = Worker {
+            leftovers: Leftovers::new(client.clone()),
             client,
             events: Arc::clone(&events),
             bytes: Arc::clone(&bytes),
@@ -154,6 +162,7 @@ impl OutcomeBatcher {
             bytes,
             events_max: config.pending_events,
             bytes_max: config.pending_bytes as u32,
+            leftovers: Arc::downgrade(&worker.leftovers),
             worker: tokio::spawn(worker.run(accepted)),
         }
     }
@@ -222,9 +231,10 @@ impl OutcomeBatcher {
         permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
     ) -> Result<Receipt, OutcomeEvent> {
         let (receipt, result) = oneshot::channel();
-        match self.queue.send(Message::Item(Item { event, receipt, _permits: permits })) {
+        let pending = Pending::new(event, self.leftovers.upgrade());
+        match self.queue.send(Message::Item(Item { pending, receipt, _permits: permits })) {
             Ok(()) => Ok(Receipt(result)),
-            Err(mpsc::error::SendError(Message::Item(item))) => Err(item.event),
+            Err(mpsc::error::SendError(Message::Item(item))) => Err(item.pending.take()),
             Err(mpsc::error::SendError(Message::Flush(_))) => unreachable!("an item was sent"),
         }
     }
@@ -233,6 +243,7 @@ impl OutcomeBatcher {
 /// The reporting task.
 struct Worker {
     client: Client,
+    leftovers: Arc<Leftovers>,
     config: BatcherConfig,
     /// The room for pending events.
     events: Arc<Semaphore>,
@@ -335,7 +346,7 @@ impl Worker {
 
 /// Reports one batch. With `hurry` it is patient.
 async fn report(client: Client, items: Vec<Item>, hurry: Option<CancellationToken>) {
-    let events = items.iter().map(|item| item.event.clone()).collect();
+    let events = items.iter().map(|item| item.pending.event.clone()).collect();
     let reported = match &hurry {
         Some(hurry) => client.report_patiently(events, hurry).await,
         None => client.report(events).await,
@@ -345,6 +356,7 @@ async fn report(client: Client, items: Vec<Item>, hurry: Option<CancellationToke
         Err(error) => items.iter().map(|_| Err(error.clone())).collect(),
     };
     for (item, answer) in items.into_iter().zip(answers) {
+        item.pending.take();
         // An error: the caller dropped the receipt.
         let _dropped = item.receipt.send(answer);
     }

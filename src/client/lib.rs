@@ -11,7 +11,7 @@
 //!
 //! // Build a slate of two tracks. If the cluster does not answer, it has no promotion, and `slate.error` says why.
 //! let request = RankRequest::new("anna", "radio", "SE", [("other-7", 1.4), ("other-8", 1.0), ("nl-01", 0.9)]);
-//! let slate = client.slate(&request, 2, &HoldOut::default()).await;
+//! let slate = client.build_slate(&request, 2, &HoldOut::default()).await;
 //!
 //! for track in &slate.tracks {
 //!     // Play the track. If it has a placement, report how the play ended.
@@ -25,7 +25,7 @@
 //! # }
 //! ```
 //!
-//! [`Client::rank`] and [`Client::claim_offers`] take the two steps of [`Client::slate`] separately.
+//! A ranker with rules of its own calls [`Client::rank`] and [`Client::claim_offers`] instead.
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
@@ -46,6 +46,7 @@
 //!
 //! # Retries
 //! The client retries only what is safe, and only until the deadline:
+//! - **BuildSlate** always, within a retry budget. The tokens of a lost reply expire without billing.
 //! - **Score** if no server received the request, or if a server rejected it before any work. Also if the reply lacks
 //!   shards and another reply may be complete ([`Incomplete`], bounded by a retry budget): without these shards not all
 //!   campaigns competed. A retry hands out new tokens, so the client releases those of the reply that it drops. The caller
@@ -66,6 +67,7 @@ mod attempts;
 mod authority;
 mod backup;
 mod batch;
+mod build_slate;
 mod campaign;
 mod candidates;
 mod channel;
@@ -83,6 +85,7 @@ mod history;
 mod hold_out;
 mod home;
 mod itemized;
+mod leftovers;
 mod opt_in;
 mod outage;
 mod outcome;
@@ -150,6 +153,8 @@ struct Shared {
     budget: Budget,
     outage: Outage,
     releases: Arc<Semaphore>,
+    /// Present if the client uses this machine's network, so that another runtime can connect in the same way.
+    config: Option<ClientConfig>,
     /// They follow the nodes and their names, and end with the client.
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -167,13 +172,16 @@ impl Client {
     /// # Errors
     /// The configuration is invalid.
     pub fn connect(env: impl Into<CallerEnv>, config: ClientConfig) -> Result<Self, ConfigError> {
-        Self::new(env.into(), config)
+        Self::new(Some(env.into()), config, None)
     }
 
-    fn new(env: CallerEnv, config: ClientConfig) -> Result<Self, ConfigError> {
+    /// Without `env`, the client uses this machine. `token` replaces the access token of the configuration.
+    fn new(env: Option<CallerEnv>, config: ClientConfig, token: Option<Arc<Token>>) -> Result<Self, ConfigError> {
+        let kept = env.is_none().then(|| config.clone());
+        let env = env.unwrap_or_else(CallerEnv::production);
         let checked = config::check(&config)?;
         let home = Arc::new(Home::new(PLACES));
-        let token = Arc::new(Token::new(checked.authorization, config.reread_token));
+        let token = token.unwrap_or_else(|| Arc::new(Token::new(checked.authorization, config.reread_token)));
         let head = Head { token, home };
         let trust = checked.tls.map(|tls| Arc::new(Trust::new(tls, config.reread_ca)));
         let (nodes, tasks) = Nodes::start(Opener { env, head: head.clone(), trust }, checked.addresses)?;
@@ -185,6 +193,7 @@ impl Client {
                 budget: Budget::default(),
                 outage: Outage::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
+                config: kept,
                 _tasks: tasks,
             })),
             deadlines: config.deadlines,
@@ -198,7 +207,7 @@ impl Client {
     /// # Errors
     /// The configuration is invalid.
     pub fn production(config: ClientConfig) -> Result<Self, ConfigError> {
-        Self::connect(CallerEnv::production(), config)
+        Self::new(None, config, None)
     }
 
     /// The same client and connections with other deadlines.

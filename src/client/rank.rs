@@ -25,8 +25,7 @@ pub struct RankRequest {
     pub arm: u16,
     /// An optional id for tracing.
     pub request_id: String,
-    /// The number of tracks that you will play or show. [`Client::slate`] and [`Client::promote`] send their `size`
-    /// instead.
+    /// The number of tracks that you will play or show. A method with a `size` sends that instead.
     pub slate_length: u32,
     /// If you have rules of your own, the lowest relevance in the slate that they build without promotion.
     pub cutoff: f64,
@@ -76,7 +75,7 @@ impl RankRequest {
     }
 
     /// The same request as [`v1::ScoreRequest::from`], changed where a node would refuse its lists.
-    fn sendable(&self) -> v1::ScoreRequest {
+    pub(super) fn sendable(&self) -> v1::ScoreRequest {
         let (track_ids, relevances) = candidates::sendable(&self.candidates);
         let mut skipped: HashSet<&String> = self.skipped_track_ids.iter().collect();
         v1::ScoreRequest {

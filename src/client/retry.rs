@@ -4,7 +4,7 @@
 //! |---|---|---|---|---|---|
 //! | Score with slots | retry | retry | retry after its delay | no (option) | no |
 //! | Claim | retry | retry | retry after its delay | no | no |
-//! | Score with offers, previews, reads | retry | retry | retry after its delay | retry | no |
+//! | BuildSlate, Score with offers, previews, reads | retry | retry | retry after its delay | retry | no |
 //! | Report and Reverse: one effect per token and kind | retry | retry | retry after its delay | retry | no |
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |
@@ -36,6 +36,8 @@ pub(super) enum Kind {
     Scoring,
     /// A claim. It hands out tokens, and the node may wait for an allowance first.
     Claiming,
+    /// A finished slate. It is like a claim, but only the reply that is played can bill.
+    Building,
     /// Changes nothing.
     Read,
     /// A write that counts each time.
@@ -49,12 +51,12 @@ pub(super) enum Kind {
 impl Kind {
     /// Whether a call without an answer may have changed something.
     pub(super) fn writes(self) -> bool {
-        matches!(self, Self::Placing | Self::Claiming | Self::Once | Self::Write | Self::Patient)
+        matches!(self, Self::Placing | Self::Claiming | Self::Building | Self::Once | Self::Write | Self::Patient)
     }
 
     /// Whether a listener waits for the call. These calls are so frequent that their retries need a [`Budget`].
     pub(super) fn serves_listener(self) -> bool {
-        matches!(self, Self::Placing | Self::Scoring | Self::Claiming)
+        matches!(self, Self::Placing | Self::Scoring | Self::Claiming | Self::Building)
     }
 }
 
@@ -122,7 +124,7 @@ impl Failure {
             Self::Unknown(_) => match kind {
                 Kind::Placing => lost_placements,
                 Kind::Claiming | Kind::Once => false,
-                Kind::Scoring | Kind::Read | Kind::Write | Kind::Patient => true,
+                Kind::Scoring | Kind::Building | Kind::Read | Kind::Write | Kind::Patient => true,
             },
             Self::Final => false,
         }

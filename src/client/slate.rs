@@ -19,7 +19,7 @@ pub struct Slate {
     pub held_out: Vec<Placement>,
     /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %.
     pub listener_cost: f64,
-    /// Why [`Client::slate`](super::Client::slate) had to build the slate without promotion.
+    /// Why the client had to build the slate without promotion.
     pub error: Option<CallError>,
 }
 

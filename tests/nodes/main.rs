@@ -5,6 +5,7 @@ mod api;
 mod audience;
 mod bids;
 mod broken_links;
+mod build_slate;
 mod cluster_router;
 mod connections;
 mod explain;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use andante_api::v1;
 use andante_client::{
-    HoldOut, RankRequest, ScoreRetries, event,
+    BatcherConfig, HoldOut, OutcomeBatcher, RankRequest, ScoreRetries, event,
     v1::{GetLiftRequest, LiftGroup, ReversalStatus, RotateTokenKeysRequest},
 };
 use andante_testkit::cluster::until;
@@ -57,6 +57,32 @@ fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
     assert_eq!(reverse(&promoted[2]), (ReversalStatus::NotBilled, 0));
     runtime.block_on(client.rotate_token_keys(RotateTokenKeysRequest { drop_old: true })).expect("drops the keys");
     assert_eq!(reverse(&promoted[1]), (ReversalStatus::InvalidToken, 0));
+}
+
+#[test]
+fn a_rust_program_that_ends_without_closing_its_batcher_still_reports_its_plays() {
+    let mode = Mode::counted();
+    let cluster = mode.start(1);
+    let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
+    assert!(cluster.command(0, &[&campaign[..], &["--budget", "10000", "--price", "0.001"]].concat()).status.success());
+    let runtime = Runtime::new().expect("a runtime");
+    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let request = RankRequest::new("anna", "radio", "SE", [("other-7", 1.0), ("nl-01", 0.99)]);
+    let placement = until("a placement", || {
+        runtime.block_on(client.build_slate(&request, 1, &HoldOut::default())).placements().next().cloned()
+    });
+    let play = event::played(&placement.token, Duration::from_secs(187));
+    let _never_closed = runtime.block_on(async {
+        let outcomes =
+            OutcomeBatcher::new(client, BatcherConfig { max_age: Duration::from_secs(3_600), ..Default::default() });
+        drop(outcomes.send(play.clone()).await.expect("accepts"));
+        outcomes
+    });
+    drop(runtime);
+
+    let runtime = Runtime::new().expect("a runtime");
+    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    assert_eq!(runtime.block_on(client.report(vec![play])).expect("reports")[0].status, v1::OutcomeStatus::Duplicate);
 }
 
 #[test]

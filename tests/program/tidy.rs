@@ -77,6 +77,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "waits for sled's own threads to release a file, on a blocking thread and never in the simulation",
     ),
     ("cluster/storage/file_lock.rs", "threads", "waits at a node's start for a lock that was just released"),
+    ("src/client/leftovers.rs", "threads", "only a client on the machine's own network starts it"),
     ("src/data/backup/", "threads", "a client"),
     ("src/node/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
     ("src/ui/cli/", "threads", "the command line is not a node"),
@@ -95,6 +96,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/demo/", "threads", "a client"),
     ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
+    ("src/tools/market/shocks.rs", "randomness", "an offline tool with a seeded generator"),
     ("src/tools/replay/", "threads", "a client"),
 ];
 

@@ -1,0 +1,80 @@
+//! BuildSlate.
+
+use andante_api::{
+    CANDIDATES_MAX,
+    v1::{self, slate_service_client::SlateServiceClient},
+};
+use andante_macros::boxed;
+use tonic::Code;
+
+use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candidates::is_faulty, retry::Kind};
+
+impl Client {
+    /// Returns the slate of this size, which a node builds in one call. It cannot fail. If the call fails or is refused,
+    /// the slate has no promotion, and [`Slate::error`] says why. After a call has got no answer, further ones return at
+    /// once until the cluster is back. The deadline is that of a claim.
+    ///
+    /// If `hold_out` selects the listener, no track is lifted. Pass `&HoldOut::default()` to hold out nobody.
+    ///
+    /// The client uses [`Client::slate`] instead if the node is too old, the request has a `cutoff` or a faulty
+    /// candidate, or the slate is longer than 500 tracks.
+    #[boxed]
+    pub async fn build_slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
+        let length = size.min(request.candidates.len());
+        let has_faulty = request.candidates.iter().any(|(track_id, relevance)| is_faulty(track_id, *relevance));
+        if !(1..=CANDIDATES_MAX).contains(&length) || request.cutoff != 0.0 || has_faulty {
+            return self.slate(request, size, hold_out).await;
+        }
+        let group = hold_out.claim_options(&request.listener_id);
+        let sent = v1::BuildSlateRequest {
+            slate_length: length as u32,
+            hold_out_share: group.hold_out_share,
+            hold_out: Some(group.hold_out),
+            ..v1::BuildSlateRequest::like(request.sendable())
+        };
+        match self.slate_unless_down(sent).await {
+            Ok(reply) => Slate {
+                tracks: reply.tracks.into_iter().map(|track| ranked(request, track)).collect(),
+                displaced: reply.displaced.into_iter().map(|track| ranked(request, track)).collect(),
+                held_out: reply.held_out,
+                listener_cost: reply.listener_cost,
+                error: None,
+            },
+            Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
+                self.slate(request, size, hold_out).await
+            }
+            Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
+        }
+    }
+
+    /// Makes the call of [`Client::build_slate`] with the API's own messages.
+    ///
+    /// # Errors
+    /// See [`CallError`]. A node before 0.7.0 refuses the call with UNIMPLEMENTED.
+    #[boxed]
+    pub async fn request_slate(&self, request: &v1::BuildSlateRequest) -> Result<v1::BuildSlateResponse, CallError> {
+        self.shared.budget.earn();
+        let send = |service, request| async move { SlateServiceClient::new(service).build_slate(request).await };
+        self.call(Kind::Building, self.deadlines.claim, request, send).await
+    }
+}
+
+fn ranked(request: &RankRequest, track: v1::SlateTrack) -> RankedTrack {
+    let v1::SlateTrack { track_id, candidate, relevance, placement, owner, opt_in } = track;
+    let offer = placement.as_ref().map(|placement| v1::Offer {
+        candidate,
+        track_id: track_id.clone(),
+        score: placement.score,
+        campaign: placement.campaign.clone(),
+        owner,
+        price_micros: placement.price_micros,
+        opt_in,
+        ..v1::Offer::default()
+    });
+    let mut candidate = candidate as usize;
+    if request.candidates.len() > CANDIDATES_MAX {
+        // The node has got only the most relevant candidates.
+        candidate = request.candidates.iter().position(|(id, _)| *id == track_id).unwrap_or(candidate);
+    }
+    RankedTrack { candidate, track_id, relevance, offer, placement }
+}

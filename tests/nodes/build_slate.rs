@@ -1,0 +1,165 @@
+//! The finished slate in one call, as a plain stub gets it.
+
+use std::time::Duration;
+
+use andante_api::{
+    reason,
+    v1::{self, BuildSlateRequest, BuildSlateResponse, slate_service_client::SlateServiceClient},
+};
+use andante_client::{Client, ClientConfig, HoldOut, RankRequest, Slate};
+use andante_testkit::{
+    campaign,
+    served::{Served, TIMEOUT, fields, spec, why},
+    trio::{Trio, streamed},
+};
+use andante_virtual_time::{caller_env, wait_a_moment};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, transport::Channel};
+
+const CANDIDATES: [(&str, f64); 4] = [("track-c", 0.85), ("a", 1.0), ("b", 0.9), ("z", 0.1)];
+
+fn request(listener: &str) -> BuildSlateRequest {
+    let request = RankRequest::new(listener, "radio", "SE", CANDIDATES);
+    BuildSlateRequest { slate_length: 2, ..BuildSlateRequest::like((&request).into()) }
+}
+
+async fn build(channel: &Channel, request: BuildSlateRequest) -> Result<BuildSlateResponse, Status> {
+    Ok(SlateServiceClient::new(channel.clone()).build_slate(request).await?.into_inner())
+}
+
+fn ids(tracks: &[v1::SlateTrack]) -> Vec<&str> {
+    tracks.iter().map(|track| &*track.track_id).collect()
+}
+
+async fn with_campaign() -> Served {
+    let served = Served::start().await;
+    served.create(v1::CampaignSpec { budget_micros: 1 << 50, ..spec("c") }).await;
+    served
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_request_of_a_new_campaign_gets_a_token_that_bills() {
+    let served = with_campaign().await;
+    let slate = build(&served.channel, request("anna")).await.expect("builds");
+    assert_eq!((ids(&slate.tracks), ids(&slate.displaced)), (vec!["a", "track-c"], vec!["b"]));
+    assert!((slate.listener_cost - 0.05 / 1.9).abs() < 1e-12, "{slate:?}");
+    let promoted = &slate.tracks[1];
+    assert_eq!((promoted.candidate, promoted.relevance, &*promoted.owner), (0, 0.85, "label"));
+    let report = streamed(&promoted.placement.as_ref().expect("a placement").token);
+    let results = served.outcome().report(report).await.expect("reports").into_inner().results;
+    assert_eq!(results[0].status(), v1::OutcomeStatus::Billed);
+
+    let deep = BuildSlateRequest { organic_depth: 3, ..request("anna") };
+    let skipped = BuildSlateRequest { skipped_track_ids: vec!["track-c".into()], ..request("anna") };
+    for request in [deep, skipped] {
+        assert_eq!(ids(&build(&served.channel, request).await.expect("builds").tracks), ["a", "b"]);
+    }
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_node_holds_out_the_same_listeners_as_the_clients_and_both_groups_count_for_lift() {
+    let served = with_campaign().await;
+    let hold_out = HoldOut::new(0.5, "spring").expect("a valid share");
+    let mut groups = [0, 0];
+    for number in 0..20 {
+        let listener = format!("listener-{number}");
+        let assigned = (number < 4).then(|| !hold_out.contains(&listener));
+        let request = BuildSlateRequest {
+            hold_out_share: 0.5,
+            hold_out_salt: "spring".into(),
+            hold_out: assigned,
+            ..request(&listener)
+        };
+        let slate = build(&served.channel, request).await.expect("builds");
+        let is_held_out = assigned.unwrap_or_else(|| hold_out.contains(&listener));
+        let expected = if is_held_out { (vec!["a", "b"], 1) } else { (vec!["a", "track-c"], 0) };
+        assert_eq!((ids(&slate.tracks), slate.held_out.len()), expected, "{listener}");
+        groups[usize::from(is_held_out)] += 1;
+    }
+    sleep(Duration::from_secs(5)).await;
+    let lift = served.campaign().get_lift(v1::GetLiftRequest::default()).await.expect("answers").into_inner();
+    assert_eq!([lift.promoted, lift.held_out].map(|group| group.expect("a group").placements), groups);
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_fields_are_named() {
+    let served = Served::start().await;
+    for (request, field) in [
+        (BuildSlateRequest { slate_length: 0, ..request("anna") }, "slate_length"),
+        (BuildSlateRequest { slate_length: 501, ..request("anna") }, "slate_length"),
+        (BuildSlateRequest { hold_out_share: 10.0, ..request("anna") }, "hold_out_share"),
+        (BuildSlateRequest { hold_out: Some(true), ..request("anna") }, "hold_out_share"),
+        (BuildSlateRequest { hold_out_salt: "x".repeat(257), ..request("anna") }, "hold_out_salt"),
+        (BuildSlateRequest { relevances: Vec::new(), ..request("anna") }, "relevances"),
+        (request(""), "listener_id"),
+    ] {
+        assert_eq!(fields(build(&served.channel, request).await), [field]);
+    }
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_client_gives_the_same_slate_as_with_two_calls_for_unusual_candidates() {
+    let served = with_campaign().await;
+    let client = Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("is valid");
+    let many: Vec<_> = (0..600).map(|number| (format!("t{number}"), 0.5)).collect();
+    let unusual = [
+        vec![("a", 0.2), ("b", 2.0)],
+        vec![("n", f64::NAN), ("l", -2.0), ("m", -1.0)],
+        vec![("", 3.0)],
+        vec![("x", 1e9)],
+    ];
+    let unusual = unusual.map(|list| list.into_iter().map(|(id, relevance)| (id.to_owned(), relevance)).collect());
+    let shown = |slate: Slate| {
+        assert!(slate.error.is_none(), "{slate:?}");
+        let tracks = slate.tracks.into_iter().chain(slate.displaced);
+        Vec::from_iter(tracks.map(|track| (track.candidate, track.track_id, track.offer.map(|offer| offer.owner))))
+    };
+    for extra in unusual.into_iter().chain([many]) {
+        let mut request = RankRequest::new("anna", "radio", "SE", CANDIDATES);
+        request.candidates.splice(..0, extra);
+        for size in [0, 2, 6, 1_000] {
+            let built = client.build_slate(&request, size, &HoldOut::default()).await;
+            assert_eq!(shown(built), shown(client.slate(&request, size, &HoldOut::default()).await));
+        }
+    }
+    drop(client);
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_builds_slates_until_it_can_score_no_shard() {
+    let mut trio = Trio::start(2).await;
+    let serve_only = trio.add_serve_only().await;
+    let spec =
+        andante_campaign::proto::Spec { tracks: vec!["track-c".into()], budget_micros: 1 << 50, ..campaign::spec("c") };
+    trio.node(0).campaigns().create("c", spec, trio.deadline()).await.expect("creates");
+    sleep(Duration::from_secs(5)).await;
+    for node in [serve_only, 0, 1, 2] {
+        let api = trio.serve(node).await;
+        assert_eq!(ids(&build(&api.channel, request("anna")).await.expect("builds").tracks), ["a", "track-c"]);
+    }
+
+    trio.crash(1).await;
+    trio.crash(2).await;
+    let api = trio.serve(0).await;
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(why(build(&api.channel, request("anna")).await), (Code::Unavailable, reason::UNAVAILABLE.into()));
+
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("is valid");
+    let request = RankRequest::new("anna", "radio", "SE", CANDIDATES);
+    let fails = async || client.build_slate(&request, 2, &HoldOut::default()).await.error.is_some();
+    assert!(fails().await);
+    sleep(Duration::from_secs(5)).await;
+    let asked = Instant::now();
+    assert!(fails().await && asked.elapsed().is_zero(), "only the first listener of an outage waits");
+    trio.run(1).await;
+    let recovers = async {
+        while fails().await {
+            wait_a_moment().await;
+        }
+    };
+    timeout(TIMEOUT, recovers).await.expect("the outage ends");
+}
