@@ -9,9 +9,9 @@ from andante import AsyncClient, AsyncOutcomeBatcher, BatcherConfig, Client, Out
 CONFIG = BatcherConfig(max_age_s=3_600, deadline_s=3_600)
 
 
-def promote(client):
+def build_slate(client):
     who = {"listener_id": str(uuid.uuid4()), "surface": "radio", "market": "SE"}
-    return client.promote({"a": 1.4, "b": 1.0, "track-0": 0.95}, 2, score_deadline_s=30, claim_deadline_s=30, **who)
+    return client.build_slate({"a": 1.4, "b": 1.0, "track-0": 0.95}, 2, deadline_s=60, **who)
 
 
 def connect():
@@ -21,7 +21,7 @@ def connect():
 
 
 def wsgi(environment, start_response):
-    slate = promote(client)
+    slate = build_slate(client)
     assert slate.error is None, slate.error
     for placement in slate.placements.values():
         outcomes.send(last_report(placement, 187_000))
@@ -59,7 +59,7 @@ async def asgi(scope, receive, send):
             await receive()
         await send({"type": "lifespan.shutdown.complete"})
         return
-    slate = await promote(scope["state"]["client"])
+    slate = await build_slate(scope["state"]["client"])
     assert slate.error is None, slate.error
     for placement in slate.placements.values():
         await scope["state"]["outcomes"].send(last_report(placement, 187_000))

@@ -91,7 +91,7 @@ class Prepared(
     def collect(self, requests, context):
         return self.answer(list(requests), context)
 
-    Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
+    BuildSlate = Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
     GetOwner = ListOwners = ListJournal = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
     PutTracks = RemoveTracks = GetTracks = ListTracks = answer
@@ -158,6 +158,7 @@ class Blocking(unittest.TestCase):
     def node(self, prepared):
         server = grpc.server(ThreadPoolExecutor(4))
         score_pb2_grpc.add_ScoreServiceServicer_to_server(prepared, server)
+        score_pb2_grpc.add_SlateServiceServicer_to_server(prepared, server)
         outcome_pb2_grpc.add_OutcomeServiceServicer_to_server(prepared, server)
         campaign_pb2_grpc.add_CampaignServiceServicer_to_server(prepared, server)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(prepared, server)

@@ -49,6 +49,13 @@ class Candidates:
                 self._best = sorted(tracks, key=relevances.__getitem__, reverse=True)
         return self._best[:count]
 
+    def are_valid(self) -> bool:
+        """Returns whether there are candidates, and a node would neither refuse nor misplace one of them."""
+        relevances = self.relevances
+        if not max(relevances.values(), default=math.inf) <= RELEVANCE_MAX:
+            return False
+        return _are_ascii_track_ids(relevances) or all(map(is_track_id, relevances))
+
     def sendable(self) -> dict[str, float]:
         """Returns the 500 most relevant candidates, with a placeholder for each that a node would refuse or misplace.
 

@@ -17,6 +17,7 @@ from andante.opt_in_calls import OptInCalls
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
+from andante.slate_calls import SlateCalls
 from andante.track_calls import TrackCalls
 from andante.v1.score_pb2 import ClaimRequest
 from andante.waiting import finish, iterate
@@ -29,7 +30,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, ForecastCalls, FeedCalls):
+class _Calls(SlateCalls, CampaignCalls, OwnerCalls, TrackCalls, OptInCalls, ForecastCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -84,6 +85,7 @@ class Client:
         self._nodes = BlockingNodes(addresses, ca_pem, token, tls_name)
         self._calls = _Calls(self._nodes)
 
+    build_slate = _blocking(SlateCalls.build_slate)
     promote = _blocking(ScoreCalls.promote)
     offers = _blocking(ScoreCalls.offers)
     slots = _blocking(ScoreCalls.slots)

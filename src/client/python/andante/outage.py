@@ -1,4 +1,4 @@
-"""Lets `promote` fail at once while the cluster is down."""
+"""Lets slates fail at once while the cluster is down."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class Slate:
         refused: The results of the claims that were refused, by track.
         unused: The placements of tracks that dropped out of the slate after they were claimed, and the hold-outs that
             would have dropped out. Report them with `not_used`. `promote` has done that already.
-        error: Why `promote` had to build the slate without promotion, or None.
+        error: Why the client had to build the slate without promotion, or None.
         displaced: The tracks that promotion pushed out of the slate, in the order that they would have had.
         listener_cost: The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %.
         offers: All offers that the ranking was given, including those that were not claimed.

@@ -60,14 +60,17 @@ class Deadline:
         return True
 
 
-async def repeat(nodes: Nodes, method: Method, request: Any, effect: Effect, deadline_s: float) -> Any:
+async def repeat(
+    nodes: Nodes, method: Method, request: Any, effect: Effect, deadline_s: float, *, is_urgent: bool = False
+) -> Any:
     """Makes attempts until one is answered, the deadline has passed, or another attempt would not be safe."""
     deadline = Deadline(nodes, deadline_s)
     once = effect is Effect.EACH_TIME
     maybe_applied = False
     while True:
+        timeout_s = deadline.left_s() if once else deadline.share_s()
         try:
-            return await nodes.attempt(method, request, deadline.left_s() if once else deadline.share_s())
+            return await nodes.attempt(method, request, timeout_s, is_urgent=is_urgent)
         except TransientError as error:
             maybe_applied |= isinstance(error, UnknownFateError) and effect is not Effect.NONE
             if (once and maybe_applied) or not await deadline.pause(error.retry_after_s):

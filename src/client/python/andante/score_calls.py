@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import lru_cache
-from typing import Any
 
 import grpc
 
@@ -22,6 +21,7 @@ from andante.nodes import Nodes
 from andante.outage import Outage
 from andante.outcomes import not_used, token_of
 from andante.ranking import Choose, Ranking, Slate, slate_with_slots
+from andante.requests import check_texts, listeners_past, packed_request
 from andante.retry import Deadline, Effect, final, repeat
 from andante.units import duration_to_ms
 from andante.usage import Usages
@@ -33,8 +33,6 @@ SCORE_DEADLINE_S = 0.25
 # A claim may have to wait for a campaign's first allowance.
 CLAIM_DEADLINE_S = 1.0
 OUTCOME_DEADLINE_S = 5.0
-ARM_MAX = 65_535
-COUNT_MAX = 2**32 - 1
 
 
 class ScoreCalls:
@@ -93,25 +91,22 @@ class ScoreCalls:
         """
         if hold_out_share and hold_out:
             raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
-        if history is not None:
-            if promoted_recently or skipped_track_ids:
-                raise ValueError("give either history or promoted_recently and skipped_track_ids")
-            promoted_recently, skipped_track_ids = history.promoted_recently, history.skipped_track_ids
+        promoted_recently, skipped = listeners_past(history, promoted_recently, skipped_track_ids)
         candidates = Candidates(relevances)
         relevances = candidates.relevances
-        skipped = set(_listed(skipped_track_ids))
         # With a plain length, few tracks can be in the slate. A custom rule may choose any, so it gets all of them.
         length = choose if isinstance(choose, int) and choose > 0 else None
         plain = Slate(candidates.best(length)) if length else Ranking(relevances, [], choose).slate()
         try:
-            _check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
+            check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
             if hold_out_share:
                 hold_out, measures_lift = is_held_out(listener_id, hold_out_share, hold_out_salt), True
             if not relevances or not plain.tracks:
                 return plain
             self._outage.check()
             sent = candidates.sendable()
-            request = _request(
+            request = packed_request(
+                ScoreRequest,
                 sent,
                 offers=True,
                 listener_id=listener_id,
@@ -219,7 +214,8 @@ class ScoreCalls:
             UnavailableError: No node replied within the deadline.
             RefusedError: The request was refused.
         """
-        request = _request(
+        request = packed_request(
+            ScoreRequest,
             relevances,
             offers=True,
             listener_id=listener_id,
@@ -267,7 +263,8 @@ class ScoreCalls:
         for name, count in [("slots", slots), ("slate_length", slate_length)]:
             if count < 1:
                 raise ValueError(f"{name} must be at least 1, but is {count}")
-        request = _request(
+        request = packed_request(
+            ScoreRequest,
             relevances,
             slots=slots,
             listener_id=listener_id,
@@ -427,46 +424,6 @@ class ScoreCalls:
             if "tokens" in error.violations:
                 raise too_old("reversals by placement id") from None
             raise
-
-
-def _request(relevances: Mapping[str, float], **fields: Any) -> ScoreRequest:
-    """Builds a request with packed lists. It names a wrong value, which Protobuf's own errors do not."""
-    limits = {
-        "arm": ARM_MAX,
-        "slate_length": CANDIDATES_MAX,
-        "organic_depth": COUNT_MAX,
-        "promoted_recently": COUNT_MAX,
-    }
-    for name, limit in limits.items():
-        if not 0 <= fields[name] <= limit:
-            raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
-    fields["skipped_track_ids"] = _listed(fields["skipped_track_ids"])
-    try:
-        return ScoreRequest(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
-    except (TypeError, ValueError):
-        for track in relevances:
-            if not isinstance(track, str | bytes):
-                raise TypeError(f"a track id must be a string, but one is {track!r}") from None
-        raise
-
-
-def _listed(skipped_track_ids: Iterable[str]) -> list[str]:
-    if isinstance(skipped_track_ids, str):
-        raise TypeError("skipped_track_ids must be a collection of track ids, but is a single string")
-    return list(skipped_track_ids)
-
-
-def _check_texts(**fields: Any) -> None:
-    """Refuses a value that cannot be sent as text, in the same way as a node refuses an invalid text."""
-    for name, value in fields.items():
-        if isinstance(value, str) and value.isascii():
-            continue
-        try:
-            ScoreRequest(**{name: value})
-        except (TypeError, ValueError):
-            error = InvalidRequestError(grpc.StatusCode.INVALID_ARGUMENT, f"{name} must be a string, but is {value!r}")
-            error.violations[name] = "must be a string"
-            raise error from None
 
 
 def _cutoff(relevances: Mapping[str, float], tracks: Iterable[str]) -> float:

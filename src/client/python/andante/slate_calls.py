@@ -1,0 +1,134 @@
+"""The call for a finished slate. Both clients run this code."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Any
+
+import grpc
+
+from andante.candidates import CANDIDATES_MAX, Candidates
+from andante.errors import AndanteError, TransientError
+from andante.history import ListenerHistory
+from andante.hold_out import is_held_out
+from andante.names import ADDRESSES_MAX
+from andante.nodes import Nodes
+from andante.ranking import Slate
+from andante.requests import check_texts, listeners_past, packed_request
+from andante.retry import Effect, repeat
+from andante.score_calls import CLAIM_DEADLINE_S, ScoreCalls
+from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, ClaimResult
+from andante.v1.score_pb2_grpc import SlateServiceStub
+
+
+class SlateCalls(ScoreCalls):
+    """Lets a node build the slate."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__(nodes)
+        self._build = lru_cache(maxsize=2 * ADDRESSES_MAX)(lambda node: SlateServiceStub(node).BuildSlate)
+
+    async def build_slate(
+        self,
+        relevances: Mapping[str, float],
+        length: int,
+        *,
+        listener_id: str,
+        surface: str,
+        market: str,
+        model: str = "",
+        arm: int = 0,
+        organic_depth: int = 0,
+        history: ListenerHistory | None = None,
+        promoted_recently: int = 0,
+        skipped_track_ids: Iterable[str] = (),
+        hold_out_share: float = 0.0,
+        hold_out_salt: str = "",
+        request_id: str = "",
+        deadline_s: float = CLAIM_DEADLINE_S,
+    ) -> Slate:
+        """Returns the slate of this length, which a node builds in one call.
+
+        A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
+        why. After a call has got no answer, further ones return at once until the cluster is back.
+
+        The arguments mean the same as in `promote`. The client uses that method instead if the node is too old, a
+        candidate is faulty, or the slate is longer than 500 tracks. Otherwise the result's `offers` are empty.
+
+        Raises:
+            ValueError: An option is out of range or contradicts another one, or the client is closed.
+        """
+        if length < 0:
+            raise ValueError(f"length must be at least 0, but is {length}")
+        promoted_recently, skipped = listeners_past(history, promoted_recently, skipped_track_ids)
+        candidates = Candidates(relevances)
+        texts = {
+            "listener_id": listener_id,
+            "surface": surface,
+            "market": market,
+            "model": model,
+            "request_id": request_id,
+        }
+        fields: dict[str, Any] = {
+            **texts,
+            "arm": arm,
+            "organic_depth": organic_depth,
+            "promoted_recently": promoted_recently,
+            "hold_out_share": hold_out_share,
+        }
+        if 0 < length <= CANDIDATES_MAX and candidates.are_valid():
+            try:
+                check_texts(**texts)
+                self._outage.check()
+                sent = candidates.sendable() if len(candidates.relevances) > CANDIDATES_MAX else candidates.relevances
+                request = packed_request(
+                    BuildSlateRequest,
+                    sent,
+                    slate_length=min(length, len(sent)),
+                    skipped_track_ids=[track for track in skipped if track in sent],
+                    hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
+                    **fields,
+                )
+                return _slate(await self._build_or_begin_outage(request, deadline_s))
+            except AndanteError as error:
+                if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
+                    self._log_first_refusal(error)
+                    return Slate(candidates.best(length), error=error)
+        return await self.promote(
+            relevances,
+            length,
+            skipped_track_ids=skipped,
+            hold_out_salt=hold_out_salt,
+            score_deadline_s=deadline_s / 2,
+            claim_deadline_s=deadline_s / 2,
+            **fields,
+        )
+
+    async def _build_or_begin_outage(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
+        try:
+            return await self._request_slate(request, deadline_s)
+        except TransientError as error:
+            # At this depth no candidate is promoted, so the probe reserves nothing.
+            request.organic_depth = CANDIDATES_MAX
+            self._outage.begin(error, lambda: self._request_slate(request, max(deadline_s, CLAIM_DEADLINE_S)))
+            raise
+
+    async def _request_slate(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
+        # Only the reply that is played can bill, so a lost one may be requested again.
+        reply: BuildSlateResponse = await repeat(
+            self._nodes, self._build, request, Effect.IDEMPOTENT, deadline_s, is_urgent=True
+        )
+        return reply
+
+
+def _slate(reply: BuildSlateResponse) -> Slate:
+    tracks = list(reply.tracks)
+    return Slate(
+        tracks=[track.track_id for track in tracks],
+        placements={track.track_id: track.placement for track in tracks if track.HasField("placement")},
+        held_out={placement.track_id: placement for placement in reply.held_out},
+        refused={offer.track_id: ClaimResult(status=offer.status) for offer in reply.refused},
+        displaced=[track.track_id for track in reply.displaced],
+        listener_cost=reply.listener_cost,
+    )
