@@ -1,4 +1,6 @@
 import andante.client.Client;
+import andante.v1.BuildSlateRequest;
+import andante.v1.BuildSlateResponse;
 import andante.v1.ClaimRequest;
 import andante.v1.ClaimResponse;
 import andante.v1.OutcomeServiceGrpc;
@@ -9,6 +11,7 @@ import andante.v1.ReverseResponse;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
+import andante.v1.SlateServiceGrpc;
 import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Int32Value;
@@ -41,6 +44,7 @@ import java.util.function.Function;
  * the request that returns one of these.
  */
 final class Prepared implements AutoCloseable {
+    final List<BuildSlateRequest> slates = new CopyOnWriteArrayList<>();
     final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
     final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
     final List<ReportRequest> reports = new CopyOnWriteArrayList<>();
@@ -62,6 +66,13 @@ final class Prepared implements AutoCloseable {
     Prepared(String cluster, List<Object> answers) throws IOException {
         this.answers = new CopyOnWriteArrayList<>(answers);
         server = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
+            .addService(new SlateServiceGrpc.SlateServiceImplBase() {
+                @Override
+                public void buildSlate(BuildSlateRequest request, StreamObserver<BuildSlateResponse> caller) {
+                    slates.add(request);
+                    answer(request, BuildSlateResponse.class, caller);
+                }
+            })
             .addService(new ScoreServiceGrpc.ScoreServiceImplBase() {
                 @Override
                 public void score(ScoreRequest request, StreamObserver<ScoreResponse> caller) {

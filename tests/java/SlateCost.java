@@ -15,7 +15,7 @@ import java.util.stream.IntStream;
 /**
  * The Java ranker of {@code tests/bench/clients.py}. Its arguments are a node's address, the number of candidates and
  * the size of the slate. Each line of its input is a number of slates to build. It answers with the microseconds of CPU
- * time and the placements for one slate. It must also compile with the released client.
+ * time and the placements for one slate.
  */
 final class SlateCost {
     private static final Duration DEADLINE = Duration.ofSeconds(30);
@@ -34,7 +34,7 @@ final class SlateCost {
                 for (int i = 0; i < slates; i++) {
                     RankRequest request = new RankRequest("anna", "radio", "SE");
                     tracks.forEach(track -> request.add(track, 0.5 + random.nextDouble()));
-                    Slate slate = client.slate(request, size, HoldOut.NONE, DEADLINE, DEADLINE);
+                    Slate slate = client.buildSlate(request, size, HoldOut.NONE, DEADLINE);
                     if (slate.error().isPresent()) {
                         throw slate.error().get();
                     }

@@ -18,6 +18,11 @@ final class Candidates {
         return text != null && !text.isEmpty() && text.getBytes(StandardCharsets.UTF_8).length <= TRACK_ID_BYTES_MAX;
     }
 
+    /** Returns whether a node would refuse or misplace this candidate. */
+    static boolean isFaulty(String trackId, double relevance) {
+        return relevance > Ranking.RELEVANCE_MAX || !isTrackId(trackId);
+    }
+
     /**
      * Keeps the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
      * placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
@@ -32,7 +37,7 @@ final class Candidates {
         }
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
         for (int i = 0; i < sent.getTrackIdsCount(); i++) {
-            if (sent.getRelevances(i) > Ranking.RELEVANCE_MAX || !isTrackId(sent.getTrackIds(i))) {
+            if (isFaulty(sent.getTrackIds(i), sent.getRelevances(i))) {
                 sent.setTrackIds(i, "(faulty candidate " + i + ")");
                 sent.setRelevances(i, Math.min(sent.getRelevances(i), Ranking.RELEVANCE_MAX));
             } else if (skipped.remove(sent.getTrackIds(i))) {

@@ -41,6 +41,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
@@ -84,7 +85,7 @@ public final class Client implements AutoCloseable {
     private static final long KEEPALIVE_TIMEOUT_S = 3;
 
     /** These codes mean that the reply was lost or that nothing was done, so another attempt may succeed. */
-    private static final Set<Status.Code> REPEATED = EnumSet.of(
+    static final Set<Status.Code> REPEATED = EnumSet.of(
         Status.Code.CANCELLED,
         Status.Code.DEADLINE_EXCEEDED,
         Status.Code.INTERNAL,
@@ -124,7 +125,7 @@ public final class Client implements AutoCloseable {
     private final Channel channel;
     private final Health health;
     private final ScheduledExecutorService reconnects;
-    private final Outage outage;
+    final Outage outage;
 
     private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
         Home home = new Home();
@@ -233,6 +234,33 @@ public final class Client implements AutoCloseable {
         return new Client(this, new Header(name, value));
     }
 
+    /** Calls {@link #buildSlate(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    public Slate buildSlate(RankRequest request, int size, HoldOut holdOut) {
+        return buildSlate(request, size, holdOut, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Returns the slate of this size, which a node builds in one call. If the call fails or is refused, the slate has
+     * no promotion, and {@link Slate#error()} says why. After a call has got no answer, further ones return at once
+     * until the cluster is back. Pass {@link HoldOut#NONE} to hold out nobody.
+     *
+     * <p>The client uses {@link #slate(RankRequest, int, HoldOut)} instead if the node is too old, the request has a
+     * cutoff or a faulty candidate, or the slate is longer than 500 tracks.
+     */
+    public Slate buildSlate(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
+        return new SlateCall(this, request, size, holdOut, deadline).run();
+    }
+
+    /** Calls {@link #buildSlateAsync(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut) {
+        return buildSlateAsync(request, size, holdOut, CLAIM_DEADLINE);
+    }
+
+    /** Like {@link #buildSlate(RankRequest, int, HoldOut, Duration)}, but does not block. */
+    public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
+        return new SlateCall(this, request, size, holdOut, deadline).start();
+    }
+
     /** Calls {@link #slate(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
     public Slate slate(RankRequest request, int size, HoldOut holdOut) {
         return slate(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
@@ -305,7 +333,7 @@ public final class Client implements AutoCloseable {
                 // A dry run takes the same path through a node, but does not count as traffic.
                 ScoreRequest probe = request.toBuilder().setOffers(false).setDryRun(true).build();
                 Duration patience = Collections.max(List.of(deadline, SCORE_DEADLINE));
-                outage.begin(e, () -> connections.isShutdown() || isAnswered(probe, patience));
+                outage.begin(e, () -> isClosed() || isAnswered(probe, patience));
             }
             throw e;
         }
@@ -529,6 +557,10 @@ public final class Client implements AutoCloseable {
         connections.shutdown();
     }
 
+    boolean isClosed() {
+        return connections.isShutdown();
+    }
+
     /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
     private ScoreServiceGrpc.ScoreServiceBlockingStub scoreStub(Time left) {
         return ScoreServiceGrpc.newBlockingStub(channel).withWaitForReady().withDeadline(left.until);
@@ -589,7 +621,7 @@ public final class Client implements AutoCloseable {
     }
 
     /** If no node is reachable, adds the cause to the error. gRPC itself reports only that the deadline passed. */
-    private StatusRuntimeException explained(StatusRuntimeException error) {
+    StatusRuntimeException explained(StatusRuntimeException error) {
         if (error.getStatus().getCode() != Status.Code.DEADLINE_EXCEEDED
                 || connections.getState(false) != ConnectivityState.TRANSIENT_FAILURE) {
             return error;

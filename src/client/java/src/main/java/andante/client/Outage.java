@@ -5,7 +5,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 
 /**
- * Lets {@code promote} fail at once while the cluster is down. This is a circuit breaker whose probes run in the
+ * Lets slates fail at once while the cluster is down. This is a circuit breaker whose probes run in the
  * background, so that no listener waits for one.
  */
 final class Outage {

@@ -10,7 +10,12 @@ import java.util.Set;
 
 /** A listener and the tracks that the caller is considering. It is not thread-safe. */
 public final class RankRequest {
-    private final ScoreRequest.Builder request = ScoreRequest.newBuilder().setOffers(true);
+    private final ScoreRequest.Builder request;
+
+    /** Copies a request that has been built. */
+    RankRequest(ScoreRequest built) {
+        request = built.toBuilder();
+    }
 
     /**
      * Creates a request without candidates.
@@ -20,6 +25,7 @@ public final class RankRequest {
      * @param market the listener's country, such as {@code SE}
      */
     public RankRequest(String listenerId, String surface, String market) {
+        request = ScoreRequest.newBuilder().setOffers(true);
         request.setListenerId(text(listenerId)).setSurface(text(surface)).setMarket(text(market));
     }
 
@@ -33,7 +39,7 @@ public final class RankRequest {
         return this;
     }
 
-    /** Sets the number of tracks that you will play or show. {@code slate} and {@code promote} send their own size. */
+    /** Sets the number of tracks that you will play or show. A method with a size sends that instead. */
     public RankRequest slateLength(int length) {
         request.setSlateLength(count("slateLength", length));
         return this;

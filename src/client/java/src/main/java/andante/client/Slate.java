@@ -16,7 +16,7 @@ import java.util.Optional;
  * @param heldOut the placements that were claimed as hold-outs. Report their outcomes if the listener plays these
  *     tracks anyway.
  * @param listenerCost the share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %
- * @param error why {@link Client#slate(RankRequest, int, HoldOut)} had to build the slate without promotion
+ * @param error why the client had to build the slate without promotion
  */
 public record Slate(
         List<Ranking.Track> tracks,

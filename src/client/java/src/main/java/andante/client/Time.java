@@ -10,7 +10,7 @@ final class Time {
     /** The first pause between attempts. It doubles after each attempt, and jitter adds up to 100 %. */
     private static final long FIRST_PAUSE_MS = 10;
     private static final long LONGEST_PAUSE_MS = 500;
-    /** An attempt of a report gets at least this long, so that a reply that is merely slow can still arrive. */
+    /** An attempt gets at least this long, so that a reply that is merely slow can still arrive. */
     private static final long SHORTEST_TRY_MS = 100;
 
     final Deadline until;
@@ -29,10 +29,17 @@ final class Time {
         return Math.min(leftMs, Math.max(SHORTEST_TRY_MS, leftMs / 2));
     }
 
+    /** Returns the wait before the next attempt, or -1 if there is no time for another one. */
+    long nextPauseMs() {
+        long waitMs = pauseMs + ThreadLocalRandom.current().nextLong(pauseMs);
+        pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
+        return until.timeRemaining(TimeUnit.MILLISECONDS) <= Math.max(waitMs, lastMs) ? -1 : waitMs;
+    }
+
     /** Waits before the next attempt. Returns false without waiting if there is no time for another one. */
     boolean pause() {
-        long waitMs = pauseMs + ThreadLocalRandom.current().nextLong(pauseMs);
-        if (until.timeRemaining(TimeUnit.MILLISECONDS) <= Math.max(waitMs, lastMs)) {
+        long waitMs = nextPauseMs();
+        if (waitMs < 0) {
             return false;
         }
         try {
@@ -41,7 +48,6 @@ final class Time {
             Thread.currentThread().interrupt();
             return false;
         }
-        pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
         return true;
     }
 }

@@ -1,0 +1,76 @@
+package andante.client;
+
+import andante.v1.BuildSlateRequest;
+import andante.v1.BuildSlateResponse;
+import andante.v1.Offer;
+import andante.v1.Placement;
+import andante.v1.ScoreRequest;
+import andante.v1.SlateTrack;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+
+/** Writes the request of BuildSlate and reads its reply. */
+final class SlateMessages {
+    private SlateMessages() {}
+
+    /** Returns the request, or nothing if the slate needs offers and claims. */
+    static Optional<BuildSlateRequest> request(ScoreRequest given, int size, HoldOut holdOut) {
+        int length = Math.min(size, given.getTrackIdsCount());
+        if (length <= 0 || length > Candidates.MAX || given.getCutoff() != 0) {
+            return Optional.empty();
+        }
+        for (int i = 0; i < given.getTrackIdsCount(); i++) {
+            if (Candidates.isFaulty(given.getTrackIds(i), given.getRelevances(i))) {
+                return Optional.empty();
+            }
+        }
+        ScoreRequest sent = given.getTrackIdsCount() > Candidates.MAX
+            ? Candidates.sendable(given, new RankRequest(given).withoutOffers())
+            : given;
+        Set<String> skipped = new HashSet<>(sent.getSkippedTrackIdsList());
+        BuildSlateRequest.Builder request = BuildSlateRequest.newBuilder()
+            .setRequestId(sent.getRequestId())
+            .setListenerId(sent.getListenerId())
+            .setSurface(sent.getSurface())
+            .setMarket(sent.getMarket())
+            .setModel(sent.getModel())
+            .setArm(sent.getArm())
+            .setSlateLength(length)
+            .setOrganicDepth(sent.getOrganicDepth())
+            .setPromotedRecently(sent.getPromotedRecently())
+            .setHoldOutShare(holdOut.share())
+            .setHoldOut(holdOut.contains(sent.getListenerId()))
+            .addAllTrackIds(sent.getTrackIdsList())
+            .addAllRelevances(sent.getRelevancesList());
+        if (!skipped.isEmpty()) {
+            sent.getTrackIdsList().stream().filter(skipped::contains).forEach(request::addSkippedTrackIds);
+        }
+        return Optional.of(request.build());
+    }
+
+    static Slate slate(ScoreRequest given, BuildSlateResponse reply) {
+        List<Ranking.Track> tracks = reply.getTracksList().stream().map(track -> ranked(given, track)).toList();
+        List<Ranking.Track> displaced = reply.getDisplacedList().stream().map(track -> ranked(given, track)).toList();
+        return new Slate(tracks, displaced, reply.getHeldOutList(), reply.getListenerCost(), Optional.empty());
+    }
+
+    private static Ranking.Track ranked(ScoreRequest given, SlateTrack track) {
+        // Of too many candidates, the node has got only the most relevant ones.
+        int candidate = given.getTrackIdsCount() > Candidates.MAX
+            ? given.getTrackIdsList().indexOf(track.getTrackId())
+            : track.getCandidate();
+        Optional<Placement> placement = track.hasPlacement() ? Optional.of(track.getPlacement()) : Optional.empty();
+        Optional<Offer> offer = placement.map(placed -> Offer.newBuilder()
+            .setCandidate(track.getCandidate())
+            .setTrackId(track.getTrackId())
+            .setScore(placed.getScore())
+            .setCampaign(placed.getCampaign())
+            .setOwner(track.getOwner())
+            .setPriceMicros(placed.getPriceMicros())
+            .setOptIn(track.getOptIn())
+            .build());
+        return new Ranking.Track(candidate, track.getTrackId(), track.getRelevance(), offer, placement);
+    }
+}
