@@ -29,6 +29,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("refused-after-closing", "an outcome came after its allowance had closed and was refused"),
     ("forged-token-refused", "a forged token was refused"),
     ("token-of-deleted-campaign", "a token came back after its campaign was deleted"),
+    ("slate-built", "one call returned a finished slate with tokens"),
+    ("slate-built-again", "a call for a finished slate got no reply, and its repetition returned tokens"),
     ("claimed-on-the-same-node", "a quote was placed by the node that had offered it"),
     ("claimed-on-another-node", "a quote was placed by another node than the one that had offered it"),
     ("claimed-late", "a quote was placed in the last third of its life"),

@@ -56,9 +56,9 @@ impl Slates {
             self.markers.hit("track-protected");
         }
         let slate: BTreeSet<&String> = reply.slate.iter().collect();
-        let has_placements = reply.placements.iter().all(|placed| slate.contains(&placed.track_id));
+        let has_placements = reply.placements.iter().all(|placed| slate.contains(&placed.track_id) != placed.hold_out);
         if request.slots > 0 && (slate.len() != length || reply.slate.len() != length || !has_placements) {
-            return Err(format!("the slate must have {length} different tracks and all placements"));
+            return Err(format!("the slate must have {length} different tracks and all placements, but no hold-out"));
         }
         Ok(())
     }

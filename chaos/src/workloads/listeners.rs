@@ -1,12 +1,13 @@
-//! Listening: score requests for slots or for offers.
+//! Listening: requests for finished slates, for slots or for offers.
 
 use std::sync::{Arc, atomic::Ordering};
 
 use andante_api::v1;
+use tonic::Code;
 
 use super::{
     campaigns, claims, edits, outcomes,
-    scores::{DEADLINE, hold_ms, note_if_unanswered, score_once},
+    scores::{DEADLINE, build_once, hold_ms, note_if_unanswered, score_once},
 };
 use crate::{
     dice::Dice,
@@ -26,6 +27,7 @@ const THINNED: u64 = 3;
 const BILLING_EVERY_MS: u64 = 60;
 const HASTENED_MAX: u64 = 4;
 const SLATE_LENGTH: u32 = 10;
+const SLATE_ATTEMPTS: u32 = 2;
 /// With the recommended set-up, one request in this many comes from an older ranker.
 const WITHOUT_SLATE_ONE_IN: u64 = 8;
 
@@ -68,6 +70,9 @@ async fn request_scores(client: &Arc<Client>) {
 }
 
 async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
+    if request.offers && request.slate_length > 0 && client.dice.one_in(2) {
+        return build_slate(client, request).await;
+    }
     let node = client.any_node();
     let called_ms = client.true_ms();
     let mut reply = match score_once(client, node, request, DEADLINE).await {
@@ -78,7 +83,29 @@ async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
     if !reply.offers.is_empty() {
         tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), reply.offers));
     }
-    for placement in reply.placements {
+    play(client, reply.placements);
+}
+
+/// Gets a finished slate as a plain stub does, which repeats a failed call at any node.
+async fn build_slate(client: &Arc<Client>, request: &v1::ScoreRequest) {
+    let mut marker = "slate-built";
+    for _ in 0..SLATE_ATTEMPTS {
+        match build_once(client, client.any_node(), request).await {
+            Ok(placements) if placements.is_empty() => return,
+            Ok(placements) => {
+                client.witness.markers.hit(marker);
+                return play(client, placements);
+            }
+            Err(status) if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {
+                marker = "slate-built-again"
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+fn play(client: &Arc<Client>, placements: Vec<v1::Placement>) {
+    for placement in placements {
         let under_way = client.begin();
         let client = client.clone();
         tokio::spawn(async move {

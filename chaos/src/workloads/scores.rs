@@ -12,6 +12,9 @@ use crate::{
 
 /// The deadline of score requests and claims.
 pub(super) const DEADLINE: Duration = Duration::from_millis(400);
+/// The finished slates of this surface hold out a share of the listeners.
+const MEASURED_SURFACE: &str = "mix";
+const HOLD_OUT_SHARE: f64 = 0.2;
 
 /// Makes one call, and tells the witness about it and its placements.
 pub(super) async fn score_once(
@@ -23,7 +26,49 @@ pub(super) async fn score_once(
     let call = client.next_call();
     let called_ms = client.true_ms();
     let answer = client.call_node(node, deadline, request).await;
-    let reply = answer.as_ref().ok();
+    tell_witness(client, node, request, answer.as_ref().ok(), call, called_ms);
+    answer
+}
+
+/// Asks a node to build the slate of a request for offers, and returns its placements and hold-outs. The oracles judge
+/// the call as a request for slots, which makes the same promises.
+pub(super) async fn build_once(
+    client: &Client,
+    node: usize,
+    request: &v1::ScoreRequest,
+) -> Result<Vec<v1::Placement>, Status> {
+    let call = client.next_call();
+    let called_ms = client.true_ms();
+    let hold_out_share = if request.surface == MEASURED_SURFACE { HOLD_OUT_SHARE } else { 0.0 };
+    let sent = v1::BuildSlateRequest { hold_out_share, ..v1::BuildSlateRequest::like(request.clone()) };
+    let answer = client.call_node(node, DEADLINE, &sent).await.map(as_slots);
+    let request = v1::ScoreRequest { offers: false, slots: request.slate_length, ..request.clone() };
+    tell_witness(client, node, &request, answer.as_ref().ok(), call, called_ms);
+    Ok(answer.inspect_err(|status| note_if_unanswered(client, node, called_ms, status))?.placements)
+}
+
+/// A score without a placement stands for a token that may have been lost.
+fn as_slots(reply: v1::BuildSlateResponse) -> v1::ScoreResponse {
+    let unavailable = reply.refused.iter().filter(|offer| offer.status() == v1::ClaimStatus::Unavailable).cloned();
+    let score =
+        |offer: v1::RefusedOffer| v1::CandidateScore { track_id: offer.track_id, score: 1.0, campaign: offer.campaign };
+    v1::ScoreResponse {
+        scores: unavailable.map(score).collect(),
+        placements: reply.placements().chain(&reply.held_out).cloned().collect(),
+        slate: reply.tracks.into_iter().map(|track| track.track_id).collect(),
+        coverage: reply.coverage,
+        ..v1::ScoreResponse::default()
+    }
+}
+
+fn tell_witness(
+    client: &Client,
+    node: usize,
+    request: &v1::ScoreRequest,
+    reply: Option<&v1::ScoreResponse>,
+    call: u64,
+    called_ms: u64,
+) {
     let returned_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
     for placement in reply.iter().flat_map(|reply| &reply.placements) {
@@ -32,7 +77,6 @@ pub(super) async fn score_once(
         let placed = Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms };
         client.witness.client_event(&ClientEvent::Placed(placed));
     }
-    answer
 }
 
 /// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`].

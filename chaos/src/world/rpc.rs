@@ -45,6 +45,7 @@ rpcs! {
     BeginRestore(BeginRestoreRequest) -> BeginRestoreResponse;
     BlockTrack(BlockTrackRequest) -> BlockTrackResponse;
     BookAdjustment(BookAdjustmentRequest) -> BookAdjustmentResponse;
+    BuildSlate(BuildSlateRequest) -> BuildSlateResponse;
     ChangeSelection(ChangeSelectionRequest) -> ChangeSelectionResponse;
     CheckImport(CheckImportRequest) -> CheckImportResponse;
     Claim(ClaimRequest) -> ClaimResponse;

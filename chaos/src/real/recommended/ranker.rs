@@ -18,7 +18,7 @@ const PROMOTED_RELEVANCE: f64 = 0.999;
 /// How a ranker gets its placements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
-    /// The recommended call. It does not tell its score from its claim, so the verdict takes both as the score.
+    /// The recommended call. The verdict counts its whole time as that of a score.
     Slate,
     /// A score with a slate length, and then a claim. This shows the coverage, the offers and the claim's results.
     Offers,
@@ -75,7 +75,7 @@ impl Ranker {
 
 /// The placements of one slate.
 pub(super) async fn slate(client: &Client, request: &RankRequest) -> Result<Vec<v1::Placement>, String> {
-    let slate = client.slate(request, SLATE_LENGTH, &HoldOut::default()).await;
+    let slate = client.build_slate(request, SLATE_LENGTH, &HoldOut::default()).await;
     match &slate.error {
         Some(error) => Err(format!("slate: {error}")),
         None => Ok(slate.placements().cloned().collect()),
