@@ -19,6 +19,7 @@ import tempfile
 import time
 from contextlib import ExitStack
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 from soak import node
@@ -26,11 +27,11 @@ from soak import node
 from andante import Client
 
 ROOT = Path(__file__).resolve().parents[2]
-RELEASED = "9ed5d62"
+RELEASED = "d5e4b9a"
 TRACKS = [f"track-{number:016}" for number in range(500)]
 SLATE_LENGTH = 10
 DEADLINE_S = 30
-TARGETS = {"python": 0.5, "java": 0.65}
+TARGETS = {"python": 0.5, "java": 0.5}
 # Java needs thousands of calls until its compiler is done, and it counts CPU time in steps of 10 ms.
 WARM_UP_SLATES = {"python": 200, "java": 9_000}
 ROUND_SLATES = {"python": 200, "java": 500}
@@ -50,16 +51,17 @@ LIBRARIES = [
 def rank(address: str) -> None:
     """Runs the Python ranker. Its input and output are those of `tests/java/SlateCost.java`."""
     chance = random.Random(1)
-    deadlines = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S}
     with Client([address]) as client:
+        if hasattr(client, "build_slate"):
+            build = partial(client.build_slate, deadline_s=DEADLINE_S)
+        else:
+            build = partial(client.promote, score_deadline_s=DEADLINE_S, claim_deadline_s=DEADLINE_S)
         for line in sys.stdin:
             requests = [{track: 0.5 + chance.random() for track in TRACKS} for _ in range(int(line))]
             placements = 0
             began_s = time.process_time()
             for request in requests:
-                slate = client.promote(
-                    request, SLATE_LENGTH, listener_id="anna", surface="radio", market="SE", **deadlines
-                )
+                slate = build(request, SLATE_LENGTH, listener_id="anna", surface="radio", market="SE")
                 if slate.error:
                     raise slate.error
                 placements += len(slate.placements)
@@ -82,7 +84,7 @@ def build_java(tree: Path, folder: Path, address: str) -> list[str | Path]:
     protoc = ["protoc", "--plugin=protoc-gen-grpc-java=/usr/bin/grpc_java_plugin", f"--proto_path={protos}"]
     outputs = [f"--java_out={folder}", f"--grpc-java_out={folder}"]
     subprocess.run([*protoc, *outputs, *protos.glob("andante/v1/*.proto")], check=True)
-    sources = [*folder.rglob("*.java"), *tree.glob("src/client/java/src/**/*.java"), ROOT / "tests/java/SlateCost.java"]
+    sources = [*folder.rglob("*.java"), *tree.glob("src/client/java/src/**/*.java"), tree / "tests/java/SlateCost.java"]
     javac = ["javac", "-nowarn", "-encoding", "UTF-8", "-proc:none", "-classpath", path, "-d", folder]
     subprocess.run([*javac, *sources], check=True)
     return ["java", "-classpath", path, "SlateCost", address, str(len(TRACKS)), str(SLATE_LENGTH)]
@@ -130,7 +132,8 @@ def main() -> int:
 
     has_missed = False
     with tempfile.TemporaryDirectory() as folder, node(options.program, Path(folder, "data")) as (_, address):
-        archive = subprocess.check_output(["git", "archive", options.released, "src/client", "src/api/proto"], cwd=ROOT)
+        paths = ["src/client", "src/api/proto", "tests/java"]
+        archive = subprocess.check_output(["git", "archive", options.released, *paths], cwd=ROOT)
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
         settings = {"owner": "label", "end": timedelta(days=7), "budget": "100000000", "price": "0.002"}
         with Client([address]) as client:

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{DeleteCampaignRequest, Offer, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
+use andante_api::v1::{BuildSlateRequest, DeleteCampaignRequest, Offer, OutcomeStatus, Placement};
+use andante_client::{BatcherConfig, CallError, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
 use andante_cluster::env::{Clock as _, SystemClock};
 use anyhow::bail;
 use futures::{StreamExt as _, stream};
@@ -160,32 +160,49 @@ impl Load {
 }
 
 impl Measurement {
-    /// Sends one request, claims its best offers, and reports the outcomes of its placements.
+    /// Sends one request, and reports the outcomes of its placements.
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
         let Connection { client, outcomes } = &self.connections[number as usize % self.connections.len()];
         let request = self.mix.request(number);
-        let relevances = relevances(&request);
-        let result = client.score(request).await;
+        let placements = if self.mix.flow == Flow::Slate {
+            let result = client.request_slate(&BuildSlateRequest::like(request)).await;
+            self.count(due, &result, |counts, reply, latency| {
+                counts.scores.add_slate(reply, latency);
+                counts.claims.add_slate(reply);
+            });
+            result.into_iter().flat_map(|reply| reply.tracks).filter_map(|track| track.placement).collect()
+        } else {
+            let relevances = relevances(&request);
+            let result = client.score(request).await;
+            self.count(due, &result, |counts, reply, latency| counts.scores.add_reply(reply, latency));
+            let Ok(reply) = result else { return Ok(()) };
+            let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
+            if chosen.is_empty() { reply.placements } else { self.claim(client, &chosen, due >= self.start).await }
+        };
+        let billed = report(outcomes, &self.mix, number, placements).await?;
+        if due >= self.start {
+            self.counts.lock().billed += billed;
+        }
+        Ok(())
+    }
+
+    /// Counts a request that has just ended, unless it belongs to the warm-up.
+    fn count<Reply>(
+        &self,
+        due: Instant,
+        result: &Result<Reply, CallError>,
+        add: impl FnOnce(&mut Counts, &Reply, Duration),
+    ) {
         let latency = due.elapsed();
-        let is_counted = due >= self.start;
-        match &result {
-            _ if !is_counted => {}
+        match result {
+            _ if due < self.start => {}
             Ok(reply) => {
                 let mut counts = self.counts.lock();
-                counts.scores.add_reply(reply, latency);
+                add(&mut counts, reply, latency);
                 counts.micros_by_second[(due - self.start).as_secs() as usize] += latency.as_micros() as u64;
             }
             Err(error) => self.counts.lock().scores.add_failure(error),
         }
-        let Ok(reply) = result else { return Ok(()) };
-        let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
-        let placements =
-            if chosen.is_empty() { reply.placements } else { self.claim(client, &chosen, is_counted).await };
-        let billed = report(outcomes, &self.mix, number, placements).await?;
-        if is_counted {
-            self.counts.lock().billed += billed;
-        }
-        Ok(())
     }
 
     /// Claims offers and returns their placements.
@@ -202,8 +219,8 @@ impl Measurement {
     }
 }
 
-/// Reports a share of the placements as billable streams. With offers, the others are reported as skipped. Returns how
-/// many were billed.
+/// Reports a share of the placements as billable streams. Unless they fill slots, the others are reported as skipped.
+/// Returns how many were billed.
 async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> anyhow::Result<u64> {
     let mut receipts = Vec::new();
     for (slot, placement) in placements.into_iter().enumerate() {
@@ -211,8 +228,8 @@ async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: V
         let position = (number * u64::from(mix.placements) + slot as u64) as f64;
         let bills = ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor();
         let event = match (mix.flow, bills) {
-            (Flow::Offers, true) => Event::end_of_play(MIN_STREAM_MS),
-            (Flow::Offers, false) => Event::end_of_play(SKIPPED_AFTER_MS),
+            (Flow::Slate | Flow::Offers, true) => Event::end_of_play(MIN_STREAM_MS),
+            (Flow::Slate | Flow::Offers, false) => Event::end_of_play(SKIPPED_AFTER_MS),
             (_, true) => Event::stream(MIN_STREAM_MS),
             (_, false) => continue,
         };

@@ -1,4 +1,4 @@
-//! Plays the requests of a day, claims the offers that the ranker chooses, and reports the outcomes of the placements.
+//! Plays the requests of a day, and reports the outcomes of the placements.
 
 use std::{
     collections::HashMap,
@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{Offer, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, OutcomeBatcher, Reported};
+use andante_api::v1::{BuildSlateRequest, CampaignSpec, Offer, OutcomeStatus, Placement};
+use andante_client::{BatcherConfig, CallError, OutcomeBatcher, Reported};
 use andante_cluster::env::{Clock as _, SystemClock};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio::{
-    sync::Semaphore,
+    sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
@@ -22,7 +22,7 @@ use crate::{
     demo::{
         Flight, Progress,
         outcomes::{self, Step},
-        traffic::{Day, billable_share},
+        traffic::{Change, Day, billable_share},
     },
     load::{Claims, Scores, claim_request, open_loop},
     verify::{Event, EventResult, Findings, MeteredClient, Tally},
@@ -30,6 +30,10 @@ use crate::{
 
 /// Maximum number of concurrent score calls.
 const SCORES_IN_FLIGHT_MAX: usize = 48;
+/// Maximum number of concurrent calls for slates. It is higher, because such a call may wait for an allowance.
+const SLATES_IN_FLIGHT_MAX: usize = 192;
+/// One request in this many takes offers and claims them, as a ranker with rules of its own does.
+const OFFERS_ONE_IN: u64 = 4;
 /// Maximum number of requests that wait for their turn, for a reply or for the outcomes of their placements.
 const REQUESTS_IN_FLIGHT_MAX: usize = 20_000;
 /// A request that cannot be sent within this time after it was due is dropped, so a slow machine does not make the day
@@ -89,6 +93,11 @@ pub(super) struct Played {
 }
 
 impl Played {
+    fn add_failure(&mut self, number: u64, error: &CallError) {
+        self.scores.add_failure(error);
+        self.findings.note(format!("request {number} failed: {error}"));
+    }
+
     /// Checks and counts the answer to an event. Returns whether it acknowledges a billing.
     fn add_answer(&mut self, campaign: usize, placement: &Placement, event: Event, answer: &Reported) -> bool {
         let tally = &mut self.tallies[campaign];
@@ -134,6 +143,7 @@ pub(super) struct Load {
     client: MeteredClient,
     outcomes: OutcomeBatcher,
     scoring: Semaphore,
+    building: Semaphore,
     progress: Arc<Progress>,
     pub(super) played: Mutex<Played>,
 }
@@ -146,6 +156,7 @@ impl Load {
             campaigns: day.positions(),
             outcomes: OutcomeBatcher::new(client.inner().clone(), batches),
             scoring: Semaphore::new(SCORES_IN_FLIGHT_MAX),
+            building: Semaphore::new(SLATES_IN_FLIGHT_MAX),
             played: Mutex::new(Played { tallies: day.tallies(), spend_micros: vec![0; SLICES], ..Played::default() }),
             day,
             flight,
@@ -165,15 +176,15 @@ impl Load {
     }
 
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
-        let chosen = self.score(number, due).await;
+        let promoted = if number.is_multiple_of(OFFERS_ONE_IN) {
+            self.score_and_claim(number, due).await
+        } else {
+            self.build_slate(number, due).await
+        };
         self.progress.requests.fetch_max(number + 1, Ordering::Relaxed);
-        let Some(chosen) = chosen.filter(|chosen| !chosen.offers.is_empty()) else { return Ok(()) };
-        let placements = self.claim(number, &chosen).await;
+        let Some((placements, change)) = promoted else { return Ok(()) };
         // The outcomes depend only on the seed and the request, so that a seed repeats them.
         let mut rng = StdRng::seed_from_u64(self.day.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let is_placed = |offer: &&Offer| placements.iter().any(|placement| placement.track_id == offer.track_id);
-        let boosts = chosen.offers.iter().filter(is_placed).chain(&chosen.protections);
-        let change = self.day.change(number, boosts.map(|offer| (offer.candidate, offer.score)));
         {
             let mut played = self.played.lock();
             played.listener_cost += change.listener_cost;
@@ -186,14 +197,44 @@ impl Load {
         try_join_all(placements.into_iter().map(listen)).await.map(drop)
     }
 
-    /// Sends one score request, unless it is too late for it.
-    async fn score(&self, number: u64, due: Instant) -> Option<Chosen> {
+    /// Waits for a request's turn. Returns `None` if it is too late for the request.
+    async fn turn<'a>(&self, places: &'a Semaphore, due: Instant) -> Option<SemaphorePermit<'a>> {
         // No campaign delivers after the end of its flight.
         let latest = (due + LATE_MAX).min(self.flight.at(1.0));
-        let _permit = timeout_at(latest, self.scoring.acquire()).await.ok()?;
-        if Instant::now() > latest {
-            return None;
-        }
+        timeout_at(latest, places.acquire()).await.ok()?.ok().filter(|_| Instant::now() <= latest)
+    }
+
+    fn spec_of(&self, campaign: &str) -> Option<&CampaignSpec> {
+        self.campaigns.get(campaign).map(|at| &self.day.campaigns[*at].spec)
+    }
+
+    async fn build_slate(&self, number: u64, due: Instant) -> Option<(Vec<Placement>, Change)> {
+        let _permit = self.turn(&self.building, due).await?;
+        let mut client = self.client.clone();
+        let request = self.day.score_request(number);
+        let answer = client.slate_with_retries(&BuildSlateRequest::like(request.clone())).await;
+        let mut played = self.played.lock();
+        played.retried += u64::from(client.retries > self.client.retries);
+        let (reply, latency) = answer.inspect_err(|error| played.add_failure(number, error)).ok()?;
+        played.scores.add_slate(&reply, latency);
+        played.claims.add_slate(&reply);
+        played.samples.push(Sample { at: self.flight.share_at(due), latency });
+        played.findings.check_slate(&request, &reply, |name| self.spec_of(name));
+        let positions: Vec<u32> = reply.tracks.iter().map(|track| track.candidate).collect();
+        Some((reply.placements().cloned().collect(), self.day.change_to(number, &positions)))
+    }
+
+    async fn score_and_claim(&self, number: u64, due: Instant) -> Option<(Vec<Placement>, Change)> {
+        let chosen = self.score(number, due).await.filter(|chosen| !chosen.offers.is_empty())?;
+        let placements = self.claim(number, &chosen).await;
+        let is_placed = |offer: &&Offer| placements.iter().any(|placement| placement.track_id == offer.track_id);
+        let boosts = chosen.offers.iter().filter(is_placed).chain(&chosen.protections);
+        let change = self.day.change(number, boosts.map(|offer| (offer.candidate, offer.score)));
+        Some((placements, change))
+    }
+
+    async fn score(&self, number: u64, due: Instant) -> Option<Chosen> {
+        let _permit = self.turn(&self.scoring, due).await?;
         let mut client = self.client.clone();
         let request = self.day.score_request(number);
         let answer = client.score_with_retries(request.clone()).await;
@@ -203,15 +244,13 @@ impl Load {
             Ok((reply, latency)) => {
                 played.scores.add_reply(&reply, latency);
                 played.samples.push(Sample { at: self.flight.share_at(due), latency });
-                let spec_of = |name: &str| self.campaigns.get(name).map(|at| &self.day.campaigns[*at].spec);
-                played.findings.check_offers(&request, &reply, spec_of);
+                played.findings.check_offers(&request, &reply, |name| self.spec_of(name));
                 let (protections, offers): (Vec<_>, _) = reply.offers.into_iter().partition(|offer| offer.protects);
                 played.protections += protections.len() as u64;
                 Some(Chosen { offers, protections, expire_ms: reply.offers_expire_ms })
             }
             Err(error) => {
-                played.scores.add_failure(&error);
-                played.findings.note(format!("request {number} failed: {error}"));
+                played.add_failure(number, &error);
                 None
             }
         }

@@ -2,7 +2,7 @@
 //! crash during the day. A cluster of one node is restarted instead.
 //!
 //! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` acts as the ranker. It asks for
-//! offers for its slate, claims the paid ones, and reports their outcomes. `faults` causes the crashes, `plan` reads
+//! its slates, and reports the outcomes of their placements. `faults` causes the crashes, `plan` reads
 //! what the campaigns should have spent, and `judge` compares the ledgers with what was acknowledged.
 //!
 //! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or

@@ -145,14 +145,18 @@ impl Day {
 
     /// Builds the slate of a request with these boosts, and compares it with the slate without any.
     pub(super) fn change(&self, number: u64, boosts: impl IntoIterator<Item = slate::Boost>) -> Change {
+        self.change_to(number, &self.request(number).slate(boosts))
+    }
+
+    /// Compares a slate, given as the positions of its tracks, with the request's slate without promotion.
+    pub(super) fn change_to(&self, number: u64, promoted: &[u32]) -> Change {
         let request = self.request(number);
         let organic = request.slate([]);
-        let promoted = request.slate(boosts);
         let id = |position: u32| track_id(self.name, request.candidates[position as usize].0);
         Change {
-            listener_cost: slate::listener_cost(&organic, &promoted, |at| request.relevance(at)),
-            entered: slate::only_in(&promoted, &organic).map(id).collect(),
-            displaced: slate::only_in(&organic, &promoted).filter_map(|at| self.campaign_of(request, at)).count(),
+            listener_cost: slate::listener_cost(&organic, promoted, |at| request.relevance(at)),
+            entered: slate::only_in(promoted, &organic).map(id).collect(),
+            displaced: slate::only_in(&organic, promoted).filter_map(|at| self.campaign_of(request, at)).count(),
         }
     }
 

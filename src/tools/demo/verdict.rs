@@ -60,7 +60,7 @@ pub struct Verdict {
     pub offers: u64,
     /// Those of them that only protect a campaign's track from being displaced. Nobody claims them.
     pub protections: u64,
-    /// Offers that the ranker claimed.
+    /// Offers that the ranker claimed, or that a node claimed for a finished slate.
     pub claimed: u64,
     /// Claimed offers that got no placement.
     pub claims_refused: u64,
@@ -91,9 +91,9 @@ pub struct Verdict {
     pub repeated: u64,
     /// Events refused because their allowance had closed.
     pub too_late: u64,
-    /// Median latency of Score.
+    /// Median latency of BuildSlate and Score.
     pub score_p50_us: u64,
-    /// 99th percentile of Score's latency.
+    /// 99th percentile of their latency.
     pub score_p99_us: u64,
     /// Median latency of Claim.
     pub claim_p50_us: u64,
@@ -300,8 +300,7 @@ impl Verdict {
 
     fn offers(&self) -> String {
         let Self { offers, protections, claimed, claims_refused: refused, .. } = self;
-        let all =
-            format!("Of {offers} offers, {protections} only protected a track, and the ranker claimed {claimed}.");
+        let all = format!("Of {offers} offers, {protections} only protected a track, and {claimed} were claimed.");
         match refused {
             0 => format!("{all} None was refused."),
             _ => format!("{all} Andante refused {refused} ({}).", causes(&self.claims_refused_by_status)),

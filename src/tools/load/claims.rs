@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
-use andante_api::v1::{ClaimResponse, ClaimStatus};
+use andante_api::v1::{BuildSlateResponse, ClaimResponse, ClaimStatus};
 use hdrhistogram::Histogram;
 
 use super::scores::{latency_histogram, note_error};
@@ -45,9 +45,19 @@ impl Claims {
     pub fn add_reply(&mut self, reply: &ClaimResponse, latency: Duration) {
         self.answered += 1;
         self.latency_micros += latency.as_micros() as u64;
+        self.add_statuses(reply.results.iter().map(|result| result.status()));
+    }
+
+    /// Counts the results of the offers that the node has claimed for a finished slate.
+    pub fn add_slate(&mut self, reply: &BuildSlateResponse) {
+        let placed = reply.placements().map(|_| ClaimStatus::Placed);
+        self.add_statuses(placed.chain(reply.refused.iter().map(|offer| offer.status())));
+    }
+
+    fn add_statuses(&mut self, statuses: impl Iterator<Item = ClaimStatus>) {
         let before = self.placements;
-        for result in &reply.results {
-            match result.status() {
+        for status in statuses {
+            match status {
                 ClaimStatus::Placed => self.placements += 1,
                 refusal => *self.refused_by_status.entry(refusal.as_str_name()).or_default() += 1,
             }

@@ -8,6 +8,8 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Flow {
+    /// Get the finished slate in one call, and end each play with a last report. This is the recommended flow.
+    Slate,
     /// Ask for offers, claim the best ones, and end each play with a last report.
     Offers,
     /// Let Andante choose the placements.
@@ -30,7 +32,7 @@ impl Flow {
     /// The form of the candidates that callers of this flow usually send.
     pub fn usual_lists(self) -> Lists {
         match self {
-            Self::Offers => Lists::Packed,
+            Self::Slate | Self::Offers => Lists::Packed,
             Self::Slots | Self::Preview => Lists::Candidates,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
-use andante_api::v1::ScoreResponse;
+use andante_api::v1::{BuildSlateResponse, Coverage, ScoreResponse};
 use hdrhistogram::Histogram;
 
 /// Maximum number of different error messages to keep. Further errors are only counted.
@@ -60,11 +60,21 @@ impl Default for Scores {
 impl Scores {
     /// Counts a reply.
     pub fn add_reply(&mut self, reply: &ScoreResponse, latency: Duration) {
-        self.answered += 1;
         self.offers += reply.offers.len() as u64;
         self.placements += reply.placements.len() as u64;
+        self.add_answer(reply.coverage.as_ref(), latency);
+    }
+
+    /// Counts a finished slate with the offers that the node has claimed for it.
+    pub fn add_slate(&mut self, reply: &BuildSlateResponse, latency: Duration) {
+        self.offers += (reply.placements().count() + reply.refused.len()) as u64;
+        self.add_answer(reply.coverage.as_ref(), latency);
+    }
+
+    fn add_answer(&mut self, coverage: Option<&Coverage>, latency: Duration) {
+        self.answered += 1;
         self.latency_micros += latency.as_micros() as u64;
-        let missing = reply.coverage.iter().flat_map(|coverage| &coverage.missing);
+        let missing = coverage.iter().flat_map(|coverage| &coverage.missing);
         let mut reasons: Vec<_> = missing.map(|shard| shard.reason().as_str_name()).collect();
         reasons.sort_unstable();
         reasons.dedup();

@@ -76,6 +76,18 @@ impl MeteredClient {
         self.with_retries(|| client.score(request.clone())).await
     }
 
+    /// Retries a finished slate like [`Self::score_with_retries`].
+    ///
+    /// # Errors
+    /// The same as for a score.
+    pub async fn slate_with_retries(
+        &mut self,
+        request: &v1::BuildSlateRequest,
+    ) -> Result<(v1::BuildSlateResponse, Duration), CallError> {
+        let client = self.scores.clone();
+        self.with_retries(|| client.request_slate(request)).await
+    }
+
     /// Retries a claim like [`Self::score_with_retries`]. The tokens of a lost answer are never reported, so they
     /// expire.
     ///

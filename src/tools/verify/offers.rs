@@ -1,6 +1,10 @@
 //! Checks offers and the results of claims against the contract.
 
-use andante_api::v1::{CampaignSpec, ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse};
+use std::collections::BTreeSet;
+
+use andante_api::v1::{
+    BuildSlateResponse, CampaignSpec, ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse,
+};
 
 use crate::{slate, verify::Findings};
 
@@ -34,10 +38,46 @@ impl Findings {
         }
         let organic = slate::best(request.relevances.iter().copied(), request.slate_length as usize, []);
         for offer in &reply.offers {
-            let fault = offer_fault(request, offer, spec_of(&offer.campaign));
-            if let Some(fault) = fault.or_else(|| slate_fault(offer, organic.contains(&offer.candidate))) {
-                self.wrong_answer(format!("{}: the offer for {} {fault}", offer.campaign, offer.track_id));
-            }
+            self.check_offer(request, offer, spec_of(&offer.campaign), &organic);
+        }
+    }
+
+    /// Checks the finished slate for such a request, whose candidates must all differ.
+    pub fn check_slate<'a>(
+        &mut self,
+        request: &ScoreRequest,
+        reply: &BuildSlateResponse,
+        spec_of: impl Fn(&str) -> Option<&'a CampaignSpec>,
+    ) {
+        let organic = slate::best(request.relevances.iter().copied(), request.slate_length as usize, []);
+        let unpaid = reply.tracks.iter().filter(|track| track.placement.is_none()).chain(&reply.displaced);
+        let unpaid: BTreeSet<u32> = unpaid.map(|track| track.candidate).collect();
+        if reply.tracks.len() != organic.len() || unpaid != organic.iter().copied().collect() {
+            self.wrong_answer("a slate differed from the ranker's own by more than its placements".into());
+        }
+        for track in &reply.tracks {
+            let Some(Placement { track_id, campaign, score, price_micros, token, .. }) = track.placement.clone() else {
+                continue;
+            };
+            let owner = track.owner.clone();
+            let offer = Offer {
+                candidate: track.candidate,
+                track_id,
+                score,
+                campaign,
+                owner,
+                price_micros,
+                quote: token,
+                ..Offer::default()
+            };
+            self.check_offer(request, &offer, spec_of(&offer.campaign), &organic);
+        }
+    }
+
+    fn check_offer(&mut self, request: &ScoreRequest, offer: &Offer, spec: Option<&CampaignSpec>, organic: &[u32]) {
+        let fault = offer_fault(request, offer, spec);
+        if let Some(fault) = fault.or_else(|| slate_fault(offer, organic.contains(&offer.candidate))) {
+            self.wrong_answer(format!("{}: the offer for {} {fault}", offer.campaign, offer.track_id));
         }
     }
 

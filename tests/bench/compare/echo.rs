@@ -4,8 +4,9 @@
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
 use andante_api::v1::{
-    ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
+    BuildSlateRequest, BuildSlateResponse, ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
     score_service_server::{ScoreService, ScoreServiceServer},
+    slate_service_server::{SlateService, SlateServiceServer},
 };
 use prost::Message as _;
 use tokio::runtime::Runtime;
@@ -13,19 +14,28 @@ use tonic::{Request, Response, Status, transport::Server};
 
 use super::{
     Args,
-    cluster::{Cluster, Setup, until},
+    cluster::until,
     figures::Row,
     process::Process,
-    scores::{AWAKE_AFTER, Scored, recommended, requests, with_slots},
+    scores::{AWAKE_AFTER, Scored, build_slate, flows, recommended, start_cluster},
 };
 
 /// A server that sends the same replies to everybody.
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 struct Echo {
     #[prost(message, required, tag = "1")]
     scored: ScoreResponse,
     #[prost(message, required, tag = "2")]
     claimed: ClaimResponse,
+    #[prost(message, required, tag = "3")]
+    built: BuildSlateResponse,
+}
+
+#[async_trait::async_trait]
+impl SlateService for Echo {
+    async fn build_slate(&self, _: Request<BuildSlateRequest>) -> Result<Response<BuildSlateResponse>, Status> {
+        Ok(Response::new(self.built.clone()))
+    }
 }
 
 #[async_trait::async_trait]
@@ -42,28 +52,29 @@ impl ScoreService for Echo {
 /// Serves the replies in a file until the process is killed.
 pub(crate) async fn serve(replies: &Path, addr: SocketAddr) -> anyhow::Result<()> {
     let echo = Echo::decode(&*std::fs::read(replies)?)?;
-    Ok(Server::builder().add_service(ScoreServiceServer::new(echo)).serve(addr).await?)
+    let slates = SlateServiceServer::new(echo.clone());
+    Ok(Server::builder().add_service(slates).add_service(ScoreServiceServer::new(echo)).serve(addr).await?)
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16));
-    let node = runtime.block_on(Scored::with_campaigns(&cluster))?;
+    let cluster = start_cluster(1);
+    let mut node = runtime.block_on(Scored::with_campaigns(&cluster))?;
     let mut rows = Vec::new();
-    let flows = [("offers and a claim of five", recommended()), ("five slots", with_slots(5))];
-    for (place, (flow, mix)) in flows.into_iter().enumerate() {
-        let requests = requests(&mix);
+    for (place, (flow, builds_slates, requests)) in flows().into_iter().enumerate() {
+        node.builds_slates = builds_slates;
         let length = Duration::from_secs(args.seconds.into());
         // The first requests only tell the node that there is traffic.
         runtime.block_on(node.measure(&requests, args.clients, AWAKE_AFTER))?;
         let (scored, claimed) = runtime.block_on(node.replies(&requests[0]))?;
+        let built = runtime.block_on(build_slate(node.channels[0].clone(), recommended().request(0)))?;
         let file = cluster.dir().join(format!("replies-{place}"));
-        std::fs::write(&file, Echo { scored, claimed }.encode_to_vec())?;
+        std::fs::write(&file, Echo { scored, claimed, built }.encode_to_vec())?;
         let addr = SocketAddr::from(([127, 0, 2, 1 + place as u8], 7400));
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--reply").arg(&file).args(["--addr", &addr.to_string()]);
         let process = Process::start(&mut command)?;
         until("the server to listen", || std::net::TcpStream::connect(addr).ok());
-        let echo = Scored::new(&[addr.to_string()], vec![process.id()])?;
+        let echo = Scored { builds_slates, ..Scored::new(&[addr.to_string()], vec![process.id()])? };
         runtime.block_on(echo.check(&requests))?;
         let mut row = Row::new(format!("one node beside a bare gRPC server, {flow}"));
         for _ in 0..args.rounds {

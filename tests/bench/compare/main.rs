@@ -12,6 +12,7 @@
 //! ```
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
+mod caps;
 mod echo;
 mod encoded;
 mod etcd;
@@ -50,6 +51,8 @@ enum With {
     Echo,
     /// Placements with a script in Redis: one node, and three.
     Redis,
+    /// Finished slates on a serve-only node, with and without a frequency cap.
+    Caps,
     /// Settles with puts in etcd, three nodes each.
     Etcd,
     /// Offers and claims on the second of `--programs` with those on the first.
@@ -157,6 +160,7 @@ fn main() -> anyhow::Result<()> {
         rows.extend(match with {
             With::Echo => echo::compare(&args, &runtime)?,
             With::Redis => redis::compare(&args, &runtime)?,
+            With::Caps => caps::compare(&args, &runtime)?,
             With::Etcd => etcd::compare(&args, &runtime)?,
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,

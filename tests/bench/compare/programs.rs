@@ -125,7 +125,7 @@ struct Sample {
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
         let node = turns::node(program);
-        let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
+        let Scored { mut channels, pids, .. } = Scored::with_campaigns(&node).await?;
         let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
         let caller = Arc::new(Caller { channel: channels.swap_remove(0), requests, claims });

@@ -1,6 +1,6 @@
 //! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
 //! and takes a token from each winner. Redis is one process and writes nothing to its disk. The script needs one call,
-//! as a request with slots does, while offers need a second call for their claim.
+//! as a finished slate and slots do, while offers need a second call for their claim.
 
 use std::{
     net::Ipv4Addr,
@@ -17,10 +17,10 @@ use tokio::runtime::Runtime;
 
 use super::{
     Args,
-    cluster::{Cluster, Setup, until},
+    cluster::until,
     figures::{Figure, Row},
     process::Process,
-    scores::{AWAKE_AFTER, Scored, load, mix, recommended, requests, with_slots},
+    scores::{AWAKE_AFTER, Scored, flows, load, mix, requests, start_cluster, with_slots},
 };
 
 const CONNECTIONS: usize = 4;
@@ -103,23 +103,24 @@ async fn score(
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
     let slots = requests(&with_slots(SLOTS));
     let length = Duration::from_secs(args.seconds.into());
-    let flows = [("offers and a claim of five", requests(&recommended())), ("five slots", slots.clone())];
+    let flows = flows();
     let mut rows = Vec::new();
     for nodes in [1, 3] {
-        let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16));
-        cluster.until_healthy();
-        let scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
+        let cluster = start_cluster(nodes);
+        let mut scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
         let redis = Redis::start(runtime)?;
-        runtime.block_on(scored.measure(&flows[0].1, args.clients, AWAKE_AFTER))?;
-        let mut pair = flows.each_ref().map(|(flow, _)| Row::new(format!("{nodes} of ours beside one Redis, {flow}")));
+        runtime.block_on(scored.measure(&flows[0].2, args.clients, AWAKE_AFTER))?;
+        let mut of_flows =
+            flows.each_ref().map(|(flow, ..)| Row::new(format!("{nodes} of ours beside one Redis, {flow}")));
         for _ in 0..args.rounds {
             let theirs = runtime.block_on(redis.measure(&slots, args.clients, length))?;
-            for (row, (_, requests)) in pair.iter_mut().zip(&flows) {
+            for (row, (_, builds_slates, requests)) in of_flows.iter_mut().zip(&flows) {
+                scored.builds_slates = *builds_slates;
                 row.add(runtime.block_on(scored.measure(requests, args.clients, length))?, theirs);
                 runtime.block_on(scored.check(requests))?;
             }
         }
-        rows.extend(pair);
+        rows.extend(of_flows);
     }
     Ok(rows)
 }

@@ -9,8 +9,9 @@ use std::{
 };
 
 use andante_api::v1::{
-    CampaignSpec, ClaimRequest, ClaimResponse, ImportCampaignsRequest, ScoreRequest, ScoreResponse,
-    campaign_service_client::CampaignServiceClient, score_service_client::ScoreServiceClient,
+    BuildSlateRequest, BuildSlateResponse, CampaignSpec, ClaimRequest, ClaimResponse, ImportCampaignsRequest,
+    ScoreRequest, ScoreResponse, campaign_service_client::CampaignServiceClient,
+    score_service_client::ScoreServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
@@ -18,7 +19,7 @@ use andante_tools::{
     load::{CancellationToken, Flow, closed_loop},
 };
 use anyhow::ensure;
-use futures::TryFutureExt as _;
+use futures::{TryFutureExt as _, future::Either};
 use tokio::time::sleep;
 use tonic::{
     Request,
@@ -26,7 +27,7 @@ use tonic::{
 };
 
 use super::{
-    cluster::Cluster,
+    cluster::{Cluster, Setup},
     figures::{Figure, Meter},
 };
 
@@ -41,7 +42,7 @@ pub(crate) const WARM_UP: Duration = Duration::from_secs(2);
 /// After this much load, every campaign has an actor that knows the traffic of each node.
 pub(crate) const AWAKE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
-const HOUR_MS: u64 = 3_600_000;
+pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const SLATE_LENGTH: u32 = 10;
 /// The number of offers that a request claims, if it gets as many.
 pub(crate) const CLAIMS: usize = 5;
@@ -51,7 +52,25 @@ pub(crate) fn mix(flow: Flow) -> Mix {
     Mix::standard("compare", flow)
 }
 
-/// The usual mix in the recommended flow, in which a request asks for offers and gives its slate length.
+/// The flows that are compared with other servers, each with whether it builds slates.
+pub(crate) fn flows() -> [(&'static str, bool, Arc<[ScoreRequest]>); 3] {
+    [
+        ("a finished slate", true, requests(&recommended())),
+        ("offers and a claim of five", false, requests(&recommended())),
+        ("five slots", false, requests(&with_slots(CLAIMS as u32))),
+    ]
+}
+
+/// Starts a cluster in which a slate has at most as many placements as the other flows.
+pub(crate) fn start_cluster(nodes: usize) -> Cluster {
+    let share = format!("settings.promoted_share={}", CLAIMS as f64 / f64::from(SLATE_LENGTH));
+    let cluster =
+        Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16).with_args(&["--set", &share]));
+    cluster.until_healthy();
+    cluster
+}
+
+/// The usual mix with a slate length.
 pub(crate) fn recommended() -> Mix {
     Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Offers) }
 }
@@ -73,13 +92,15 @@ pub(crate) fn connect(addresses: &[String]) -> anyhow::Result<Vec<Channel>> {
 
 /// Servers that answer score requests.
 pub(crate) struct Scored {
+    /// Whether each request is sent as one BuildSlate call for a new listener.
+    pub(crate) builds_slates: bool,
     pub(crate) channels: Vec<Channel>,
     pub(crate) pids: Vec<u32>,
 }
 
 impl Scored {
     pub(crate) fn new(addresses: &[String], pids: Vec<u32>) -> anyhow::Result<Self> {
-        Ok(Self { channels: connect(addresses)?, pids })
+        Ok(Self { builds_slates: false, channels: connect(addresses)?, pids })
     }
 
     /// Imports the campaigns of the usual mix into a cluster.
@@ -112,6 +133,10 @@ impl Scored {
     pub(crate) async fn check(&self, requests: &[ScoreRequest]) -> anyhow::Result<()> {
         let mut placements = 0;
         for request in &requests[..SAMPLE] {
+            if self.builds_slates {
+                placements += build_slate(self.channels[0].clone(), request.clone()).await?.placements().count();
+                continue;
+            }
             let (scored, claimed) = self.replies(request).await?;
             placements += scored.placements.len() + claimed.results.iter().flat_map(|one| &one.placement).count();
         }
@@ -129,12 +154,25 @@ impl Scored {
     ) -> anyhow::Result<Figure> {
         let channels = self.channels.clone();
         let requests = requests.clone();
+        let builds_slates = self.builds_slates;
         let call = move |client: usize, number: u64| {
             let request = requests[number as usize % requests.len()].clone();
-            score_and_claim(channels[client % channels.len()].clone(), request).map_ok(drop)
+            let channel = channels[client % channels.len()].clone();
+            if builds_slates {
+                Either::Left(build_slate(channel, request).map_ok(drop))
+            } else {
+                Either::Right(score_and_claim(channel, request).map_ok(drop))
+            }
         };
         load(clients, length, &self.pids, call).await
     }
+}
+
+pub(crate) async fn build_slate(channel: Channel, request: ScoreRequest) -> anyhow::Result<BuildSlateResponse> {
+    static LISTENERS: AtomicUsize = AtomicUsize::new(0);
+    let listener_id = LISTENERS.fetch_add(1, Ordering::Relaxed).to_string();
+    let request = BuildSlateRequest { listener_id, ..BuildSlateRequest::like(request) };
+    Ok(SlateServiceClient::new(channel).build_slate(deadlined(request)).await?.into_inner())
 }
 
 /// The second reply is empty if the first one has nothing to claim.

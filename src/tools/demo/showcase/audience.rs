@@ -52,7 +52,7 @@ impl Audience {
     pub(super) async fn listen(&self, number: u64, demand: Demand) -> Vec<OutcomeEvent> {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let request = Self::request(demand, &mut rng);
-        let slate = self.client.slate(&request, SLATE, &self.hold_out).await;
+        let slate = self.client.build_slate(&request, SLATE, &self.hold_out).await;
         let heard: Vec<_> = slate.tracks.iter().take_while(|_| rng.random_bool(STAY_CHANCE)).collect();
         let mut events = Vec::new();
         for placement in slate.placements().chain(&slate.held_out) {

@@ -17,6 +17,7 @@ const EXAMPLES: &str = "Examples:
   andante bench --flow slots --lists packed --candidates 500
   andante bench --addr 10.0.0.1:7400,10.0.0.2:7400 --find-max --p99-ms 20 --plot latency.svg";
 
+const SLATE_LENGTH_DEFAULT: u16 = 10;
 /// The placements that a request wants, unless --claims or --slots says otherwise.
 const PLACEMENTS_DEFAULT: u16 = 5;
 
@@ -62,8 +63,8 @@ pub(crate) struct Args {
     /// level is too low for offers.
     #[arg(long)]
     flow: Option<Flow>,
-    /// The form in which the requests carry their candidates. The default is `packed` with offers and `candidates`
-    /// otherwise.
+    /// The form in which the requests carry their candidates. The default is `packed` with a slate or offers, and
+    /// `candidates` otherwise.
     #[arg(long)]
     lists: Option<Lists>,
     /// Number of offers that each request claims. The default is 5.
@@ -73,11 +74,12 @@ pub(crate) struct Args {
     /// `--flow slots` is 5.
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=100))]
     slots: Option<u16>,
-    /// Send this slate length with each request, as a ranker should. It must be less than --candidates.
+    /// Send this slate length with each request, as a ranker should. It must be less than --candidates. The default of
+    /// `--flow slate` is 10.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..500))]
     slate_length: Option<u16>,
-    /// Share of the placements that are reported as billable streams, from 0 to 1. With offers, the others are reported
-    /// as skipped.
+    /// Share of the placements that are reported as billable streams, from 0 to 1. With a slate or offers, the others
+    /// are reported as skipped.
     #[arg(long, default_value_t = 0.5, value_name = "SHARE", value_parser = value::decimal)]
     reported: f64,
     /// Seed from which the requests are generated.
@@ -121,7 +123,8 @@ impl Args {
             "--candidates",
             candidates.into(),
         )?;
-        if let Some(length) = self.slate_length.filter(|length| *length >= candidates) {
+        let slate_length = self.slate_length.or((flow == Flow::Slate).then_some(SLATE_LENGTH_DEFAULT));
+        if let Some(length) = slate_length.filter(|length| *length >= candidates) {
             let rule = format!("--slate-length {length} must be less than --candidates, which is {candidates}");
             return Err(Failure::usage(rule));
         }
@@ -142,7 +145,7 @@ impl Args {
                 flow,
                 lists: self.lists.unwrap_or(flow.usual_lists()),
                 placements: placements.into(),
-                slate_length: self.slate_length.map_or(0, u32::from),
+                slate_length: slate_length.map_or(0, u32::from),
                 reported,
                 name: format!("bench-{:08x}", SystemRng.u64() as u32),
                 seed,
@@ -216,6 +219,8 @@ mod tests {
         for (line, expected) in [
             ("", Some((Flow::Offers, Lists::Packed, 5))),
             ("--claims 2 --lists candidates", Some((Flow::Offers, Lists::Candidates, 2))),
+            ("--flow slate", Some((Flow::Slate, Lists::Packed, 5))),
+            ("--flow slate --candidates 10 --promoted 5", None),
             ("--slots 3", Some((Flow::Slots, Lists::Candidates, 3))),
             ("--slots 0", Some((Flow::Preview, Lists::Candidates, 0))),
             ("--flow slots --lists packed", Some((Flow::Slots, Lists::Packed, 5))),
