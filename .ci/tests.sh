@@ -15,4 +15,7 @@ step_system_tests() { cargo test --locked --workspace --profile checked --test s
 step_simulation() { chaos/ci simulate; }
 step_real_faults() { chaos/ci real; }
 step_containers() { deploy/check-containers "$target/checked/andante"; }
-step_packages() { deploy/check-packages "$target/checked/andante"; }
+step_packages() {
+    deploy/check-packages "$target/checked/andante"
+    needs javac "the packages of the clients" deploy/package-clients "$target/package/clients"
+}

@@ -1,5 +1,5 @@
 # Runs .ci/run for each change and `.ci/run full` with the security advisories every night. For a tag, it also publishes
-# the program and the Debian package. After an edit, check this file with actionlint.
+# the program, the Debian package and the clients. After an edit, check this file with actionlint.
 name: CI
 
 on:
@@ -107,11 +107,16 @@ jobs:
             echo "The tag is $GITHUB_REF_NAME, but Cargo.toml has the version $version."
             exit 1
           fi
+      - name: Build the packages of the clients
+        run: |
+          source .ci/install.sh
+          apt-get update -q
+          apt-get install -q -y --no-install-recommends default-jdk-headless python3-venv "${java_packages[@]:?}"
+          deploy/package-clients target/assets
       - name: Build the program and the Debian package
         run: |
           cargo build --locked --release -p andante
           package=$(deploy/package target/release/andante)
-          mkdir target/assets
           cp "$package" target/assets/
           tar -czf "target/assets/andante-$GITHUB_REF_NAME-$(uname -m)-linux.tar.gz" LICENSE -C target/release andante
           cd target/assets
