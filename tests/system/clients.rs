@@ -46,7 +46,7 @@ impl Nodes {
         Self { cluster, token }
     }
 
-    fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         let mut addresses = self.cluster.addresses();
         addresses[NAMED] = addresses[NAMED].replace("127.0.0.1", "localhost");
         addresses

@@ -101,6 +101,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let Some(classes) = classes else { return };
     let points = repository("src/client/tests/hold_outs.tsv");
     assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
+    assert_eq!(succeed(&mut classes.program("BuiltSlates")).as_deref(), Ok("passed"));
     assert_eq!(succeed(&mut classes.program("Batches")).as_deref(), Ok("passed"));
     assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
     let rankings = repository("src/client/tests/rankings.tsv");
@@ -116,8 +117,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let mut nodes = Nodes::start();
     let example = classes.folder.path().join("Example.java");
     // On a busy machine, a virtual machine that has just started needs more than the default deadline to connect.
-    let patient =
-        nodes.example("java").replace("HoldOut.NONE)", "HoldOut.NONE, Duration.ofMinutes(1), Duration.ofMinutes(1))");
+    let patient = nodes.example("java").replace("HoldOut.NONE)", "HoldOut.NONE, Duration.ofMinutes(1))");
     fs::write(&example, patient).expect("writes");
     classes.compile(&STRICT, &[example]).expect("the manual's example compiles");
     nodes.run_until_it_prints(&mut classes.program("Example"));

@@ -17,6 +17,7 @@ mod java;
 mod joining;
 mod large_markets;
 mod market;
+mod plain_stub;
 mod python;
 mod shocked_markets;
 mod stops;

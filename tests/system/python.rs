@@ -38,8 +38,18 @@ fn unittest(python: &Path, modules: &[&str]) -> Command {
 #[test]
 fn the_python_clients_work_against_mock_nodes() {
     let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
-    let modules =
-        ["accounting", "batches", "campaigns", "opt_ins", "owners", "promotion", "retries", "slates", "tracks"];
+    let modules = [
+        "accounting",
+        "batches",
+        "built_slates",
+        "campaigns",
+        "opt_ins",
+        "owners",
+        "promotion",
+        "retries",
+        "slates",
+        "tracks",
+    ];
     let ran = succeed(&mut unittest(&python, &modules));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
@@ -50,7 +60,7 @@ fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
     let Some(python) = or_skip(test, install()) else { return };
     let mut nodes = Nodes::start();
     // On a busy machine, a new process needs more than the default deadline to connect.
-    let patient = nodes.example("python").replace("choose=", "score_deadline_s=60, claim_deadline_s=60, choose=");
+    let patient = nodes.example("python").replace("length=", "deadline_s=60, length=");
     nodes.run_until_it_prints(Command::new(&python).args(["-c", &patient]));
     let mut plain = Command::new(&python);
     plain.arg(repository("tests/python/plain.py")).arg(repository(SERVICE_CONFIG));

@@ -1,0 +1,31 @@
+//! The manual's example for Node, with the packaged `.proto` files and against real nodes with TLS.
+
+use std::{fs, path::Path, process::Command};
+
+use andante_testkit::skip::or_skip;
+
+use crate::{
+    clients::Nodes,
+    common::{repository, succeed},
+};
+
+const PACKAGES: [&str; 2] = ["@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1"];
+
+fn install(folder: &Path) -> Result<String, String> {
+    let install = ["install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix"];
+    succeed(Command::new("npm").args(install).arg(folder).args(PACKAGES))
+}
+
+#[test]
+fn a_plain_stub_in_node_bills_a_promoted_play() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let Some(_) = or_skip("a_plain_stub_in_node_bills_a_promoted_play", install(dir.path())) else { return };
+    succeed(Command::new(repository("deploy/package-clients")).arg(dir.path()).arg("protos")).expect("packages");
+    succeed(Command::new("sh").args(["-c", "tar -xzf andante-protos-*.tar.gz"]).current_dir(&dir)).expect("unpacks");
+    let nodes = Nodes::start();
+    let target = format!("ipv4:{}", nodes.addresses().join(",").replace("localhost", "127.0.0.1"));
+    let example = nodes.example("js").replace("dns:///andante.example:7400", &target);
+    let program = dir.path().join("ranker.js");
+    fs::write(&program, example).expect("writes");
+    assert_eq!(nodes.run_until_it_prints(Command::new("node").arg(program)), "nl-01 OUTCOME_STATUS_BILLED");
+}
