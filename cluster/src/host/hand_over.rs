@@ -15,10 +15,8 @@ use crate::{
     raft::{config::LEASE, types::Vote},
 };
 
-/// The time to transfer all leaderships, and the most that slow disks add to it. Groups that are left elect a leader by
-/// themselves. A node tries twice, which must fit into the minute that service managers give it to stop.
+/// Time to transfer all leaderships; groups that are left elect a leader by themselves.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
-const SLOW_DISKS_EXTRA_MAX: Duration = Duration::from_secs(12);
 /// Time between two checks which groups this node still leads.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// A successor that is further behind would block writes until it has caught up.
@@ -47,8 +45,7 @@ pub(super) async fn hand_over(shared: &Arc<Shared>) -> usize {
             }
         }
     };
-    let extra = (2 * shared.write_allowance()).min(SLOW_DISKS_EXTRA_MAX);
-    if timeout(HAND_OVER_TIMEOUT + extra, handed_over).await.is_ok() {
+    if timeout(HAND_OVER_TIMEOUT, handed_over).await.is_ok() {
         return 0;
     }
     let left = led().len();
@@ -72,22 +69,24 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let heard = metrics.heartbeat.unwrap_or_default();
     let matched = metrics.replication.unwrap_or_default();
+    let stored = |voter: &NodeId| matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
     let last = metrics.last_log_index.unwrap_or(0);
     let voters = metrics.committed_membership_config.voter_ids();
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
     let mut fit: Vec<NodeId> = voters
         .filter(|voter| shared.away(*voter).is_none() && !shared.vitals.differs(*voter, group.id()))
         .filter(|voter| matches!(heard.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
-        .filter(|voter| {
-            let matched = matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
-            matched + MAX_LAG >= last
-        })
+        .filter(|voter| stored(voter) + MAX_LAG >= last)
         .collect();
     fit.sort_unstable();
     // Groups start with different voters, so that the leaderships are spread.
     let first = group.id().0 as usize % fit.len().max(1);
     fit.rotate_left(first);
-    fit.shared_sort_by_key(|voter| shared.unfit(*voter).is_some());
+    // A successor stands only once it has stored the whole log. On a slow disk, that can use up the time of its transfer,
+    // and it would then compete with the next successor.
+    let furthest = fit.iter().map(stored).max().unwrap_or(0);
+    let is_late = |voter: &NodeId| stored(voter) < furthest && !allowance_of(shared, *voter).is_zero();
+    fit.shared_sort_by_key(|voter| (shared.unfit(*voter).is_some(), is_late(voter)));
     fit
 }
 
@@ -146,8 +145,7 @@ pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) 
             }
         };
         // The successor stores its vote, and then this node does.
-        let _is_late =
-            timeout(allowance + allowance.max(allowance_of(shared, shared.node_id)), election).await.is_err();
+        let _is_late = timeout(2 * allowance, election).await.is_err();
     };
     tokio::select! {
         biased;
