@@ -519,7 +519,10 @@ impl World {
                 self.crash(node);
             }
         }
-        self.crash_serve_only();
+        let extras: Vec<_> = self.slots().skip(self.nodes.len()).cloned().collect();
+        for slot in extras {
+            self.cut_power(&slot);
+        }
     }
 
     /// Gives a node the program of this feature level, and restarts the node unless it is down.
