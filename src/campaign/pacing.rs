@@ -637,6 +637,7 @@ impl Pacer {
             billed: self.plays(settled_micros as f64),
             pending: self.plays(holds.pending_micros()),
             expected: self.plays(self.expected_micros()),
+            missing: self.plays(holds.missing_micros as f64),
             billable_share: self.share.mean(),
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };

@@ -54,6 +54,8 @@ pub(crate) struct Money {
     /// The issued tokens that are neither billed nor released, and those of them that are expected to bill.
     pub(crate) pending: f64,
     pub(crate) expected: f64,
+    /// The plays that pacing assumes while their reports are missing, and which can no longer bill.
+    pub(crate) missing: f64,
     pub(crate) billable_share: f64,
     /// The time since the flight began or the campaign was last changed.
     pub(crate) running_ms: u64,
@@ -91,6 +93,9 @@ impl Diagnosis {
             diagnosis.block(reason);
             diagnosis.explanation = diagnosis.first();
             return diagnosis;
+        }
+        if money.missing >= 1.0 && money.is_behind() {
+            diagnosis.block(LostReason::NotReported);
         }
         let stranded = money.pending - money.expected;
         if money.budget - money.billed - money.pending < 1.0 && stranded >= 0.5 {
@@ -225,6 +230,7 @@ mod tests {
         billed: 1_000.0,
         pending: 0.0,
         expected: 0.0,
+        missing: 0.0,
         billable_share: 0.8,
         running_ms: 3_600_000,
     };
@@ -247,6 +253,13 @@ mod tests {
 
     fn diagnose(funnel: Funnel, money: Money) -> Diagnosis {
         Diagnosis::new(funnel, &money, &Counters { billed: money.billed as u64, ..Counters::default() }, NOW_MS)
+    }
+
+    #[test]
+    fn a_campaign_whose_reports_have_stopped_is_not_said_to_catch_up() {
+        for (missing, expected) in [(0.0, CatchingUp), (4_000.0, NotReported)] {
+            assert_eq!(diagnose(funnel(1_000, 250, 13, &[]), Money { missing, ..BEHIND }).explanation, Some(expected));
+        }
     }
 
     #[test]

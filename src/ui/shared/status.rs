@@ -98,7 +98,7 @@ pub fn unspent(status: &GetClusterStatusResponse) -> Option<String> {
         [status.unspent_micros, status.booked_micros].map(|micros| money_text(micros / CENT_MICROS * CENT_MICROS));
     let share = percent::<0>(status.unspent_micros as f64 / status.booked_micros.max(1) as f64);
     (status.unspent_micros >= CENT_MICROS)
-        .then(|| format!("{unspent} of the booked {booked} ({share}) is projected to stay unspent"))
+        .then(|| format!("at least {unspent} of the booked {booked} ({share}) is projected to stay unspent"))
 }
 
 /// A shard's leader, for a table.
