@@ -42,6 +42,8 @@ const USUAL_MEMORY_PART: u64 = 5;
 /// A gap that the watermark has passed awaits its backlog for this long, or for this part of the rest of the flight.
 const BACKLOG_WAIT_MS: u64 = 2 * DAY_MS;
 const BACKLOG_WAIT_PART: u64 = 3;
+/// Daily logs alone do not keep reports away for this long.
+const LONG_STALL_MS: u64 = 5 * DAY_MS / 2;
 /// No token counts as missing for longer.
 const MISSING_MAX_MS: u64 = 8 * DAY_MS;
 /// If most plays come late, days of spend rest on the billable share. The shard's then weighs as much as this many tokens.
@@ -286,7 +288,11 @@ impl Reading<'_> {
         }
         let counters = &self.campaign.counters;
         let prior = if 2 * counters.billed_late > counters.billed { LATE_SHARE_PRIOR } else { SHARE_PRIOR };
-        let share = (plays + prior * self.chances.billable_share) / (tokens + prior);
+        let blended = |prior: f64| (plays + prior * self.chances.billable_share) / (tokens + prior);
+        // A long stall lowers the shard's share too, which must then not outweigh the campaign's own.
+        let stall = self.watermark.gaps.last().filter(|_| self.watermark.is_stalled());
+        let is_long = stall.is_some_and(|gap| self.now_ms.saturating_sub(gap.from_ms) >= LONG_STALL_MS);
+        let share = if is_long { blended(prior).max(blended(SHARE_PRIOR)) } else { blended(prior) };
         KnownShare { share: share.min(1.0), tokens }
     }
 

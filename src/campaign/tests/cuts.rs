@@ -74,17 +74,17 @@ fn a_start_in_the_past_does_not_lower_the_late_reserve() {
 }
 
 #[test]
-fn the_reserve_of_an_older_log_ends_with_the_first_grant_at_level_7() {
+fn the_reserve_of_an_older_log_is_not_renewed_at_level_7() {
     let (mut stage, late) = after_cut(CUTS[0]);
     stage.settle(late);
-    let end_ms = stage.campaign().created_ms + DAY_MS;
-    update(&mut stage, |spec| (spec.end_ms, spec.budget_micros) = (end_ms, 1_000 * PRICE_MICROS));
-    stage.grant(1);
-    assert!(stage.campaign().late_reserve.flight_micros > 0);
-    let tick = Tick { now_ms: stage.now_ms, keeps_terms: true, ends_late_reserves: true, ..Tick::default() };
-    stage.apply(command::Kind::Tick(tick));
-    stage.grant(1);
-    assert_eq!(stage.campaign().late_reserve.flight_micros, 0);
-    update(&mut stage, |spec| spec.budget_micros += PRICE_MICROS);
-    assert_eq!(stage.campaign().late_reserve.flight_micros, 0);
+    let created_ms = stage.campaign().created_ms;
+    let reserves = [(false, 1_000), (true, 1_001)].map(|(ends_late_reserves, plays)| {
+        let tick = Tick { now_ms: stage.now_ms, follows_late_reports: true, ends_late_reserves, ..Tick::default() };
+        stage.apply(command::Kind::Tick(tick));
+        update(&mut stage, |spec| {
+            (spec.start_ms, spec.end_ms, spec.budget_micros) = (created_ms, created_ms + DAY_MS, plays * PRICE_MICROS);
+        });
+        stage.campaign().late_reserve.flight_micros
+    });
+    assert!(reserves[0] > 0 && reserves[1] == 0, "{reserves:?}");
 }
