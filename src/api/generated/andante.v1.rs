@@ -10725,7 +10725,7 @@ pub mod slate_service_client {
         /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
         /// UNIMPLEMENTED.
         ///
-        /// Every call issues new tokens. It is safe to repeat if you play only one of the responses. The tokens of a lost
+        /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
         /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
         pub async fn build_slate(
             &mut self,
@@ -10778,7 +10778,7 @@ pub mod slate_service_server {
         /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
         /// UNIMPLEMENTED.
         ///
-        /// Every call issues new tokens. It is safe to repeat if you play only one of the responses. The tokens of a lost
+        /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
         /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
         async fn build_slate(
             &self,
