@@ -7,7 +7,7 @@ use andante_api::v1::{
 use andante_base::{feature::HISTORY, settings::Settings};
 use andante_management::ListQuery;
 use andante_testkit::{
-    served::{fields, spec, why},
+    served::{Served, fields, spec, why},
     trio::{NODES, PATIENCE, Trio, streamed},
 };
 use tokio::time::{Duration, Instant};
@@ -165,14 +165,14 @@ async fn a_cluster_that_may_have_older_nodes_lists_by_name_and_refuses_a_search(
 
 #[tokio::test(start_paused = true)]
 async fn the_status_adds_up_the_booked_budgets_and_what_will_stay_unspent() {
-    let trio = Trio::start(SHARDS).await;
-    let api = trio.serve(0).await;
-    create(&mut Client::new(api.channel.clone())).await;
-    trio.until("the running campaigns to count as behind", |trio| counted(trio, "behind") == 6).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let mut cluster = v1::cluster_service_client::ClusterServiceClient::new(api.channel.clone());
+    let served = Served::start().await;
+    let young = spec("young");
+    let budget_micros = young.budget_micros;
+    served.create(v1::CampaignSpec { end_ms: young.end_ms - 57 * MINUTE_MS, ..spec("without-traffic") }).await;
+    served.create(young).await;
+    tokio::time::sleep(Duration::from_secs(150)).await;
+    let mut cluster = v1::cluster_service_client::ClusterServiceClient::new(served.channel.clone());
     let status = cluster.get_cluster_status(v1::GetClusterStatusRequest::default()).await.expect("reads").into_inner();
-    // No request has come for the six running campaigns. The scheduled one is booked too, but not the paused one.
-    let budget_micros = spec("any").budget_micros;
-    assert_eq!((status.booked_micros, status.unspent_micros), (7 * budget_micros, 6 * budget_micros));
+    assert_eq!((status.booked_micros, status.unspent_micros), (2 * budget_micros, budget_micros));
+    served.stop().await;
 }

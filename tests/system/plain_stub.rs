@@ -26,6 +26,10 @@ fn a_plain_stub_in_node_bills_a_promoted_play() {
     let target = format!("ipv4:{}", nodes.addresses().join(",").replace("localhost", "127.0.0.1"));
     let example = nodes.example("js").replace("dns:///andante.example:7400", &target);
     let program = dir.path().join("ranker.js");
-    fs::write(&program, example).expect("writes");
+    // On a busy machine, a new process needs more than the usual deadlines.
+    fs::write(&program, example.replace("+ 1000", "+ 60000").replace(": 3000", ": 60000")).expect("writes");
+    let config = dir.path().join("andante-protos/service-config.json");
+    let usual = fs::read_to_string(&config).expect("the package has it");
+    fs::write(config, usual.replace(r#""3s""#, r#""60s""#).replace(r#""5s""#, r#""60s""#)).expect("writes");
     assert_eq!(nodes.run_until_it_prints(Command::new("node").arg(program)), "nl-01 OUTCOME_STATUS_BILLED");
 }
