@@ -59,7 +59,7 @@ pub struct SlateCall {
     pub hold_out_share: f64,
     /// Selects those listeners.
     pub hold_out_salt: String,
-    /// The listener's group, if the caller assigns it.
+    /// Whether the listener is held out, if the caller decides that itself.
     pub hold_out: Option<bool>,
 }
 

@@ -70,7 +70,7 @@ impl View {
         terms.ceiling.at(self.settings.money(self.settings.price_micros))
     }
 
-    /// The bid for a candidate after a draw from 0 to 1. No score falls as the draw rises.
+    /// The bid for a candidate with a random number from 0 to 1. A higher number never gives a lower score.
     #[inline]
     pub(super) fn bid_at(
         &self,
