@@ -185,8 +185,10 @@ fn is_other_header(Row { fields, .. }: &Row, used: &[usize], header: &[String]) 
 }
 
 /// Whether a row is a repeated header or a total.
-fn is_filler(Row { fields, .. }: &Row, key: usize, header: &[String]) -> bool {
-    is_same(&fields[key], &header[key]) || table::is_total(fields, key)
+fn is_filler(Row { fields, line, .. }: &Row, key: usize, header: &[String]) -> bool {
+    // A number that is too large to count the rows above is the id of a song with a title such as Summa.
+    let has_id = fields[key].parse::<u64>().is_ok_and(|number| number >= *line);
+    is_same(&fields[key], &header[key]) || !has_id && table::is_total(fields, key)
 }
 
 /// Whether a row has only some words in its first cell. An ISRC may be written with spaces too.

@@ -159,9 +159,13 @@ impl<'a> Rows<'a> {
         let Header { separator, columns, .. } = &self.header;
         let is_row = |piece: &Piece<'_>| self.fits(&piece.text().split(*separator).collect::<Vec<_>>());
         let has_play = |text: &str| text.split([*separator, '\n']).any(is_play);
+        let is_play_alone = || {
+            let text = first.text();
+            let alone = self.entry(&text.split(*separator).collect::<Vec<_>>(), false, &text);
+            has_play(&text) && !matches!(alone, Entry::Bad(_))
+        };
         let matters = |(at, field): (usize, &String)| {
-            let mixes =
-                || columns.iter().flatten().any(|column| column.index > at) && is_row(first) && has_play(&first.text());
+            let mixes = || columns.iter().flatten().any(|column| column.index > at) && is_play_alone();
             field.contains('\n') && (has_play(field) || mixes())
         };
         is_row(last) && fields.iter().enumerate().any(matters)

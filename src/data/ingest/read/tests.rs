@@ -172,6 +172,8 @@ fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
         let text = format!("token,stream_ms,track_ms\n{renamed}");
         assert_means(&text, json!({"as": "last-stream"}), &[(3, "bad stream_ms: the value is missing")]);
     }
+    let valid = "token,title,kind,stream_ms\n<T>,\"sun, sea, sand\nsalt, wind\",stream,7\n";
+    assert_means(valid, json!({}), &[(2, "STREAM 7")]);
     let mixed = "token,title,kind,stream_ms\n<T>,\"Heroes,stream,4\n,Mix 12\",stream,187000\n";
     assert_means(mixed, json!({}), &[(2, "bad further rows")]);
     assert_means("token,kind,a,b\ntoken,event,a,b\n<T>,save,,\n", json!({}), &[(3, "bad new header")]);
