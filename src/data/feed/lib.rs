@@ -39,3 +39,4 @@ pub use error::ExportError;
 pub use exporter::{ExportEvent, ExportOptions, Exporter};
 pub use gaps::{Gap, gaps};
 pub use layout::date_of;
+pub use shard::check_kinds;

@@ -26,6 +26,17 @@ pub(crate) enum Progress {
     Behind,
 }
 
+/// Refuses rows of a kind that only a later program knows. Storing them would drop their new fields for good.
+pub fn check_kinds(rows: &[FeedRow]) -> Result<(), ExportError> {
+    match rows.iter().find(|row| row.kind() == FeedRowKind::Unspecified) {
+        None => Ok(()),
+        Some(FeedRow { shard, position, kind, .. }) => Err(ExportError::Mismatch(format!(
+            "shard {shard} has a row of the unknown kind {kind} at position {position}. Run this command with the \
+             version that the nodes run. The cluster keeps the rows until then"
+        ))),
+    }
+}
+
 impl Exporter {
     /// Exports the next batch of a shard. It is safe to drop the future, or to kill the process, at any point.
     #[boxed]
@@ -119,6 +130,7 @@ impl Exporter {
         while fill == Fill::Open
             && let Some(message) = stream.next().await?
         {
+            check_kinds(&message.rows)?;
             fill = batch.add(message);
         }
         Ok((batch, fill))
@@ -194,5 +206,18 @@ impl Exporter {
 
     pub(crate) fn cursor(&self, shard: u32, position: u64) -> FeedCursor {
         FeedCursor { shard, position, reader_id: self.reader.id.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_of_an_unknown_kind_stops_the_export() {
+        let rows = [FeedRowKind::Rights.into(), 99].map(|kind| FeedRow { kind, ..FeedRow::default() });
+        assert!(check_kinds(&rows[..1]).is_ok());
+        let error = check_kinds(&rows).expect_err("is refused");
+        assert!(!error.is_retried() && error.to_string().contains("unknown kind 99"), "{error}");
     }
 }

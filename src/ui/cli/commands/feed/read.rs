@@ -140,6 +140,7 @@ async fn print(
             Err(error) => return Err(error.into()),
         };
         was_working = true;
+        andante_feed::check_kinds(&rows)?;
         for row in rows.iter().filter(|row| row.kind() == FeedRowKind::Gap) {
             output.note(gap(row.shard, &(row.position..row.until_position)));
         }
