@@ -1745,6 +1745,9 @@ pub struct BookAdjustmentResponse {
     /// Whether an earlier call had already booked it.
     #[prost(bool, tag = "2")]
     pub repeated: bool,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What the rows of a report are grouped by. The comments are also the help of `andante report --by`.
 #[cfg_attr(
@@ -5811,8 +5814,12 @@ pub struct Owner {
     /// if no month is closed.
     #[prost(string, tag = "9")]
     pub last_closed_day: ::prost::alloc::string::String,
+    /// The credit limit without the payments, in micros. Unset means no limit. Before feature level 6, it includes them.
+    #[prost(int64, optional, tag = "10")]
+    pub limit_micros: ::core::option::Option<i64>,
 }
-/// How much of its limits an owner uses.
+/// How much of its limits an owner uses. Its `limit_micros`, less `balance_micros`, `uninvoiced_micros`,
+/// `open_budgets_micros` and `offset_micros`, is its `free_credit_micros`.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OwnerUsage {
@@ -5826,6 +5833,19 @@ pub struct OwnerUsage {
     /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
     #[prost(int64, optional, tag = "3")]
     pub free_credit_micros: ::core::option::Option<i64>,
+    /// The balance of its journal, which is negative if it has paid in advance. Programs before version 0.7 send neither
+    /// this field nor the later ones.
+    #[prost(int64, optional, tag = "4")]
+    pub balance_micros: ::core::option::Option<i64>,
+    /// The price of its plays in the months that are not closed.
+    #[prost(int64, tag = "5")]
+    pub uninvoiced_micros: i64,
+    /// The unspent budgets of its running campaigns, plus what the placements of its other campaigns may still bill.
+    #[prost(uint64, tag = "6")]
+    pub open_budgets_micros: u64,
+    /// The payments that SetCreditLimit has cancelled, less the debts that it has left outside the limit.
+    #[prost(int64, tag = "7")]
+    pub offset_micros: i64,
 }
 /// The request of GetOwner.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5851,14 +5871,14 @@ pub struct GetOwnerResponse {
     #[prost(message, repeated, tag = "3")]
     pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
 }
-/// A time whose changes a restore or a forced recovery may have lost.
+/// A time whose changes a restore or a forced recovery may have lost, or the time before the owner had an account.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MissingTime {
-    /// The data is complete up to this time, in UTC milliseconds.
+    /// The data is complete up to this time, in UTC milliseconds. It is 0 for the time before the account, which comes last.
     #[prost(uint64, tag = "1")]
     pub from_ms: u64,
-    /// The time of the restore or the recovery.
+    /// The time of the restore or the recovery, or the beginning of the account.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }
@@ -5903,6 +5923,13 @@ pub struct ListOwnersResponse {
     pub usages: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         OwnerUsage,
+    >,
+    /// The balance of each listed owner, by its name, if the request has `all_known`. The map is empty before feature level 6,
+    /// and while a shard does not answer.
+    #[prost(btree_map = "string, int64", tag = "5")]
+    pub balances_micros: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
     >,
 }
 /// The request of AddOwner.
@@ -5979,6 +6006,9 @@ pub struct SetTermsResponse {
     /// The number of all such campaigns.
     #[prost(uint64, tag = "3")]
     pub misfit_count: u64,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A campaign that does not fit its owner's terms.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -6014,6 +6044,9 @@ pub struct SetCreditLimitResponse {
     /// The payments that no longer add to the owner's credit because of this call, in micros.
     #[prost(uint64, tag = "2")]
     pub cancelled_payments_micros: u64,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of RecordPayment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6024,7 +6057,7 @@ pub struct RecordPaymentRequest {
     /// Required. The amount in micros.
     #[prost(uint64, tag = "2")]
     pub amount_micros: u64,
-    /// Required. What identifies the payment, such as an invoice number, in up to 200 bytes.
+    /// Required. What identifies the payment, such as the bank's transaction id, in up to 200 bytes.
     #[prost(string, tag = "3")]
     pub reference: ::prost::alloc::string::String,
     /// If true, `amount_micros` replaces the amount of the earlier payment with this reference, and 0 cancels that payment.
@@ -6042,6 +6075,9 @@ pub struct RecordPaymentResponse {
     /// Whether this payment had been recorded before, so that nothing changed.
     #[prost(bool, tag = "2")]
     pub repeated: bool,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of SetSuspension.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6099,7 +6135,7 @@ pub struct JournalEntry {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     /// What happened: `terms`, `credit_limit`, `payment`, `correction`, `adjustment`, `suspended`, `reinstated`,
-    /// `month_closed`, `month_reopened` or `migrated`.
+    /// `month_closed`, `rounding`, `month_reopened`, `migrated` or `migrated_payment`.
     #[prost(string, tag = "2")]
     pub event: ::prost::alloc::string::String,
     /// When it was recorded, in UTC milliseconds.
@@ -6112,7 +6148,7 @@ pub struct JournalEntry {
     #[prost(string, tag = "5")]
     pub reason: ::prost::alloc::string::String,
     /// The amount that the entry adds to the owner's debt, in micros. A payment is negative. The amount of a closed month
-    /// covers only its plays, because adjustments have entries of their own.
+    /// covers only its plays, because adjustments and the rounding have entries of their own.
     #[prost(int64, tag = "6")]
     pub amount_micros: i64,
     /// The sum of the amounts up to this entry.
@@ -11925,7 +11961,9 @@ pub enum FeedRowKind {
     /// A new reader also gets the earlier adjustments.
     Adjustment = 8,
     /// An owner's journal got an entry. The row has the entry's owner, id, event, author, reason and changes. Its amount is
-    /// the change named `amount_micros`, so that it stays out of sums of billed money. It needs feature level 6.
+    /// the change named `amount_micros`, so that it stays out of sums of billed money. It needs feature level 6. From level 7
+    /// on, a new reader and a restore also bring the earlier payments and months. Their events begin with `earlier_`, and the
+    /// change named `at_ms` has the time of the entry.
     Account = 9,
     /// A registered track was removed or got another owner, a track's eligibility changed, or a block was set or lifted.
     /// It needs feature level 6.
@@ -16382,6 +16420,28 @@ pub struct PutTracksResponse {
     /// All entries that were not stored, in their order.
     #[prost(message, repeated, tag = "4")]
     pub failures: ::prost::alloc::vec::Vec<TrackFailure>,
+    /// The campaigns and opt-ins that may no longer promote some of these tracks. It lists at most 1,000.
+    #[prost(message, repeated, tag = "5")]
+    pub stopped: ::prost::alloc::vec::Vec<StoppedPromotion>,
+}
+/// Tracks that a change of the register bars in one campaign or opt-in.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoppedPromotion {
+    /// The owner of the campaign or the opt-in.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The name of the campaign. It is empty for an opt-in.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The number of tracks.
+    #[prost(uint64, tag = "3")]
+    pub tracks: u64,
+    /// The ids of the first three.
+    #[prost(string, repeated, tag = "4")]
+    pub examples: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the first one is barred.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// An entry that was not stored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,8 +16,8 @@ use crate::{
         limits::{ACCOUNT_ENTRIES_MAX, ACCOUNTS_PER_SHARD_MAX},
     },
     proto::{
-        Account, AccountChange, AccountEntry, AccountRecord, Campaign, JournalEntry, Refusal, Reply, StatementPart,
-        account_record::Record, journal_entry::Entry,
+        Account, AccountChange, AccountEntry, AccountRecord, Campaign, FeedEvent, JournalEntry, Refusal, Reply,
+        StatementPart, account_record::Record, journal_entry::Entry,
     },
 };
 
@@ -94,7 +94,7 @@ impl Book {
         }
         for (number, entry) in (old.entries + 1..).zip(&change.entries) {
             self.archive.write(Key::Account(key, number), &entry.encode_to_vec());
-            self.feed_account_entry(&change.owner, entry, at_ms);
+            self.feed_account_entry(FeedEvent::Account, &change.owner, entry, at_ms);
         }
         let is_news = old.version == 0 || !change.entries.is_empty() || change.closed_until_day != old.closed_until_day;
         let account = Account {
@@ -111,14 +111,36 @@ impl Book {
     }
 
     /// Writes a valid record of a backup. It replaces what the new cluster had for that owner.
-    pub(super) fn restore_account_record(&mut self, key: u64, record: AccountRecord, at_ms: u64) {
+    pub(super) fn restore_account_record(&mut self, key: u64, record: AccountRecord, at_ms: u64, feeds: bool) {
         match record.record.expect(CHECKED) {
             Record::Account(account) => {
                 let account = Account { stamp: self.renew_stamp(key, at_ms), ..account };
                 self.archive.write(Key::Account(key, STATE), &account.encode_to_vec());
             }
-            Record::Entry(entry) => self.archive.write(Key::Account(key, record.number), &entry.encode_to_vec()),
+            Record::Entry(entry) => {
+                let place = Key::Account(key, record.number);
+                let bytes = entry.encode_to_vec();
+                let is_new = self.archive.get(place).is_none_or(|known| **known != *bytes);
+                self.archive.write(place, &bytes);
+                // A backup has each account before its entries.
+                if feeds
+                    && is_new
+                    && let Some(account) = self.account_at(key)
+                {
+                    self.feed_earlier_entry(FeedEvent::Restored, &account.owner, entry, at_ms);
+                }
+            }
             Record::Statement(part) => self.archive.write(Key::Statement(part.day, key, part.number), &part.lines),
+        }
+    }
+
+    /// Appends the opening rows of all accounts.
+    pub(super) fn feed_accounts(&mut self, at_ms: u64) {
+        for account in Vec::from_iter(self.accounts_since(0)) {
+            for bytes in Vec::from_iter(self.account_entries(&account, 0)) {
+                let entry = AccountEntry::decode(&*bytes).expect(CHECKED);
+                self.feed_earlier_entry(FeedEvent::Opening, &account.owner, entry, at_ms);
+            }
         }
     }
 

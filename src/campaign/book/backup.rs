@@ -245,7 +245,7 @@ impl Book {
             return refused(Refusal::ShardFull, detail);
         }
         let at_ms = self.time(restore.now_ms);
-        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, at_ms, restore.splits_owners));
+        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, at_ms, restore));
         self.restore_tracks(&restore.tracks);
         let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
         self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
@@ -273,9 +273,9 @@ impl Book {
         Reply::default()
     }
 
-    fn restore_removed(&mut self, removed: &proto::Campaign, at_ms: u64, splits_owners: bool) {
+    fn restore_removed(&mut self, removed: &proto::Campaign, at_ms: u64, restore: &RestoreCampaigns) {
         if let Some(entry) = &removed.journal {
-            return self.restore_journal_entry(removed.key, entry, at_ms);
+            return self.restore_journal_entry(removed.key, entry, at_ms, restore.feeds_accounts);
         }
         if removed.spec.is_some() {
             let ledger = proto::Campaign { archive: Vec::new(), periods: Vec::new(), ..removed.clone() };
@@ -289,7 +289,7 @@ impl Book {
             self.unlist_unused(forgotten);
             self.list_history(&read);
             self.archive.put_all(id, &history);
-            self.feed_totals(FeedEvent::Restored, &read.campaign, at_ms, splits_owners);
+            self.feed_totals(FeedEvent::Restored, &read.campaign, at_ms, restore.splits_owners);
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! An adjustment changes no ledger. It lives in the shard that its id hashes to, so a repeated one is recognised.
 
+use std::collections::BTreeSet;
+
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,6 +17,9 @@ use crate::{
     },
     proto::{Adjustment, Campaign, Day, FeedEvent, JournalEntry, LostTime, Refusal, Reply, journal_entry::Entry},
 };
+
+/// The hash of each entry's owner, with the entry's key. A lost time has the empty name as its owner.
+pub(super) type Index = BTreeSet<(u64, u64)>;
 
 /// The journal of a shard.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -73,6 +78,25 @@ impl Book {
         journal
     }
 
+    /// Decodes only the lost times and the adjustments of these owners.
+    pub fn journal_of(&self, owners: &[String]) -> Journal {
+        let mut keys = BTreeSet::new();
+        for owner in owners.iter().map(String::as_str).chain([""]).map(campaign_key) {
+            keys.extend(self.journal_index.range((owner, 0)..=(owner, u64::MAX)).map(|(_, key)| *key));
+        }
+        let mut journal = Journal::default();
+        for entry in keys.into_iter().filter_map(|key| self.journal_entry(key)) {
+            match entry {
+                Entry::Adjustment(adjustment) if owners.contains(&adjustment.owner) => {
+                    journal.adjustments.push(adjustment)
+                }
+                Entry::Lost(lost) => journal.lost.push(lost),
+                _ => {}
+            }
+        }
+        journal
+    }
+
     pub(super) fn adjust(&mut self, asked: &Adjustment) -> Reply {
         let adjustment = Adjustment { at_ms: self.time(asked.at_ms), ..asked.clone() };
         if !adjustment.is_valid() {
@@ -90,7 +114,8 @@ impl Book {
             }
             None => {}
         }
-        let adjustments = self.journal().adjustments;
+        let may_be_full = self.journal_index.len() >= ADJUSTMENTS_MAX;
+        let adjustments = if may_be_full { self.journal().adjustments } else { Vec::new() };
         if adjustments.len() >= ADJUSTMENTS_MAX {
             // Shard time comes from a trusted clock.
             let oldest = adjustments.iter().min_by_key(|known| known.at_ms);
@@ -101,6 +126,7 @@ impl Book {
                 );
             };
             self.archive.take(Key::Journal(oldest.key()));
+            self.journal_index.remove(&(campaign_key(&oldest.owner), oldest.key()));
         }
         self.write_journal(adjustment.key(), Entry::Adjustment(adjustment.clone()));
         self.feed_adjustment(FeedEvent::Adjusted, &adjustment, adjustment.at_ms);
@@ -134,7 +160,7 @@ impl Book {
     }
 
     /// Adds a valid entry of a backup, unless an earlier attempt has added it.
-    pub(super) fn restore_journal_entry(&mut self, key: u64, entry: &JournalEntry, at_ms: u64) {
+    pub(super) fn restore_journal_entry(&mut self, key: u64, entry: &JournalEntry, at_ms: u64, feeds_accounts: bool) {
         match entry.entry.clone().expect(CHECKED) {
             Entry::Lost(lost) => self.merge_lost(key, lost),
             Entry::Adjustment(adjustment) if self.journal_entry(key).is_none() => {
@@ -142,14 +168,18 @@ impl Book {
                 self.write_journal(key, Entry::Adjustment(adjustment));
             }
             Entry::Adjustment(_) => {}
-            Entry::Account(record) => self.restore_account_record(key, record, at_ms),
+            Entry::Account(record) => self.restore_account_record(key, record, at_ms, feeds_accounts),
             Entry::FormerTrack(former) => self.write_former_track(former.month, &former.track.expect(CHECKED)),
         }
     }
 
     pub(super) fn check_journal(&self) -> Result<(), String> {
         let is_valid = |(key, bytes): (u64, &[u8])| JournalEntry::decode(bytes).is_ok_and(|entry| entry.is_valid(key));
-        if records(&self.archive).all(is_valid) { Ok(()) } else { Err("the journal is damaged".into()) }
+        if records(&self.archive).all(is_valid) && index(&self.archive) == self.journal_index {
+            Ok(())
+        } else {
+            Err("the journal is damaged".into())
+        }
     }
 
     fn journal_entry(&self, key: u64) -> Option<Entry> {
@@ -158,8 +188,19 @@ impl Book {
     }
 
     fn write_journal(&mut self, key: u64, entry: Entry) {
+        self.journal_index.insert((owner_hash(&entry), key));
         self.archive.write(Key::Journal(key), &JournalEntry { entry: Some(entry) }.encode_to_vec());
     }
+}
+
+/// Builds the index. It leaves out damaged entries, which the book's check reports.
+pub(super) fn index(archive: &Archive) -> Index {
+    let indexed = |(key, bytes): (u64, &[u8])| Some((owner_hash(&JournalEntry::decode(bytes).ok()?.entry?), key));
+    records(archive).filter_map(indexed).collect()
+}
+
+fn owner_hash(entry: &Entry) -> u64 {
+    campaign_key(if let Entry::Adjustment(adjustment) = entry { &adjustment.owner } else { "" })
 }
 
 /// The entries as a backup has them.

@@ -191,6 +191,7 @@ pub struct Book {
     longest_late_window_ms: u64,
     totals: Totals,
     account_stamps: accounts::Stamps,
+    journal_index: journal::Index,
     former_tracks: former_tracks::Months,
 
     // ---- bookkeeping for the caller
@@ -248,6 +249,7 @@ impl Book {
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             account_stamps: accounts::Stamps::new(),
+            journal_index: journal::Index::new(),
             former_tracks: former_tracks::Months::new(),
             effects: Effects::default(),
             pack_candidates: Mutex::default(),

@@ -12,12 +12,12 @@ use crate::{
     book::{
         Book, CampaignState, accounts,
         allowance::Allowance,
-        archive,
-        archive::Archive,
+        archive::{self, Archive},
         delete::{DeletedCampaign, DeletionKey},
         feed::Feed,
-        former_tracks, heard,
-        heard::groups::Heard,
+        former_tracks,
+        heard::{self, groups::Heard},
+        journal,
         keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
@@ -140,6 +140,7 @@ impl Reader {
         book.silences = meta.silences;
         book.register = Register::load(meta.rights_stamp, &book.archive)?;
         book.account_stamps = accounts::load(&book.archive)?;
+        book.journal_index = journal::index(&book.archive);
         book.former_tracks = former_tracks::load(&book.archive)?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);

@@ -965,6 +965,9 @@ pub struct FeedCommand {
     /// level 5.
     #[prost(bool, tag = "10")]
     pub splits_owners: bool,
+    /// Whether a new reader also gets the earlier payments and months of the accounts. Feature level 7.
+    #[prost(bool, tag = "12")]
+    pub feeds_accounts: bool,
     /// Exactly one.
     #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9, 11")]
     pub action: ::core::option::Option<feed_command::Action>,
@@ -1113,6 +1116,9 @@ pub struct RestoreCampaigns {
     /// Tracks of the register. They replace those with the same ids. Feature level 5.
     #[prost(message, repeated, tag = "10")]
     pub tracks: ::prost::alloc::vec::Vec<Track>,
+    /// Whether the feed gets the restored payments and months of the accounts. Feature level 7.
+    #[prost(bool, tag = "11")]
+    pub feeds_accounts: bool,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2251,6 +2257,16 @@ pub struct RightsNotice {
     /// The proposer's time.
     #[prost(uint64, tag = "6")]
     pub now_ms: u64,
+}
+/// What a campaign's allowances mean for an owner's credit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Exposure {
+    /// What the owner's tokens may still bill. It is not counted while the campaign runs for that owner.
+    #[prost(uint64, tag = "1")]
+    pub billable_micros: u64,
+    /// The part of the budget that a restore or a recovery keeps from every token, until the flight and its late window end.
+    #[prost(uint64, tag = "2")]
+    pub held_back_micros: u64,
 }
 /// The kinds of outcomes. Each token has one bit for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -124,6 +124,10 @@ pub const NO_LATE_RESERVE: u32 = 7;
 /// From this level on a track's quality does not depend on the order of reports.
 pub const PLAYS_BY_SURFACE: u32 = 7;
 
+/// From this level on only tokens use the credit of a stopped campaign, closed months are rounded, and the feed repeats the
+/// accounts for a new reader.
+pub const ONE_SUM: u32 = 7;
+
 /// From this level on owners can opt in tracks.
 pub const OPT_INS: u32 = 5;
 

@@ -149,9 +149,8 @@ impl Accounts {
                 }
             }
             Query::Journal(ReadJournal { owners }) => {
-                let journal = book.journal();
-                let is_asked = |owner: &str| !owners.is_empty() && admits(&owners, owner);
-                part.adjustments = journal.adjustments.into_iter().filter(|one| is_asked(&one.owner)).collect();
+                let journal = book.journal_of(&owners);
+                part.adjustments = journal.adjustments;
                 part.lost = journal.lost;
             }
         }

@@ -107,7 +107,7 @@ impl Carriers {
         };
         let mut part = CarriersPart { next: until.map(|name| next(&name, u32::MAX)), ..CarriersPart::default() };
         if query.logs_at_ms.is_some() && query.after.is_empty() {
-            part.lost = shard.book().journal().lost;
+            part.lost = shard.book().journal_of(&[]).lost;
         }
         let mut bytes = 0;
         for stored in histories.iter().take_while(|stored| stored.name.starts_with(&prefix)) {

@@ -1,21 +1,20 @@
 //! Reads what an owner has booked from all shards. [`credit`](andante_rules::credit) explains the steps.
 
+use std::collections::BTreeMap;
+
 use andante_api::v1::{ReportDimension, ReportFigures, ReportRow};
 use andante_base::{
-    calendar, owners,
+    calendar, feature, owners,
     records::{OwnerCount, OwnerRecord, OwnerSpend},
 };
 use andante_campaign::{
     day::DAY_MS,
     history::FOLDED_DAY,
-    proto::{Fence, command::Kind},
+    proto::{Adjustment, Campaign, Exposure, Fence, Spec, command::Kind},
 };
 use andante_cluster::ShardId;
 use andante_router::peer::v1::{Days, ReadReport};
-use andante_rules::{
-    credit::{Credit as _, count_campaign},
-    level_5::Level5Credit as _,
-};
+use andante_rules::{credit::Credit as _, level_5::Level5Credit as _, open_budget::open_budget_micros};
 use futures::future::try_join_all;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,6 +24,8 @@ use super::{
 
 /// The campaigns that are read at once.
 const PAGE_CAMPAIGNS: usize = 1_000;
+/// The owners whose adjustments are read at once.
+const BALANCES_AT_ONCE: usize = 1_000;
 /// A campaign's date can be one day ahead of UTC, and another node's clock may be ahead too.
 const DAYS_AHEAD: u32 = 2;
 /// The first real day. The one before it stands for the days that a carrier has added up.
@@ -61,33 +62,91 @@ impl Management {
         }
     }
 
-    /// Adds an owner's campaigns to an empty count, and its debts if it has a credit limit. Also returns the other forms of
-    /// its name.
+    /// Adds an owner's campaigns to an empty count, and `with_money` also their open budgets and its debts. Also returns the
+    /// other forms of its name.
     pub async fn count(
         &self,
         record: &OwnerRecord,
         mut count: OwnerCount,
+        with_money: bool,
         deadline: Instant,
     ) -> Result<(OwnerCount, Vec<String>), ReadError> {
         let mut record = record.clone();
+        let mut campaigns = Vec::new();
         self.for_each_of(vec![record.name.clone()], deadline, |view| {
-            count_campaign(&mut count, &view.campaign);
-            view.campaign.spec.iter().for_each(|spec| record.add_spelling(&spec.owner));
+            count.campaigns += 1;
+            let Some(spec) = &view.campaign.spec else { return };
+            record.add_spelling(&spec.owner);
+            if with_money {
+                // The lists are what makes a campaign large.
+                let spec = Some(Spec { tracks: Vec::new(), ..spec.clone() });
+                campaigns.push(Campaign {
+                    spec,
+                    requests: Vec::new(),
+                    bars: Vec::new(),
+                    ..Campaign::clone(&view.campaign)
+                });
+            }
         })
         .await?;
-        if record.credit_micros(self.default_limit_micros()).is_none() {
+        if !with_money {
             return Ok((count, record.spellings));
         }
         let today = (count.at_ms / DAY_MS) as u32;
         let is_at_level_5 = record.credit_limit_micros.is_some();
         let first = if is_at_level_5 { record.first_recent_day(today) } else { record.closed_until_day };
         let owed = self.owed(&record, first, count.at_ms, deadline).await?;
-        count.unspent_micros = count.unspent_micros.saturating_add(owed.former_open_micros);
-        count.spend = Some(match is_at_level_5 {
+        count.unspent_micros = owed.former_open_micros;
+        for campaign in &campaigns {
+            let Some(spec) = &campaign.spec else { continue };
+            let exposure = owed.exposures.as_ref().map(|all| all.get(&spec.name).copied().unwrap_or_default());
+            let open_micros = open_budget_micros(campaign, spec, exposure, count.at_ms);
+            count.unspent_micros = count.unspent_micros.saturating_add(open_micros);
+        }
+        let mut spend = match is_at_level_5 {
             true => record.spend(&owed.days, today),
             false => OwnerSpend { micros: record.closed_micros.saturating_add(owed.sum()), ..OwnerSpend::default() },
-        });
-        Ok((count, record.spellings))
+        };
+        spend.uninvoiced_micros = spend.micros;
+        if !is_at_level_5 && self.has_accounts() {
+            let balance_micros = self.balances(std::slice::from_ref(&record), deadline).await?[0];
+            spend.uninvoiced_micros = spend.micros.saturating_sub(balance_micros).saturating_sub(record.paid_micros);
+        }
+        Ok((OwnerCount { spend: Some(spend), ..count }, record.spellings))
+    }
+
+    /// The balance of each owner's journal. The adjustments of open months are not in its record.
+    pub(crate) async fn balances(&self, records: &[OwnerRecord], deadline: Instant) -> Result<Vec<i64>, ReadError> {
+        let mut balances = Vec::new();
+        for records in records.chunks(BALANCES_AT_ONCE) {
+            let journal = self.accounts.journal(records.iter().flat_map(names_of).collect(), deadline).await?;
+            let mut by_owner: BTreeMap<_, Vec<&Adjustment>> = BTreeMap::new();
+            for adjustment in &journal.adjustments {
+                by_owner.entry(owners::normal(&adjustment.owner)).or_default().push(adjustment);
+            }
+            for record in records {
+                let own = by_owner.get(&*record.name).into_iter().flatten();
+                let open = own.filter(|one| one.day() >= record.closed_until_day).map(|one| one.amount_micros);
+                balances.push(open.fold(record.closed_micros.saturating_sub(record.paid_micros), i64::saturating_add));
+            }
+        }
+        Ok(balances)
+    }
+
+    /// Reads the exposure of the campaign that is to get these settings. It is `None` below feature level 7.
+    pub(crate) async fn exposure(
+        &self,
+        new: &Spec,
+        now_ms: u64,
+        deadline: Instant,
+    ) -> Result<Option<Exposure>, ReportError> {
+        if self.shards.feature_level() < feature::ONE_SUM {
+            return Ok(None);
+        }
+        let campaign = new.name.clone();
+        let owners = vec![new.owner.clone()];
+        let query = ReadReport { campaign, owners, now_ms, exposures: true, ..ReadReport::default() };
+        Ok(Some(self.reports.collect(&query, deadline).await?.exposures.remove(&new.name).unwrap_or_default()))
     }
 
     /// Reads what an owner owes for each day from `first` on. `verified_ms` decides which late windows are over.
@@ -102,14 +161,27 @@ impl Management {
         let last = first.max((self.topology.clock.now_ms() / DAY_MS) as u32) + DAYS_AHEAD;
         let days = Some(Days { first, last });
         let detail = ReportDimension::Day.into();
-        let query = ReadReport { owners: names_of(record), days, detail, now_ms: verified_ms, ..ReadReport::default() };
-        let report = self.reports.collect(&query, deadline).await.map_err(|error| match error {
+        let exposures = self.shards.feature_level() >= feature::ONE_SUM;
+        let query = ReadReport {
+            owners: names_of(record),
+            days,
+            detail,
+            exposures,
+            now_ms: verified_ms,
+            ..ReadReport::default()
+        };
+        let mut report = self.reports.collect(&query, deadline).await.map_err(|error| match error {
             ReportError::Read(error) => error,
             other => unavailable(other.to_string()),
         })?;
         let former_open_micros = report.former_open_micros;
+        let exposures = exposures.then(|| std::mem::take(&mut report.exposures));
         let owed = |row: &ReportRow| Some((*calendar::period(&row.key, 0).ok()?.start(), owed_micros(row.figures?)));
-        Ok(Owed { days: report.finish(&query).await.rows.iter().filter_map(owed).collect(), former_open_micros })
+        Ok(Owed {
+            days: report.finish(&query).await.rows.iter().filter_map(owed).collect(),
+            former_open_micros,
+            exposures,
+        })
     }
 
     /// The credit limit in the default terms.
@@ -130,6 +202,8 @@ pub(crate) struct Owed {
     pub(crate) days: Vec<(u32, i64)>,
     /// What its placements can still bill in campaigns that now belong to others.
     former_open_micros: u64,
+    /// The exposures of its present campaigns by name. They are unknown below feature level 7.
+    exposures: Option<BTreeMap<String, Exposure>>,
 }
 
 impl Owed {

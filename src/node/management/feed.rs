@@ -116,7 +116,8 @@ impl Feed {
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let splits_owners = self.shards.feature_level() >= andante_base::feature::KEPT_TERMS;
-        let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, ..command };
+        let feeds_accounts = self.shards.feature_level() >= andante_base::feature::ONE_SUM;
+        let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, feeds_accounts, ..command };
         let command =
             bytes::Bytes::from(proto::Command { kind: Some(proto::command::Kind::Feed(command)) }.encode_to_vec());
         let mut backoff = RETRY;

@@ -196,20 +196,22 @@ impl Reports {
         let mut lift = Lifts::default();
         let first_window_end_ms = shard.book().first_late_window_end_ms();
         if query.after.is_empty() && !query.lift {
-            let journal = shard.book().journal();
+            let journal =
+                if query.owners.is_empty() { shard.book().journal() } else { shard.book().journal_of(&query.owners) };
             report.add_journal(query, journal);
         }
         for (position, stored) in histories.iter().enumerate() {
             checkpoint().await;
             let (mut history, mut state) = stored.read();
-            if query.days.is_some() && state.as_ref().is_some_and(|state| !admits(&query.owners, &state.spec.owner)) {
-                // The campaign has another owner now. Its tokens and its history must be of one moment, or a play in
-                // between would count in neither.
+            let is_former = state.as_ref().is_some_and(|state| !admits(&query.owners, &state.spec.owner));
+            if query.exposures || is_former && query.days.is_some() {
+                // The tokens and the history must be of one moment, or a play in between would count in neither.
                 let book = shard.book();
-                let billable_micros = book.billable_micros(history.campaign.key, &query.owners, query.now_ms);
                 let current = book.history_of(&stored.name, history.campaign.incarnation);
+                if let Some(state) = current.as_ref().and_then(|current| current.state()) {
+                    report.add_exposure(query, &state.spec, book.exposure(&state, &query.owners, query.now_ms));
+                }
                 drop(book);
-                report.former_open_micros = report.former_open_micros.saturating_add(billable_micros);
                 (history, state) = current.as_ref().unwrap_or(stored).read();
             }
             if query.lift {

@@ -20,5 +20,6 @@ pub mod owner;
 mod page;
 pub mod report;
 pub mod shown;
+mod stopped;
 pub mod tokens;
 pub mod track;

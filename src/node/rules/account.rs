@@ -1,10 +1,9 @@
 //! Changes an owner's record, and makes the entry that says so. These are pure functions.
 //!
-//! An owner's free credit is its limit, plus its payments, less what it owes and what its campaigns can still spend.
 //! `SetCreditLimit` replaces the limit *together with* the payments, and begins with no debts. The record therefore has the
 //! parts of both sums that its credit ignores. The journal's balance ignores nothing.
 
-use andante_api::v1::OwnerTerms;
+use andante_api::{minor_unit, v1::OwnerTerms};
 use andante_base::{
     calendar,
     owners::DEFAULTS,
@@ -12,6 +11,7 @@ use andante_base::{
     words,
 };
 use andante_campaign::{
+    day::DAY_MS,
     limits::MICROS_MAX,
     proto::{AccountEntry, Adjustment, FieldChange, StatementPart},
 };
@@ -25,8 +25,12 @@ use super::{
     terms::{self, NO_LIMIT},
 };
 
-/// The key of all entries that close or reopen a month.
+/// The key of all entries that close, round or reopen a month.
 pub const MONTHS_KEY: u64 = 1;
+/// The reference of the payment that stands for all those from before the account began.
+pub const OPENING_REFERENCE: &str = "opening-balance";
+/// A running cluster closes a final month well within this time.
+const CLOSED_WITHIN_MS: u64 = 2 * DAY_MS;
 
 /// Why a request is refused, such as a payment whose reference is already used.
 #[derive(Debug, PartialEq, Eq)]
@@ -71,6 +75,42 @@ pub fn entry_of(adjustment: Adjustment) -> AccountEntry {
 
 fn entry(event: &str) -> AccountEntry {
     AccountEntry { event: event.to_owned(), ..AccountEntry::default() }
+}
+
+/// A number among the changes of an entry.
+fn figure(entry: &AccountEntry, field: &str) -> i64 {
+    let change = entry.changes.iter().find(|change| change.field == field);
+    change.and_then(|change| change.after.parse().ok()).unwrap_or(0)
+}
+
+/// The entry of each month that is closed now, with the amount of its rounding.
+fn closed_months<'a>(entries: impl Iterator<Item = &'a AccountEntry>) -> Vec<(AccountEntry, i64)> {
+    let mut months: Vec<(AccountEntry, i64)> = Vec::new();
+    for entry in entries {
+        let known = months.iter().position(|(closed, _)| closed.id == entry.id);
+        match (&*entry.event, known) {
+            ("month_closed", _) => months.push((entry.clone(), 0)),
+            ("rounding", Some(at)) => months[at].1 += entry.amount_micros,
+            ("month_reopened", Some(at)) => drop(months.remove(at)),
+            _ => {}
+        }
+    }
+    months
+}
+
+/// When an account with these entries began, if it may lack earlier payments and has no opening balance. That is so if it
+/// was migrated, or if its first month could be invoiced before then. The cluster has had accounts at least since `since_ms`.
+pub fn lacks_payments_until_ms(entries: &[AccountEntry], since_ms: u64, late_window_ms: u64) -> Option<u64> {
+    let began_ms = entries.iter().find(|entry| !entry.is_copy && entry.event != "suspended")?.at_ms;
+    let is_earlier = |entry: &AccountEntry| {
+        if entry.event != "month_closed" {
+            return entry.event == "migrated";
+        }
+        let last_day = *calendar::month(figure(entry, "first_day") as u32).end();
+        u64::from(last_day + 1) * DAY_MS + late_window_ms + CLOSED_WITHIN_MS < began_ms.min(since_ms)
+    };
+    let has_opening = entries.iter().any(|entry| entry.id == OPENING_REFERENCE);
+    (!has_opening && entries.iter().any(is_earlier)).then_some(began_ms)
 }
 
 /// The differences between two records in the values that an operator sets.
@@ -146,6 +186,11 @@ impl Edit {
         cancelled_micros.max(0).cast_unsigned()
     }
 
+    /// What the payment whose entries are in [`Edit::earlier`] counts as, after all its corrections.
+    pub fn paid_micros(&self) -> u64 {
+        self.earlier.iter().map(|earlier| earlier.amount_micros).sum::<i64>().unsigned_abs()
+    }
+
     /// Records a payment, or with `corrects` replaces the amount of an earlier one. Returns whether that had been done
     /// before. [`Edit::earlier`] must have the entries with the reference's key.
     ///
@@ -160,7 +205,7 @@ impl Edit {
             self.earlier.clear();
         }
         let first_micros = self.earlier.first().map(|first| first.amount_micros.unsigned_abs());
-        let present_micros = self.earlier.iter().map(|earlier| earlier.amount_micros).sum::<i64>().unsigned_abs();
+        let present_micros = self.paid_micros();
         match first_micros {
             None if corrects => {
                 return Err(Invalid { field: "reference", why: "belongs to no payment of this owner".into() });
@@ -178,7 +223,20 @@ impl Edit {
         let more_micros = micros.cast_signed() - present_micros.cast_signed();
         self.record.paid_micros += more_micros;
         let event = if corrects { "correction" } else { "payment" };
-        self.entries.push(AccountEntry { id: reference.to_owned(), key, amount_micros: -more_micros, ..entry(event) });
+        let [before, after] = [present_micros, micros].map(|micros| micros.to_string());
+        let changes = Vec::from_iter(corrects.then(|| FieldChange {
+            field: "paid_micros".into(),
+            before,
+            after,
+            before_hash: 0,
+        }));
+        self.entries.push(AccountEntry {
+            id: reference.to_owned(),
+            key,
+            amount_micros: -more_micros,
+            changes,
+            ..entry(event)
+        });
         Ok(false)
     }
 
@@ -221,23 +279,39 @@ impl Edit {
         self.record.closed_until_day = calendar::month(day).end() + 1;
     }
 
+    /// Books the difference between each closed month and its invoice, which has this many decimals.
+    /// [`Edit::earlier`] must have the entries with the [`MONTHS_KEY`].
+    pub fn round_months(&mut self, decimals: u32) {
+        for (closed, booked_micros) in closed_months(self.earlier.iter().chain(&self.entries)) {
+            let due_micros = figure(&closed, "due_micros");
+            let invoiced_micros = minor_unit::rounded(due_micros, decimals).saturating_mul(10_i64.pow(6 - decimals));
+            let amount_micros = invoiced_micros - due_micros - booked_micros;
+            if amount_micros != 0 {
+                self.record.closed_micros = self.record.closed_micros.saturating_add(amount_micros);
+                self.record.count = None;
+                self.entries.push(AccountEntry { id: closed.id, key: MONTHS_KEY, amount_micros, ..entry("rounding") });
+            }
+        }
+        self.record.rounded_until_day = self.record.closed_until_day;
+    }
+
     /// Takes back the closing of the months from this day on. Only a clock that was ahead can have closed them.
     /// [`Edit::earlier`] must have the entries with the [`MONTHS_KEY`].
     pub fn reopen_months(&mut self, from_day: u32) {
-        let figure = |entry: &AccountEntry, field: &str| -> i64 {
-            let change = entry.changes.iter().find(|change| change.field == field);
-            change.and_then(|change| change.after.parse().ok()).unwrap_or(0)
-        };
-        for (position, closed) in self.earlier.iter().enumerate() {
-            let is_latest = self.earlier[position + 1..].iter().all(|later| later.id != closed.id);
-            if is_latest && closed.event == "month_closed" && figure(closed, "first_day") >= i64::from(from_day) {
-                self.record.closed_micros -= figure(closed, "due_micros");
-                let id = closed.id.clone();
-                let amount_micros = -closed.amount_micros;
-                self.entries.push(AccountEntry { id, key: MONTHS_KEY, amount_micros, ..entry("month_reopened") });
+        for (closed, rounding_micros) in closed_months(self.earlier.iter()) {
+            if figure(&closed, "first_day") >= i64::from(from_day) {
+                self.record.closed_micros -= figure(&closed, "due_micros") + rounding_micros;
+                let amount_micros = -closed.amount_micros - rounding_micros;
+                self.entries.push(AccountEntry {
+                    id: closed.id,
+                    key: MONTHS_KEY,
+                    amount_micros,
+                    ..entry("month_reopened")
+                });
             }
         }
         self.record.closed_until_day = self.record.closed_until_day.min(from_day);
+        self.record.rounded_until_day = self.record.rounded_until_day.min(from_day);
     }
 
     /// Begins an account with an owner's record from the directory, so that its free credit stays the same. `owed` has the
@@ -259,7 +333,8 @@ impl Edit {
         }
         self.note("migrated", &before);
         for &Payment { reference: key, micros } in &old.payments {
-            self.entries.push(AccountEntry { key, amount_micros: -micros.cast_signed(), ..entry("payment") });
+            // Only the hash of its reference is known, so nobody must repeat it under its id.
+            self.entries.push(AccountEntry { key, amount_micros: -micros.cast_signed(), ..entry("migrated_payment") });
         }
     }
 }

@@ -15,14 +15,15 @@
 //! pass a time that has not jumped ahead.
 
 use andante_base::records::{OwnerCount, OwnerRecord};
-use andante_campaign::{
-    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS},
-    proto::{Campaign, Spec, State},
-};
+use andante_campaign::proto::{Campaign, Exposure, Spec};
 use andante_files::value::money_text;
 use andante_machine::mutant;
 
-use super::terms::NO_LIMIT;
+use super::{
+    open_budget::{is_extended, is_running, open_budget_micros},
+    standing::{self, signed_money},
+    terms::NO_LIMIT,
+};
 
 /// A count is repeated after this time, so that it includes what was booked without a reservation. The operator's
 /// campaigns for an owner without a credit limit are booked in that way.
@@ -50,6 +51,8 @@ pub struct Booking<'a> {
     pub quota: u64,
     /// The credit limit in the default terms.
     pub default_limit_micros: Option<i64>,
+    /// The old campaign's exposure, as [`open_budget_micros`] takes it. It must be read after the latest count.
+    pub exposure: Option<Exposure>,
 }
 
 /// Why nothing was reserved.
@@ -71,46 +74,53 @@ impl Booking<'_> {
     pub fn is_limited(&self, record: &OwnerRecord) -> bool {
         let new = self.new;
         let has_limit = record.credit_micros(self.default_limit_micros).is_some();
-        let Some((_, old)) = self.kept() else { return has_limit || self.quota > 0 };
-        has_limit
-            && (new.budget_micros > old.budget_micros
-                || new.end_ms > old.end_ms
-                || new.late_window_ms > old.late_window_ms)
+        let Some((campaign, old)) = self.kept() else { return has_limit || self.quota > 0 };
+        has_limit && (new.budget_micros > old.budget_micros || is_extended(campaign, new))
+    }
+
+    /// What the owner's campaign counts with before the write.
+    fn before_micros(&self, at_ms: u64) -> Option<u64> {
+        self.kept().map(|(campaign, old)| open_budget_micros(campaign, old, self.exposure, at_ms))
     }
 
     /// What it adds. The latest count may have returned the money of campaigns that were over at `counted_ms`.
     pub fn increase(&self, now_ms: u64, counted_ms: u64) -> Usage {
-        let settled_micros = self.old.map_or(0, |old| old.settled_micros);
-        let unspent = |spec: &Spec, at_ms| {
-            let is_over = spec.counts_plays || self.old.is_some_and(|old| is_over(old, spec, at_ms));
-            if is_over { 0 } else { spec.budget_micros.saturating_sub(settled_micros) }
+        let after_micros = match self.old {
+            Some(old) => open_budget_micros(old, self.new, self.exposure, now_ms),
+            None => self.new.money(self.new.budget_micros),
         };
-        let before = self.kept().map(|(_, old)| unspent(old, now_ms.max(counted_ms)));
-        let micros = unspent(self.new, now_ms).saturating_sub(before.unwrap_or(0)).cast_signed();
-        Usage { micros, campaigns: before.is_none().into() }
+        let before_micros = self.before_micros(now_ms.max(counted_ms));
+        let micros = after_micros.saturating_sub(before_micros.unwrap_or(0)).cast_signed();
+        Usage { micros, campaigns: before_micros.is_none().into() }
+    }
+
+    /// What it reserves beyond its increase. The tokens of a stopped campaign may expire before a count that is under way
+    /// reads them, so their money is reserved a second time.
+    pub fn surplus_micros(&self, at_ms: u64) -> u64 {
+        let is_stopped = self.old.is_some_and(|old| !is_running(old, at_ms));
+        if is_stopped { self.before_micros(at_ms).unwrap_or(0) } else { 0 }
     }
 
     /// Adds an increase to what is booked, or says which limit that would exceed.
-    pub fn add(&self, record: &OwnerRecord, booked: Usage, more: Usage) -> Result<Usage, String> {
+    pub fn add(&self, record: &OwnerRecord, booked: OwnerCount, more: Usage) -> Result<OwnerCount, String> {
         let owner = &record.name;
         let quota = self.quota;
-        let after = booked.plus(more);
-        if more.campaigns > 0 && quota > 0 && after.campaigns > quota {
+        if more.campaigns > 0 && quota > 0 && booked.campaigns >= quota {
             return Err(format!(
                 "the owner {owner:?} has reached its quota of campaigns, which is {quota}. Delete campaigns that are \
                  over, or ask the operator for a higher quota"
             ));
         }
-        match record.credit_micros(self.default_limit_micros) {
-            Some(limit) if more.micros > 0 && after.micros > limit => {
-                let [needed, free, limit] = [more.micros, limit.saturating_sub(booked.micros), limit]
-                    .map(|micros| money_text(micros.max(0).cast_unsigned()));
-                Err(format!(
-                    "this books {needed}, but the owner {owner:?} has only {free} left of its credit limit of {limit}. \
-                     Lower a budget, or ask the operator for more credit"
-                ))
-            }
-            _ => Ok(after),
+        let usage = standing::usage(record, &booked, self.default_limit_micros);
+        match record.limit_in_force(self.default_limit_micros).zip(usage.free_credit_micros) {
+            Some((limit_micros, free_micros)) if more.micros > free_micros.max(0) => Err(format!(
+                "this books {}, but the owner {owner:?} has a free credit of {}. That is {}. Lower a budget, end a \
+                 campaign, or ask the operator for more credit",
+                money_text(more.micros.cast_unsigned()),
+                signed_money(free_micros),
+                standing::in_words(limit_micros, &usage)
+            )),
+            _ => Ok(with_more(booked, more.micros.cast_unsigned(), more.campaigns)),
         }
     }
 
@@ -124,7 +134,8 @@ impl Booking<'_> {
         let more = self.increase(now_ms, count.at_ms);
         self.add(record, record.booked(), more).map_err(Shortage::Exceeds)?;
         if !(self.old.is_some() && mutant!(RaiseNotReserved)) {
-            record.reserved_micros = record.reserved_micros.wrapping_add_signed(more.micros);
+            let micros = more.micros.cast_unsigned() + self.surplus_micros(now_ms.max(count.at_ms));
+            record.reserved_micros = record.reserved_micros.wrapping_add(micros);
         }
         record.reserved_campaigns = record.reserved_campaigns.wrapping_add(more.campaigns);
         record.stamp = record.stamp.max(now_ms);
@@ -132,38 +143,27 @@ impl Booking<'_> {
     }
 }
 
-impl Usage {
-    fn plus(self, other: Self) -> Self {
-        Self {
-            micros: self.micros.saturating_add(other.micros),
-            campaigns: self.campaigns.saturating_add(other.campaigns),
-        }
+fn with_more(count: OwnerCount, micros: u64, campaigns: u64) -> OwnerCount {
+    OwnerCount {
+        unspent_micros: count.unspent_micros.saturating_add(micros),
+        campaigns: count.campaigns.saturating_add(campaigns),
+        ..count
     }
-}
-
-/// Counts one of the owner's campaigns.
-pub fn count_campaign(count: &mut OwnerCount, campaign: &Campaign) {
-    let unspent_micros = match &campaign.spec {
-        Some(spec) if spec.counts_plays => 0,
-        Some(spec) if !is_over(campaign, spec, count.at_ms) => {
-            spec.budget_micros.saturating_sub(campaign.settled_micros)
-        }
-        _ => campaign.open_micros,
-    };
-    count.campaigns += 1;
-    count.unspent_micros = count.unspent_micros.saturating_add(unspent_micros);
 }
 
 /// The credit that an owner's record holds.
 pub trait Credit {
+    /// The credit limit. `None` means no limit. Below feature level 6, it includes the payments.
+    fn limit_in_force(&self, default_limit_micros: Option<i64>) -> Option<i64>;
+
     /// The most that the owner may have booked, which is its credit limit plus its payments. `None` means no limit.
     fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64>;
 
     /// What a count has found.
     fn usage(&self, count: &OwnerCount) -> Usage;
 
-    /// An upper bound on what the owner has booked.
-    fn booked(&self) -> Usage;
+    /// The latest count with all later reservations. It is an upper bound on what the owner has booked.
+    fn booked(&self) -> OwnerCount;
 
     /// Begins a count, and returns it with its fence but without campaigns.
     fn begin_count(&mut self, now_ms: u64) -> OwnerCount;
@@ -176,10 +176,13 @@ pub trait Credit {
 }
 
 impl Credit for OwnerRecord {
-    fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64> {
+    fn limit_in_force(&self, default_limit_micros: Option<i64>) -> Option<i64> {
         let limit_micros = self.limit_micros.or(default_limit_micros).filter(|limit| *limit != NO_LIMIT);
-        let with_payments = limit_micros.map(|limit| limit.saturating_add(self.paid_micros - self.ignored_paid_micros));
-        self.credit_limit_micros.map(u64::cast_signed).or(with_payments)
+        self.credit_limit_micros.map(u64::cast_signed).or(limit_micros)
+    }
+
+    fn credit_micros(&self, default_limit_micros: Option<i64>) -> Option<i64> {
+        Some(self.limit_in_force(default_limit_micros)?.saturating_add(self.paid_micros - self.ignored_paid_micros))
     }
 
     fn usage(&self, count: &OwnerCount) -> Usage {
@@ -187,13 +190,10 @@ impl Credit for OwnerRecord {
         Usage { micros: owed_micros.saturating_add_unsigned(count.unspent_micros), campaigns: count.campaigns }
     }
 
-    fn booked(&self) -> Usage {
+    fn booked(&self) -> OwnerCount {
         let count = self.count.unwrap_or_default();
-        let reserved_micros = self.reserved_micros.wrapping_sub(count.reserved_micros);
-        self.usage(&count).plus(Usage {
-            micros: i64::try_from(reserved_micros).unwrap_or(i64::MAX),
-            campaigns: self.reserved_campaigns.wrapping_sub(count.reserved_campaigns),
-        })
+        let micros = self.reserved_micros.wrapping_sub(count.reserved_micros);
+        with_more(count, micros, self.reserved_campaigns.wrapping_sub(count.reserved_campaigns))
     }
 
     fn begin_count(&mut self, now_ms: u64) -> OwnerCount {
@@ -219,21 +219,9 @@ impl Credit for OwnerRecord {
     }
 }
 
-/// Whether a campaign with these settings can bill nothing beyond its open allowances.
-fn is_over(campaign: &Campaign, spec: &Spec, at_ms: u64) -> bool {
-    let window_ms = campaign.longest_late_window_ms.max(spec.late_window_ms);
-    let has_late_plays = window_ms > 0 && campaign.next_allowance > 1;
-    let stopped_ms = match campaign.state() {
-        State::Ended | State::Deleting if !has_late_plays => return true,
-        State::Ended | State::Deleting => spec.end_ms.min(campaign.updated_ms),
-        _ => spec.end_ms,
-    };
-    at_ms >= stopped_ms + if has_late_plays { ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS + window_ms } else { 0 }
-}
-
 #[cfg(test)]
 mod tests {
-    use andante_campaign::day::DAY_MS;
+    use andante_campaign::{day::DAY_MS, proto::State};
 
     use super::*;
     use andante_base::records::OwnerSpend;
@@ -267,8 +255,14 @@ mod tests {
     fn a_count_returns_only_what_was_reserved_before_its_fence() {
         let mut record = OwnerRecord { credit_limit_micros: Some(100), ..OwnerRecord::default() };
         let reserve = |record: &mut OwnerRecord, micros| {
-            Booking { old: None, new: &spec(micros, NOW_MS + 1), quota: 0, default_limit_micros: None }
-                .reserve(record, NOW_MS)
+            Booking {
+                old: None,
+                new: &spec(micros, NOW_MS + 1),
+                quota: 0,
+                default_limit_micros: None,
+                exposure: Some(Exposure::default()),
+            }
+            .reserve(record, NOW_MS)
         };
         assert_eq!(reserve(&mut record, 1), Err(Shortage::Uncounted));
         let first = record.begin_count(NOW_MS);
@@ -281,27 +275,31 @@ mod tests {
         assert!(matches!(reserve(&mut record, 1), Err(Shortage::Exceeds(_))));
         finish(&mut record, count, 0);
         finish(&mut record, slow, 99);
-        assert_eq!(record.booked().micros, 40);
+        assert_eq!(record.booked().unspent_micros, 40);
     }
 
     #[test]
-    fn unspent_money_returns_when_nothing_can_bill_and_an_extension_books_it_again() {
-        let late = Spec { late_window_ms: DAY_MS, ..spec(100, NOW_MS) };
-        for (spec, state, at_ms, unspent_micros) in [
-            (spec(100, NOW_MS + 1), State::Paused, NOW_MS, 70),
-            (spec(100, NOW_MS + 1), State::Ended, NOW_MS, 5),
-            (spec(100, NOW_MS), State::Active, NOW_MS, 5),
-            (late.clone(), State::Ended, NOW_MS + DAY_MS, 70),
-            (late, State::Ended, NOW_MS + 2 * DAY_MS, 5),
-        ] {
-            let mut count = OwnerCount { at_ms, ..OwnerCount::default() };
-            count_campaign(&mut count, &campaign(spec, state));
-            assert_eq!(count.unspent_micros, unspent_micros, "{state:?} at {at_ms}");
+    fn an_extension_needs_no_credit_for_tokens_that_are_counted_but_reserves_them_again() {
+        let old = campaign(spec(100, NOW_MS), State::Active);
+        let new = spec(100, NOW_MS + DAY_MS);
+        let exposure = Some(Exposure { billable_micros: 50, held_back_micros: 0 });
+        for (limit_micros, expected) in [(69, None), (70, Some(120))] {
+            let mut record = OwnerRecord::default();
+            let count = record.begin_count(NOW_MS);
+            finish(&mut record, count, 50);
+            let booking =
+                Booking { old: Some(&old), new: &new, quota: 0, default_limit_micros: Some(limit_micros), exposure };
+            assert_eq!(booking.reserve(&mut record, NOW_MS).ok().map(|_| record.booked().unspent_micros), expected);
         }
+    }
+
+    #[test]
+    fn an_extension_books_the_money_again_that_a_count_has_returned() {
         let old = campaign(spec(100, NOW_MS + 1), State::Active);
         let new = spec(110, NOW_MS + DAY_MS);
         let increase = |new, counted_ms| {
-            Booking { old: Some(&old), new, quota: 0, default_limit_micros: None }.increase(NOW_MS, counted_ms)
+            Booking { old: Some(&old), new, quota: 0, default_limit_micros: None, exposure: Some(Exposure::default()) }
+                .increase(NOW_MS, counted_ms)
         };
         assert_eq!([NOW_MS, NOW_MS + 1].map(|counted_ms| increase(&new, counted_ms).micros), [10, 80]);
         assert_eq!(increase(&Spec { owner: "south".into(), ..new.clone() }, 0), Usage { micros: 80, campaigns: 1 });

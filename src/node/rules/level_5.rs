@@ -42,11 +42,13 @@ impl Level5Credit for OwnerRecord {
         let micros = match self.count.and_then(|count| Some((count.at_ms, count.spend?))) {
             None => 0,
             // Histories may have expired since the last count, so all that was booked then counts as spent.
-            Some((at_ms @ 1.., _)) if u64::from(today) * DAY_MS > at_ms + HISTORY_KEPT_MS => self.booked().micros,
+            Some((at_ms @ 1.., _)) if u64::from(today) * DAY_MS > at_ms + HISTORY_KEPT_MS => {
+                self.usage(&self.booked()).micros
+            }
             Some((_, old)) => old.micros.saturating_add(since(first_day).saturating_sub(old.recent_micros)),
         };
         let from_day = first_day.max(today.saturating_sub(RECENT_DAYS));
-        OwnerSpend { micros, from_day, recent_micros: since(from_day) }
+        OwnerSpend { micros, from_day, recent_micros: since(from_day), uninvoiced_micros: 0 }
     }
 
     fn pay_at_level_5(&mut self, payment: Payment) -> Result<bool, Invalid> {

@@ -28,14 +28,20 @@ impl<'a> Amounts<'a> {
         self.show_units(self.units(micros))
     }
 
+    /// Like [`Amounts::show`], but with further decimals if the amount has them.
+    pub(super) fn show_exactly(self, micros: i64) -> String {
+        let decimals = (self.decimals..6).find(|decimals| micros % 10_i64.pow(6 - decimals) == 0).unwrap_or(6);
+        Self { decimals, ..self }.show(micros)
+    }
+
     /// Like [`Amounts::show`], but rounded down, because the amount can be booked.
     pub(super) fn show_at_most(self, micros: i64) -> String {
         self.show_units(micros.div_euclid(10_i64.pow(6 - self.decimals)))
     }
 
-    /// Like [`Amounts::show`], but rounded up. With a rest that is rounded down, it adds up to the whole.
-    pub(super) fn show_at_least(self, micros: i64) -> String {
-        self.show_units(-(-micros).div_euclid(10_i64.pow(6 - self.decimals)))
+    /// Like [`Amounts::units`], but rounded up.
+    pub(super) fn units_at_least(self, micros: i64) -> i64 {
+        -(-micros).div_euclid(10_i64.pow(6 - self.decimals))
     }
 
     pub(super) fn show_units(self, units: i64) -> String {

@@ -18,6 +18,7 @@ mod campaigns;
 mod chart;
 mod cluster;
 mod credential;
+mod credit;
 mod download;
 mod editing;
 mod fields;

@@ -173,6 +173,15 @@ pub fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
 /// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period, its
 /// finality, and the rounded sum of its owner.
 pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
+    csv_with_keys(report, dialect, is_statement, cell::write)
+}
+
+/// Like [`csv`] with commas, but owners and the ids of adjustments stay as they are, so that a program can join on them.
+pub fn csv_for_programs(report: &Report, is_statement: bool) -> String {
+    csv_with_keys(report, Dialect::COMMAS, is_statement, cell::write_for_programs)
+}
+
+fn csv_with_keys(report: &Report, dialect: Dialect, is_statement: bool, write_key: fn(&str) -> String) -> String {
     const COUNTS: [&str; 12] = [
         "billed",
         "goal_plays",
@@ -224,6 +233,7 @@ pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
             ReportDimension::Campaign if row.opt_in && !group_by.contains(&ReportDimension::Owner) => {
                 cell::write(&opt_in_title(row))
             }
+            ReportDimension::Owner => write_key(&row.owner),
             _ => cell::write(group(row, *dimension)),
         };
         let mut cells: Vec<String> = group_by.iter().map(cell_of).collect();
@@ -251,7 +261,7 @@ pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
             cells.extend([first_day.clone(), last_day.clone()]);
             cells.extend([is_final.to_string(), time::show(*final_from_ms)]);
             let amount_due = amount_due.unwrap_or_default().replace('.', &dialect.decimal.to_string());
-            cells.extend([summary.may_be_incomplete.to_string(), cell::write(&row.key), amount_due]);
+            cells.extend([summary.may_be_incomplete.to_string(), write_key(&row.key), amount_due]);
         } else {
             cells.push(amount(f.planned_micros));
             cells.extend(counts.map(|count| count.to_string()));

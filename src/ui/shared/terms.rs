@@ -3,9 +3,13 @@
 use andante_api::v1::{self, BillableKind, OwnerTerms};
 use andante_client::{CallError, Client};
 use andante_files::value::{self, length_text, money_text};
+use andante_machine::sort::SharedSort as _;
+use andante_rules::{account::OPENING_REFERENCE, standing::signed_money};
 use clap::ValueEnum as _;
 
-use super::{failure::Failure, typed};
+use super::{exit_code::UNAVAILABLE, failure::Failure, typed};
+
+const PAGE_OWNERS: u32 = 1_000;
 
 /// One field of `OwnerTerms`.
 #[derive(Debug)]
@@ -200,18 +204,18 @@ pub async fn journal(client: &Client, owner: &str) -> Result<v1::ListJournalResp
 
 /// A change of a journal's entry in words, if it says more than the entry's event and amount.
 pub fn change_in_words(v1::FieldChange { field, before, after }: &v1::FieldChange) -> Option<String> {
-    let signed = |micros| super::report::signed(micros, money_text);
     let title = match &**field {
         "ignored_paid_micros" => "payments that no longer add to the free credit",
+        "paid_micros" => "payment",
         "ignored_owed_micros" => "debts outside the limit",
         "has_own_terms" if after == "true" => return Some("got terms of its own".to_owned()),
         "has_own_terms" => return Some("returned to the default terms".to_owned()),
-        "due_micros" => return Some(format!("{} due", signed(after.parse().ok()?))),
+        "due_micros" => return Some(format!("{} due", signed_money(after.parse().ok()?))),
         _ => TERMS.iter().find(|term| term.field == field)?.name,
     };
     let shown = |text: &str| match text.parse::<i64>() {
         Ok(-1) if field == "credit_limit_micros" => "none".to_owned(),
-        Ok(micros) if field.ends_with("_micros") => signed(micros),
+        Ok(micros) if field.ends_with("_micros") => signed_money(micros),
         Ok(ms) if field.ends_with("_ms") => length_text(ms.unsigned_abs()),
         _ if text.is_empty() => "inherited".to_owned(),
         _ => text.to_lowercase(),
@@ -219,10 +223,56 @@ pub fn change_in_words(v1::FieldChange { field, before, after }: &v1::FieldChang
     Some(format!("{title} from {} to {}", shown(before), shown(after)))
 }
 
-/// What an owner with a credit limit can still book. A program before version 0.6 does not send it.
-pub fn credit_left_micros(owner: &v1::Owner, usage: v1::OwnerUsage) -> Option<u64> {
-    let sent = usage.free_credit_micros.map(|micros| micros.max(0).unsigned_abs());
-    sent.or(owner.credit_limit_micros.map(|limit| limit.saturating_sub(usage.booked_micros)))
+/// All pages of a list of owners.
+pub async fn all_owners(
+    client: &Client,
+    mut request: v1::ListOwnersRequest,
+) -> Result<v1::ListOwnersResponse, CallError> {
+    request.page_size = PAGE_OWNERS;
+    let mut all = client.list_owners(request.clone()).await?;
+    while !all.next_page_token.is_empty() {
+        request.page_token = all.next_page_token;
+        let page = client.list_owners(request.clone()).await?;
+        all.owners.extend(page.owners);
+        all.balances_micros.extend(page.balances_micros);
+        all.next_page_token = page.next_page_token;
+    }
+    Ok(all)
+}
+
+/// The owners with a positive balance whose names contain `search`, with the largest debt first.
+pub async fn debtors(client: &Client, search: &str) -> Result<v1::ListOwnersResponse, Failure> {
+    let request = v1::ListOwnersRequest { all_known: true, search: search.to_owned(), ..Default::default() };
+    let mut all = all_owners(client, request).await?;
+    if all.balances_micros.len() < all.owners.len() {
+        let why = "the balances are unknown, because a shard does not answer or the cluster's upgrade is not finished";
+        return Err(Failure::new(UNAVAILABLE, why));
+    }
+    all.balances_micros.retain(|_, micros| *micros > 0);
+    all.owners.retain(|owner| all.balances_micros.contains_key(&owner.name));
+    all.owners.shared_sort_by_key(|owner| -all.balances_micros[&owner.name]);
+    Ok(all)
+}
+
+/// What a missing time of an account means, as sentences without the last full stop.
+pub fn missing_in_words(missing: &v1::MissingTime, show_time: fn(u64) -> String) -> String {
+    let until = show_time(missing.until_ms);
+    match missing.from_ms {
+        0 => format!(
+            "this account began at {until}, and may lack earlier payments. The seller can record their sum with the \
+             reference {OPENING_REFERENCE}"
+        ),
+        from_ms => format!("a restore or a recovery may have lost the changes from {} to {until}", show_time(from_ms)),
+    }
+}
+
+/// An owner's credit limit. A program before version 0.7 sends it only together with the payments.
+pub fn limit_in_words(owner: &v1::Owner) -> String {
+    match (owner.limit_micros, owner.credit_limit_micros) {
+        (Some(micros), _) => signed_money(micros),
+        (None, Some(micros)) => format!("{}, including payments", money_text(micros)),
+        (None, None) => "none".to_owned(),
+    }
 }
 
 /// Each fact about an owner's credit and state, with its title.
@@ -232,18 +282,25 @@ pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static 
         (true, "") => "suspended".to_owned(),
         (true, reason) => format!("suspended: {reason}"),
     };
-    let with_payments = if owner.paid_micros > 0 { ", including payments" } else { "" };
-    let limit = owner.credit_limit_micros.map_or("none".into(), |micros| money_text(micros) + with_payments);
-    let mut facts = vec![("state", state), ("credit limit", limit)];
+    let mut facts = vec![("state", state)];
+    facts.extend(usage.map(|usage| ("campaigns", usage.campaigns.to_string())));
     if owner.paid_micros > 0 {
-        facts.push(("payments", money_text(owner.paid_micros.unsigned_abs())));
+        facts.push(("payments", signed_money(owner.paid_micros)));
     }
-    if let Some(usage) = usage {
-        if let Some(left_micros) = credit_left_micros(owner, usage) {
-            facts.extend([("booked", money_text(usage.booked_micros)), ("credit left", money_text(left_micros))]);
-        }
-        facts.push(("campaigns", usage.campaigns.to_string()));
+    facts.push(("credit limit", limit_in_words(owner)));
+    let Some(usage) = usage else { return facts };
+    if let Some(balance_micros) = usage.balance_micros {
+        let remark = if balance_micros < 0 { " (in credit)" } else { "" };
+        facts.push(("balance", signed_money(balance_micros) + remark));
+        facts.push(("not invoiced", signed_money(usage.uninvoiced_micros)));
+        facts.push(("open budgets", money_text(usage.open_budgets_micros)));
     }
+    if usage.offset_micros != 0 {
+        facts.push(("offset", signed_money(usage.offset_micros) + " (from set-credit)"));
+    }
+    // A program before version 0.6 does not send the free credit.
+    let left_micros = owner.credit_limit_micros.and_then(|limit| limit.checked_signed_diff(usage.booked_micros));
+    facts.extend(usage.free_credit_micros.or(left_micros).map(|micros| ("free credit", signed_money(micros))));
     facts
 }
 

@@ -3,7 +3,7 @@
 use andante_api::v1::{self, OwnerTerms};
 
 use super::{
-    Accountant, LATE_WINDOW_MS,
+    Accountant, LATE_WINDOW_MS, PRICE_MICROS,
     books::{OWNERS, Payment, UNIT_MICROS},
 };
 use crate::workloads::caller::{Checked, equal, mask};
@@ -144,6 +144,29 @@ impl Accountant<'_> {
             .await
     }
 
+    /// When all months are closed, the balance is the only part of the sum.
+    pub(super) async fn check_sum(&self, owner: usize) -> Checked {
+        let usage = self.read_owner(owner).await?.usage.unwrap_or_default();
+        let parts = (usage.balance_micros, usage.uninvoiced_micros, usage.open_budgets_micros);
+        equal("the parts of the sum", &parts, &(Some(self.books.accounts[owner].balance_micros()), 0, 0))
+    }
+
+    /// After a flight, only silent tokens use credit. A lost reply or a crash leaves some that the accountant has not seen.
+    pub(super) async fn check_open_tokens(&self, owner: usize, silent_micros: i64) -> Checked {
+        let open_micros = self.read_owner(owner).await?.usage.unwrap_or_default().open_budgets_micros;
+        let mut expired = 0;
+        for name in &self.campaigns {
+            let found = self.caller.find(&v1::GetCampaignRequest { name: name.clone(), deleted: false }).await?;
+            expired += found.and_then(|found| found.campaign?.ledger).map_or(0, |ledger| ledger.expired);
+        }
+        let possible = silent_micros..=expired.cast_signed() * PRICE_MICROS;
+        equal(
+            &format!("whether open budgets of {open_micros} are in {possible:?}"),
+            &possible.contains(&open_micros.cast_signed()),
+            &true,
+        )
+    }
+
     async fn read_owner(&self, owner: usize) -> Checked<v1::GetOwnerResponse> {
         self.caller.get(&v1::GetOwnerRequest { owner: OWNERS[owner].into(), with_usage: true }).await
     }
@@ -155,8 +178,13 @@ impl Accountant<'_> {
     pub(super) async fn read_account(&self, owner: usize) -> Checked<Shown> {
         let read = self.read_owner(owner).await?;
         let v1::Owner { terms, paid_micros, .. } = read.owner.unwrap_or_default();
-        let entries =
-            self.read_journal(owner).await?.entries.iter().filter(|entry| entry.event != "month_closed").count();
+        let entries = self
+            .read_journal(owner)
+            .await?
+            .entries
+            .iter()
+            .filter(|entry| !matches!(&*entry.event, "month_closed" | "rounding"))
+            .count();
         // The cluster purges old campaigns by itself.
         let usage = read.usage.map(|usage| v1::OwnerUsage { campaigns: 0, ..usage });
         Ok(Shown { usage, terms, paid_micros, entries })

@@ -19,6 +19,9 @@ const HISTORY_KEPT_MS: u64 = 365 * DAY_MS;
 
 impl Accountant<'_> {
     pub(super) async fn audit(&mut self) -> Checked {
+        if !self.caller.get(&v1::GetServerInfoRequest::default()).await?.currency.is_empty() {
+            self.books.accounts.iter_mut().for_each(|account| account.round());
+        }
         for (owner, name) in OWNERS.into_iter().enumerate() {
             self.check_credit(owner).await?;
             // The cluster must close the month before anyone asks for its statement.
@@ -27,6 +30,7 @@ impl Accountant<'_> {
             self.caller
                 .expect(&format!("the balance of {name}"), self.books.accounts[owner].balance_micros(), balance)
                 .await?;
+            self.check_sum(owner).await?;
             self.check_groupings(owner).await?;
             for visit in 0..self.earlier.len() {
                 self.check_statement(owner, visit).await?;

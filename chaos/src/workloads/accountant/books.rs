@@ -19,6 +19,8 @@ pub(super) struct Account {
     pub(super) months: BTreeMap<String, Month>,
     /// The budget of the campaign that runs now, less its plays.
     pub(super) unspent_micros: i64,
+    /// What the invoices of the audited months have gained by their rounding.
+    pub(super) rounding_micros: i64,
     pub(super) is_suspended: bool,
 }
 
@@ -51,10 +53,16 @@ impl Account {
         self.months.entry(name.to_owned()).or_default()
     }
 
+    /// Rounds all months to cents.
+    pub(super) fn round(&mut self) {
+        let gain = |micros: i64| (micros as f64 / 10_000.0).round() as i64 * 10_000 - micros;
+        self.rounding_micros = self.months.values().map(|month| gain(month.due_micros)).sum();
+    }
+
     /// What the owner owes, less its payments.
     pub(super) fn balance_micros(&self) -> i64 {
         let due_micros: i64 = self.months.values().map(|month| month.due_micros).sum();
-        due_micros - self.payments.values().map(|payment| payment.micros).sum::<i64>()
+        due_micros + self.rounding_micros - self.payments.values().map(|payment| payment.micros).sum::<i64>()
     }
 }
 

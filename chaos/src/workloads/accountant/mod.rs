@@ -160,6 +160,9 @@ impl Accountant<'_> {
         // A restore or a recovery may hold money back for longer.
         if theme != Theme::Disaster {
             self.wait_until_closed().await?;
+            for owner in 0..OWNERS.len() {
+                self.check_open_tokens(owner, self.silent_micros(owner)).await?;
+            }
         }
         if theme == Theme::Sale {
             self.let_buyer_raise_budget().await?;

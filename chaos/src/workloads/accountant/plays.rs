@@ -98,6 +98,11 @@ impl Accountant<'_> {
         self.caller.expect("the status of a repeated reversal", ReversalStatus::Duplicate, status).await
     }
 
+    /// The price of an owner's plays that are still to be reported.
+    pub(super) fn silent_micros(&self, owner: usize) -> i64 {
+        self.late_plays.iter().filter(|play| play.owner == owner).map(|play| play.price_micros).sum()
+    }
+
     /// Asks for the statement before each late play. A paid play must keep its month from being final.
     pub(super) async fn report_late_plays(&mut self) -> Checked {
         for play in std::mem::take(&mut self.late_plays) {

@@ -96,6 +96,9 @@ impl Book {
         for adjustment in self.journal().adjustments {
             self.feed_adjustment(FeedEvent::Opening, &adjustment, created_ms);
         }
+        if command.feeds_accounts {
+            self.feed_accounts(created_ms);
+        }
         self.feed.state.readers[at].opening_until = self.feed.state.next_position;
         self.feed.state.readers[at].clone()
     }

@@ -189,8 +189,33 @@ impl Book {
         }
     }
 
+    /// Repeats an entry about a payment or a month. Its event gets a prefix, so that no consumer takes it for a new one.
+    pub(in crate::book) fn feed_earlier_entry(
+        &mut self,
+        cause: FeedEvent,
+        owner: &str,
+        mut entry: AccountEntry,
+        at_ms: u64,
+    ) {
+        if entry.key != 0 {
+            entry.event.insert_str(0, "earlier_");
+            entry.changes.push(FieldChange {
+                field: "at_ms".into(),
+                after: entry.at_ms.to_string(),
+                ..Default::default()
+            });
+            self.feed_account_entry(cause, owner, &entry, at_ms);
+        }
+    }
+
     /// Appends the row of an account's entry. Readers add up the amounts of all rows, so the entry's is a change instead.
-    pub(in crate::book) fn feed_account_entry(&mut self, owner: &str, entry: &AccountEntry, at_ms: u64) {
+    pub(in crate::book) fn feed_account_entry(
+        &mut self,
+        cause: FeedEvent,
+        owner: &str,
+        entry: &AccountEntry,
+        at_ms: u64,
+    ) {
         if !self.feed.has_readers() || entry.is_copy {
             return;
         }
@@ -200,7 +225,7 @@ impl Book {
             changes.push(FieldChange { field: "amount_micros".into(), after, ..FieldChange::default() });
         }
         self.append_to_feed(&FeedRow {
-            event: FeedEvent::Account.into(),
+            event: cause.into(),
             at_ms,
             owner: owner.to_owned(),
             entry_id: id,

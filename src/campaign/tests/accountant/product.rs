@@ -114,7 +114,14 @@ impl Product {
     pub(super) fn feed(&mut self, reader: &str, action: Action) {
         let now_ms = self.now_ms;
         let splits_owners = self.is_level_5;
-        let command = FeedCommand { reader: reader.into(), reader_id: 1, now_ms, action: Some(action), splits_owners };
+        let command = FeedCommand {
+            reader: reader.into(),
+            reader_id: 1,
+            now_ms,
+            action: Some(action),
+            splits_owners,
+            feeds_accounts: false,
+        };
         assert_eq!(self.apply(Kind::Feed(command)).refusal(), Refusal::Unspecified);
     }
 

@@ -53,6 +53,7 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
         final_ledgers: backup.removed().collect(),
         tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
         splits_owners: true,
+        feeds_accounts: false,
         now_ms: draw.recorder.now_ms + DAY_MS,
     };
     let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });

@@ -71,6 +71,7 @@ impl Recorder {
             now_ms: self.now_ms,
             action,
             splits_owners: self.splits_owners,
+            feeds_accounts: false,
         }))
     }
 }

@@ -4,8 +4,11 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use andante_api::v1::{GetReportResponse, ReportDimension, ReportRow, ReportSummary};
-use andante_base::{calendar, owners, work::checkpoint};
+use andante_api::{
+    minor_unit,
+    v1::{GetReportResponse, ReportDimension, ReportRow, ReportSummary},
+};
+use andante_base::{calendar, feature, owners, work::checkpoint};
 use andante_campaign::{
     proto::StatementPart,
     request::admits,
@@ -15,7 +18,10 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1::{Days, ReadReport, ReadStatements, read_accounts::Query};
-use andante_rules::{account::Edit, credit::Credit as _};
+use andante_rules::{
+    account::{Edit, MONTHS_KEY},
+    credit::Credit as _,
+};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -53,6 +59,28 @@ impl Management {
     pub(super) fn closing_ms(&self) -> Option<u64> {
         let clock = &self.topology.clock;
         clock.verified_ms().filter(|_| clock.trusted() && self.has_accounts())
+    }
+
+    /// The decimals to which months are rounded. They stay exact below feature level 7, and while the currency has no name.
+    pub(super) fn invoice_decimals(&self) -> Option<u32> {
+        let currency = String::from(self.cluster_settings().currency);
+        minor_unit::decimals(&currency).filter(|_| self.shards.feature_level() >= feature::ONE_SUM)
+    }
+
+    /// Changes an owner's months, and rounds those that are closed in the same write.
+    pub(super) async fn change_months(
+        &self,
+        owner: &str,
+        deadline: Instant,
+        change: &(dyn Fn(&mut Edit) + Sync),
+    ) -> Result<(), ApiError> {
+        let decimals = self.invoice_decimals();
+        let change_and_round = |edit: &mut Edit| {
+            change(edit);
+            decimals.into_iter().for_each(|decimals| edit.round_months(decimals));
+            Ok(())
+        };
+        self.change_account(Target { key: Some(MONTHS_KEY), ..Target::of(owner) }, deadline, &change_and_round).await
     }
 
     /// Closes an owner's final months. `spellings` are the forms of its name that the caller has seen. Returns when the next
@@ -93,9 +121,8 @@ impl Management {
         if !months.is_empty() || record.closed_until_day > 0 {
             let skip_the_rest = |edit: &mut Edit| {
                 edit.record.closed_until_day = edit.record.closed_until_day.max(until);
-                Ok::<_, ApiError>(())
             };
-            self.change_account(Target::of(owner), deadline, &skip_the_rest).await?;
+            self.change_months(owner, deadline, &skip_the_rest).await?;
         }
         Ok(next_ms)
     }
@@ -122,9 +149,8 @@ impl Management {
                 if number as usize + 1 == parts {
                     edit.close_month(day, due_micros, &adjustments);
                 }
-                Ok::<_, ApiError>(())
             };
-            self.change_account(Target::of(owner), deadline, &store).await?;
+            self.change_months(owner, deadline, &store).await?;
         }
         Ok(())
     }

@@ -63,6 +63,7 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
     let event = stored.event();
     let amount_micros = if stored.counts_plays { 0 } else { stored.due_micros() };
     let (kind, plays) = match event {
+        FeedEvent::Opening | FeedEvent::Restored if !stored.what.is_empty() => (FeedRowKind::Account, 0),
         FeedEvent::Adjusted => (FeedRowKind::Adjustment, 0),
         FeedEvent::Opening | FeedEvent::Restored if stored.campaign.is_empty() => (FeedRowKind::Adjustment, 0),
         FeedEvent::Opening | FeedEvent::Restored => (FeedRowKind::Opening, stored.plays.cast_signed()),

@@ -20,7 +20,7 @@ use andante_campaign::{
     goal::Goal,
     history::{Dimension, FOLDED_DAY, History, Member, Opening, OwnerPart, Spans, Tally},
     limits::HISTORY_HOURS,
-    proto::{Adjustment, Day, Plan, Spec},
+    proto::{Adjustment, Day, Exposure, Plan, Spec},
     request::admits,
     statement::{self, Period},
     traffic::{HOUR_MS, Shape},
@@ -56,6 +56,8 @@ pub struct Report {
     may_be_incomplete: bool,
     /// What the query's owners may still be billed in campaigns that now belong to others.
     pub former_open_micros: u64,
+    /// The exposures of their present campaigns by name, if the query asks for them.
+    pub exposures: BTreeMap<String, Exposure>,
 }
 
 /// A `GetReportResponse` whose rows stay encoded, so that they can be decoded one by one.
@@ -139,6 +141,15 @@ impl Report {
         self.open_until_ms = self.open_until_ms.max(period.open_until_ms(state, history, first_window_end_ms));
     }
 
+    /// Notes what the allowances of the campaign with these settings mean for the query's owners.
+    pub fn add_exposure(&mut self, query: &ReadReport, spec: &Spec, exposure: Exposure) {
+        if !admits(&query.owners, &spec.owner) {
+            self.former_open_micros = self.former_open_micros.saturating_add(exposure.billable_micros);
+        } else if exposure != Exposure::default() {
+            self.exposures.insert(spec.name.clone(), exposure);
+        }
+    }
+
     /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, label, hour or surface.
     /// A period by track or by artist has one row for them, so that it adds up to its statement.
     pub fn add_journal(&mut self, query: &ReadReport, journal: Journal) {
@@ -169,6 +180,7 @@ impl Report {
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
     pub async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
         self.former_open_micros = self.former_open_micros.saturating_add(part.former_open_micros);
+        self.exposures.extend(part.exposures);
         self.audiences.merge(part.audience, part.audiences).await?;
         let part = EncodedPart::decode(Bytes::from(part.report)).map_err(|error| error.to_string())?;
         let summary = part.summary.unwrap_or_default();
@@ -260,6 +272,7 @@ impl Report {
     pub async fn into_part(mut self, query: &ReadReport) -> ReportPart {
         let mut audiences = std::mem::take(&mut self.audiences);
         let former_open_micros = self.former_open_micros;
+        let exposures = std::mem::take(&mut self.exposures).into_iter().collect();
         let (summary, rows) = self.into_rows().await;
         let mut part = GetReportResponse { summary: Some(summary), rows: Vec::new() }.encode_to_vec();
         for mut row in rows {
@@ -277,6 +290,7 @@ impl Report {
             audience: query.audience.then_some(audience),
             audiences,
             former_open_micros,
+            exposures,
             ..ReportPart::default()
         }
     }

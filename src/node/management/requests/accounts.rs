@@ -14,7 +14,7 @@ use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::{credit::Credit as _, validate::Violations};
 use tokio::time::Instant;
 
-use super::{admission, error::ApiError};
+use super::{admission, error::ApiError, owner::cover};
 use crate::{Management, WriteError};
 
 /// Books an adjustment on an owner's account.
@@ -62,7 +62,10 @@ pub async fn adjust(
                     .await
                     .map_err(|_| WriteError::Unknown)?;
             }
-            Ok(v1::BookAdjustmentResponse { day: calendar::date(booked.day()).to_string(), repeated })
+            let is_charge = amount_micros > 0;
+            let warnings =
+                if is_charge { cover::warnings(management, &booked.owner, deadline).await } else { Vec::new() };
+            Ok(v1::BookAdjustmentResponse { day: calendar::date(booked.day()).to_string(), repeated, warnings })
         }
         Err(WriteError::Refused { refusal: Refusal::ShardFull, detail, .. }) => {
             Err(ApiError::TooMany(format!("{detail}. Another id may belong to a shard with room")))
@@ -81,7 +84,7 @@ pub fn known_currency(code: String) -> Result<Currency, ApiError> {
     Ok(currency)
 }
 
-/// Refuses to replace a named currency once statements have amounts, because they would show the same numbers in the
+/// Refuses to replace a named currency once statements or accounts have amounts, because they would show the same numbers in the
 /// new one. A correction may do so while none of those statements can be final.
 #[boxed]
 pub async fn check_currency(
@@ -91,16 +94,26 @@ pub async fn check_currency(
     deadline: Instant,
 ) -> Result<(), ApiError> {
     let old = management.cluster_settings().currency;
-    if old == new || old == Currency::UNNAMED || !has_amounts(management, None, deadline).await? {
+    if old == new || old == Currency::UNNAMED {
+        return Ok(());
+    }
+    management.accounts.catch_up_all(deadline).await?;
+    let mut has_payments = false;
+    let mut has_closed_months = false;
+    management.accounts.for_each_record(|record| {
+        has_payments |= record.paid_micros != 0 || !record.payments.is_empty();
+        has_closed_months |= record.closed_micros != 0;
+    });
+    if !has_payments && !has_closed_months && !has_amounts(management, None, deadline).await? {
         return Ok(());
     }
     let final_days = Days { first: 0, last: statement::last_day_over(management.agreed_ms()) };
     let old = String::from(old);
-    let may_be_final = has_amounts(management, Some(final_days), deadline).await?;
+    let may_be_final = has_closed_months || has_amounts(management, Some(final_days), deadline).await?;
     Err(ApiError::Impossible(match (may_be_final, is_correction) {
         (false, true) => return Ok(()),
         (false, false) => format!(
-            "money has been billed in {old}, and a change converts no amount. If {old} was a mistake, confirm the \
+            "money has been billed or paid in {old}, and a change converts no amount. If {old} was a mistake, confirm the \
              correction with `andante cluster settings --correct-currency`"
         ),
         (true, _) => format!(

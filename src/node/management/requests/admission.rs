@@ -15,7 +15,7 @@ use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
 use andante_cluster::{ShardId, host::SettingError};
 use andante_rules::{
     account::Edit as AccountEdit,
-    credit::{Booking, Credit as _, Shortage, Usage},
+    credit::{Booking, Credit as _, Shortage},
     register::Allowed,
     spec::to_wire,
     terms,
@@ -40,7 +40,7 @@ pub(super) struct Admission<'a> {
     /// The owners that this call has counted. An import does not count again for each campaign that does not fit.
     counted: Mutex<BTreeSet<String>>,
     /// What each owner would have booked after the campaigns that a dry run has seen.
-    foreseen: tokio::sync::Mutex<BTreeMap<String, Usage>>,
+    foreseen: tokio::sync::Mutex<BTreeMap<String, OwnerCount>>,
 }
 
 /// Why a step before the write has failed.
@@ -178,7 +178,8 @@ impl<'a> Admission<'a> {
     /// The booking of a write, if a credit limit or a quota applies to it.
     pub(super) fn booking<'b>(&self, old: Option<&'b Campaign>, new: &'b Spec) -> Option<Booking<'b>> {
         let quota = self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns());
-        let booking = Booking { old, new, quota, default_limit_micros: self.management.default_limit_micros() };
+        let booking =
+            Booking { old, new, quota, default_limit_micros: self.management.default_limit_micros(), exposure: None };
         booking.is_limited(&record(self.management, &new.owner)).then_some(booking)
     }
 
@@ -189,7 +190,7 @@ impl<'a> Admission<'a> {
         deadline: Instant,
         write: impl Fn(Option<u64>) -> F,
     ) -> Result<T, WriteError> {
-        let Some(booking) = booking else { return write(None).await };
+        let Some(mut booking) = booking else { return write(None).await };
         let management = self.management;
         let owner = &*owners::normal(&booking.new.owner);
         let turn = timeout_at(deadline, self.management.bookings[owners::part_of(owner)].lock()).await;
@@ -197,7 +198,21 @@ impl<'a> Admission<'a> {
         let mut was_fenced = false;
         for _ in 0..TRIES {
             let now_ms = verified_ms(self.management, deadline).await?;
-            let reserve = |edit: &mut AccountEdit| booking.reserve(&mut edit.record, now_ms).map_err(Unreserved::Short);
+            let mut count = None;
+            if booking.old.is_some() {
+                count = Box::pin(management.current_record(owner, deadline)).await.map_err(unchecked)?.count;
+                let at_ms = count.map_or(now_ms, |count| count.at_ms.max(now_ms));
+                booking.exposure =
+                    Box::pin(management.exposure(booking.new, at_ms, deadline)).await.map_err(unchecked)?;
+            }
+            let has_surplus = booking.surplus_micros(now_ms) > 0;
+            let reserve = |edit: &mut AccountEdit| {
+                // A later count may lack tokens that the exposure still has.
+                if has_surplus && edit.record.count != count {
+                    return Err(Unreserved::Short(Shortage::Uncounted));
+                }
+                booking.reserve(&mut edit.record, now_ms).map_err(Unreserved::Short)
+            };
             match Box::pin(management.change_account(Target::of(owner), deadline, &reserve)).await {
                 Ok(stamp) => match write(Some(stamp)).await {
                     Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) if was_fenced => {}
@@ -207,7 +222,12 @@ impl<'a> Admission<'a> {
                         self.counted.lock().remove(owner);
                         continue;
                     }
-                    written => return written,
+                    written => {
+                        if has_surplus {
+                            self.counted.lock().remove(owner);
+                        }
+                        return written;
+                    }
                 },
                 Err(Unreserved::Short(Shortage::Uncounted)) => {}
                 Err(Unreserved::Short(_)) if !self.counted.lock().contains(owner) => {}
@@ -221,14 +241,17 @@ impl<'a> Admission<'a> {
 
     /// Tells whether a booking would fit after those that this call has foreseen before. It changes nothing.
     pub(super) async fn foresee(&self, booking: Option<Booking<'_>>, deadline: Instant) -> Result<(), ApiError> {
-        let Some(booking) = booking else { return Ok(()) };
+        let Some(mut booking) = booking else { return Ok(()) };
         let record = record(self.management, &booking.new.owner);
         let now_ms = verified_ms(self.management, deadline).await?;
         let mut foreseen = self.foreseen.lock().await;
         let booked = match foreseen.get(&record.name) {
             Some(booked) => *booked,
-            None => Box::pin(usage(self.management, &record, deadline)).await?,
+            None => Box::pin(count(self.management, &record.name, deadline)).await?.1,
         };
+        if booking.old.is_some() {
+            booking.exposure = Box::pin(self.management.exposure(booking.new, now_ms, deadline)).await?;
+        }
         let after = booking.add(&record, booked, booking.increase(now_ms, now_ms));
         foreseen.insert(record.name, *after.as_ref().unwrap_or(&booked));
         after.map(drop).map_err(|reason| WriteError::Limited { reason }.into())
@@ -260,12 +283,17 @@ pub(super) fn allowed_tracks(management: &Management, owner: &str, is_opt_in: bo
     Allowed::of(management.shards.feature_level(), own_tracks_only, is_opt_in)
 }
 
-/// What an owner has booked in the shards, without the writes that are under way.
-pub(super) async fn usage(management: &Management, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
+/// An owner's record and what it has booked in the shards, without the writes that are under way.
+pub(super) async fn count(
+    management: &Management,
+    owner: &str,
+    deadline: Instant,
+) -> Result<(OwnerRecord, OwnerCount), ApiError> {
     let count = OwnerCount { at_ms: verified_ms(management, deadline).await?, ..OwnerCount::default() };
     // This node's copy may lack a form of the name that a count has found.
-    let record = &management.current_record(&record.name, deadline).await?;
-    Ok(record.usage(&management.count(record, count, deadline).await?.0))
+    let record = management.current_record(owner, deadline).await?;
+    let (count, _) = management.count(&record, count, true, deadline).await?;
+    Ok((record, count))
 }
 
 /// Counts what an owner has booked, and returns the rest of its reservations.
@@ -274,7 +302,8 @@ pub(super) async fn recount(management: &Management, owner: &str, deadline: Inst
     let begin = |edit: &mut AccountEdit| Ok::<_, Unreserved>((edit.record.begin_count(now_ms), edit.record.clone()));
     let (count, record) = management.change_account(Target::of(owner), deadline, &begin).await?;
     let shard_fence = management.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
-    let (count, spellings) = management.count(&record, count, deadline).await.map_err(unchecked)?;
+    let has_limit = record.credit_micros(management.default_limit_micros()).is_some();
+    let (count, spellings) = management.count(&record, count, has_limit, deadline).await.map_err(unchecked)?;
     let finish = |edit: &mut AccountEdit| {
         // A count that began in the directory has only the debts since the owner got a limit.
         if edit.record.credit_limit_micros.is_some() == record.credit_limit_micros.is_some() {

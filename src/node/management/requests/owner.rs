@@ -1,6 +1,7 @@
 //! The terms, credit and suspensions of owners.
 
 mod add;
+pub(super) mod cover;
 mod journal;
 mod known;
 mod list;
@@ -24,7 +25,7 @@ use andante_macros::boxed;
 use andante_rules::{
     account::{Edit, Invalid, payment_key},
     credit::Credit as _,
-    terms,
+    standing, terms,
 };
 use tokio::time::Instant;
 
@@ -59,23 +60,15 @@ pub async fn get(
     }
     let mut response = v1::GetOwnerResponse { owner: Some(owner), ..Default::default() };
     if request.with_usage {
-        response.usage = Some(usage(management, &record(management, &name), deadline).await?);
-        if management.has_accounts() {
-            response.missing_times =
-                journal::missing_times(management.accounts.journal(Vec::new(), deadline).await?.lost);
-        }
+        response.usage = Some(usage(management, &name, deadline).await?);
+        response.missing_times = journal::read_missing_times(management, &name, deadline).await?;
     }
     Ok(response)
 }
 
-async fn usage(management: &Management, record: &OwnerRecord, deadline: Instant) -> Result<v1::OwnerUsage, ApiError> {
-    let usage = admission::usage(management, record, deadline).await?;
-    let credit_micros = record.credit_micros(management.default_limit_micros());
-    Ok(v1::OwnerUsage {
-        campaigns: usage.campaigns,
-        booked_micros: usage.micros.max(0).cast_unsigned(),
-        free_credit_micros: credit_micros.map(|credit| credit.saturating_sub(usage.micros)),
-    })
+async fn usage(management: &Management, name: &str, deadline: Instant) -> Result<v1::OwnerUsage, ApiError> {
+    let (record, count) = admission::count(management, name, deadline).await?;
+    Ok(standing::usage(&record, &count, management.default_limit_micros()))
 }
 
 /// Replaces a credit limit together with the payments, or removes it.
@@ -114,7 +107,8 @@ pub async fn set_credit_limit(
         // Before feature level 6, spend counts from the first count on. A failure must not say that nothing changed.
         admission::recount(management, &name, deadline).await.map_err(|_| WriteError::Unknown)?;
     }
-    Ok(v1::SetCreditLimitResponse { owner: Some(shown(management, &name)), cancelled_payments_micros })
+    let warnings = cover::warnings(management, &name, deadline).await;
+    Ok(v1::SetCreditLimitResponse { owner: Some(shown(management, &name)), cancelled_payments_micros, warnings })
 }
 
 /// Records or corrects a payment once.
@@ -134,12 +128,23 @@ pub async fn record_payment(
         management.require_level(feature::ACCOUNTS, "corrections of payments")?;
     }
     let pay = |edit: &mut Edit| {
-        edit.pay(&reference, micros, corrects).map_err(|Invalid { field, why }| ApiError::invalid(field, why))
+        let paid = edit.pay(&reference, micros, corrects);
+        let repeated = paid.map_err(|Invalid { field, why }| ApiError::invalid(field, why))?;
+        Ok::<_, ApiError>((repeated, if repeated && !edit.is_in_directory { edit.paid_micros() } else { micros }))
     };
     let target = Target { owner: &name, author: by, key: Some(payment_key(&reference)) };
-    let repeated = management.change_account(target, deadline, &pay).await?;
+    let (repeated, counted_micros) = management.change_account(target, deadline, &pay).await?;
     tracing::info!(owner = name, reference, micros, corrects, repeated, by, "payment recorded");
-    Ok(v1::RecordPaymentResponse { owner: Some(shown(management, &name)), repeated })
+    let mut warnings = if corrects { cover::warnings(management, &name, deadline).await } else { Vec::new() };
+    if counted_micros != micros {
+        warnings.push(format!(
+            "the payment {reference:?} was {}, and still counts as {}. If the owner has paid again, record that with \
+             another reference",
+            if counted_micros == 0 { "cancelled" } else { "corrected" },
+            andante_files::value::money_text(counted_micros)
+        ));
+    }
+    Ok(v1::RecordPaymentResponse { owner: Some(shown(management, &name)), repeated, warnings })
 }
 
 /// Suspends or reinstates an owner.
@@ -234,6 +239,7 @@ fn described(management: &Management, record: OwnerRecord, defaults: &OwnerRecor
         own_terms: record.own_terms(),
         terms_etag: terms_etag(record.own_terms()),
         credit_limit_micros: credit_micros.map(|micros| micros.max(0).cast_unsigned()),
+        limit_micros: record.limit_in_force(defaults.limit_micros),
         paid_micros: record.paid_micros,
         last_closed_day: record
             .closed_until_day

@@ -13,7 +13,7 @@ use andante_macros::boxed;
 use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter};
 use tokio::time::Instant;
 
-use super::{admission::Admission, campaign::check_owner, error::ApiError, owner};
+use super::{admission::Admission, campaign::check_owner, error::ApiError, owner, stopped};
 use crate::Management;
 
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -114,6 +114,7 @@ pub async fn put(
             Err(failure) => response.failures.push(TrackFailure { index, ..failure }),
         }
     }
+    response.stopped = stopped::find(management, &changes, deadline).await?;
     let results = if request.dry_run {
         foresee(management, &changes, deadline).await?
     } else {

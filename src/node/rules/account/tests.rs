@@ -106,6 +106,37 @@ fn a_month_closes_once_and_reopening_takes_back_only_the_later_months() {
     }
 }
 
+#[test]
+fn each_closed_month_is_rounded_once_and_reopening_takes_its_rounding_back() {
+    let mut account = Kept::default();
+    let [march, april] = [20_878, 20_909];
+    account.change(0, |edit| edit.close_month(march, 62_500, &[]));
+    for _ in 0..2 {
+        account.change(MONTHS_KEY, |edit| {
+            edit.close_month(april, -15_000, &[]);
+            edit.round_months(2);
+        });
+        let amounts: Vec<i64> = account.journal.iter().map(|entry| entry.amount_micros).collect();
+        assert_eq!((amounts, account.record.closed_micros), (vec![62_500, -15_000, -2_500, -5_000], 40_000));
+    }
+    account.change(MONTHS_KEY, |edit| edit.reopen_months(april));
+    account.change(MONTHS_KEY, |edit| edit.round_months(2));
+    assert_eq!((account.balance(), account.record.closed_micros), (60_000, 60_000));
+}
+
+#[test]
+fn an_account_lacks_payments_if_a_month_was_due_before_the_cluster_had_accounts() {
+    let mut account = Kept::default();
+    account.change(0, |edit| edit.close_month(20_878, 1, &[]));
+    let closed_ms = 20_917 * DAY_MS;
+    account.journal[0].at_ms = closed_ms;
+    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 0), Some(closed_ms));
+    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 7 * DAY_MS), None);
+    assert_eq!(lacks_payments_until_ms(&account.journal, 20_880 * DAY_MS, 0), None);
+    assert_eq!(account.pay(OPENING_REFERENCE, 1, false), Ok(false));
+    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 0), None);
+}
+
 proptest! {
     #[test]
     fn the_migration_keeps_the_free_credit_and_the_references(

@@ -264,6 +264,7 @@ impl Node {
         }
         self.restore_records(backup_id, &records, deadline).await?;
         for batch in shards.values_mut() {
+            batch.feeds_accounts = level >= feature::ONE_SUM;
             batch.splits_owners = level >= feature::KEPT_TERMS;
             // Rows with an older time would belong to days that an exporter has already marked as complete.
             batch.now_ms = if level >= feature::DESCRIPTIONS { self.now_ms() } else { 0 };

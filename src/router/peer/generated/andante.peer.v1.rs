@@ -426,6 +426,9 @@ pub struct ReadReport {
     /// The owners to which the caller's token is bound. They decide what it sees of the register. Feature level 5.
     #[prost(string, repeated, tag = "13")]
     pub bound_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to read the exposures too. Feature level 7.
+    #[prost(bool, tag = "14")]
+    pub exposures: bool,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -463,6 +466,12 @@ pub struct ReportPart {
     /// feature level 6 send 0.
     #[prost(uint64, tag = "7")]
     pub former_open_micros: u64,
+    /// The exposure of each present campaign of the requested owners, by its name. An exposure of 0 is left out.
+    #[prost(map = "string, message", tag = "8")]
+    pub exposures: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::andante_campaign::proto::Exposure,
+    >,
 }
 /// The listeners of one row of a report.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

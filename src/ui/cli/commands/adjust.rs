@@ -40,6 +40,7 @@ pub(crate) struct Args {
 struct Booked {
     day: String,
     repeated: bool,
+    warnings: Vec<String>,
 }
 
 pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args) -> anyhow::Result<ExitCode> {
@@ -55,7 +56,9 @@ pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args
     if matches!(known, Ok(false)) {
         output.note(UNKNOWN_OWNER);
     }
-    output.result(&Booked { day: booked.day, repeated: booked.repeated }, |Booked { day, repeated }| {
+    super::owner::warn(&booked.warnings, output);
+    let booked = Booked { day: booked.day, repeated: booked.repeated, warnings: booked.warnings };
+    output.result(&booked, |Booked { day, repeated, .. }| {
         let verb = if *repeated { "had already been" } else { "was" };
         format!("A {kind} of {} for {} {verb} booked on {day}.", money(micros), in_line(&owner))
     })?;

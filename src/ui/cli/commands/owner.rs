@@ -6,8 +6,9 @@ mod journal;
 use std::process::ExitCode;
 
 use andante_api::v1::{self, Owner};
-use andante_client::{CallError, Client};
+use andante_client::Client;
 use andante_files::value::money_text;
+use andante_rules::standing::signed_money;
 use andante_ui_shared::{
     connect::Common,
     failure::Failure,
@@ -17,8 +18,9 @@ use andante_ui_shared::{
     typed,
 };
 use clap::Subcommand;
+use tokio::time::{Duration, timeout};
 
-const PAGE_OWNERS: u32 = 1_000;
+const USAGE_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -41,8 +43,12 @@ enum Command {
     Get(Named),
     /// List the owners that have terms, credit or a suspension, and show the default terms.
     #[command(after_help = "Examples:
-  andante owner list")]
+  andante owner list
+  andante owner list --in-debt")]
     List {
+        /// List the owners with a positive balance instead, with the largest debt first.
+        #[arg(long)]
+        in_debt: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -70,15 +76,15 @@ enum Command {
     },
     /// Record a payment, which adds to the owner's credit.
     #[command(after_help = "Examples:
-  andante owner pay northlight 1200.00 --reference invoice-2027-031
-  andante owner pay northlight 120.00 --reference invoice-2027-031 --correct")]
+  andante owner pay northlight 1200.00 --reference transfer-4711
+  andante owner pay northlight 120.00 --reference transfer-4711 --correct")]
     Pay {
         #[command(flatten)]
         named: Named,
         /// The amount, such as 1200.00. Required.
         #[arg(value_parser = typed::money)]
         amount: u64,
-        /// What identifies the payment, such as an invoice number. A repeated command counts once. Required.
+        /// What identifies the payment, such as the bank's transaction id. A repeated command counts once. Required.
         #[arg(long, value_parser = typed::text)]
         reference: String,
         /// Replace the amount of the earlier payment with this reference. 0 cancels that payment.
@@ -172,7 +178,7 @@ impl Args {
     pub(crate) fn common(&self) -> &Common {
         match &self.command {
             Command::Add(add::Args { common, .. })
-            | Command::List { common }
+            | Command::List { common, .. }
             | Command::Journal { common, .. }
             | Command::SetTerms(SetTerms { common, .. }) => common,
             Command::Get(named)
@@ -195,12 +201,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             journal::warn_of_missing(&got.missing_times, output);
         }
         Command::Add(args) => add::run(&client, args, output).await?,
-        Command::List { .. } => output.result(&all_owners(&client).await?, list)?,
+        Command::List { in_debt: true, .. } => output.result(&terms::debtors(&client, "").await?, debtors)?,
+        Command::List { .. } => output.result(&terms::all_owners(&client, Default::default()).await?, list)?,
         Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
         Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
             let set = client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros }).await?;
-            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            let usage = usage_after(&client, set.owner.as_ref(), output).await;
+            output.result(&set, |set| summary(set.owner.as_ref(), usage))?;
+            warn(&set.warnings, output);
             if set.cancelled_payments_micros > 0 {
                 output.note(format!(
                     "warning: payments of {} no longer add to the credit. To count them again, run `set-credit` with none, \
@@ -220,7 +229,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             if paid.repeated {
                 output.note("this payment was already recorded, so nothing was changed");
             }
-            output.result(&paid, |paid| summary(paid.owner.as_ref()))?;
+            let usage = usage_after(&client, paid.owner.as_ref(), output).await;
+            output.result(&paid, |paid| summary(paid.owner.as_ref(), usage))?;
+            warn(&paid.warnings, output);
         }
         Command::Suspend { named: Named { owner, .. }, reason } => {
             let page = v1::ListCampaignsRequest {
@@ -230,31 +241,28 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 ..Default::default()
             };
             let set = client.set_suspension(v1::SetSuspensionRequest { owner, suspended: true, reason }).await?;
-            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            output.result(&set, |set| summary(set.owner.as_ref(), None))?;
             if client.list_campaigns(page).await.is_ok_and(|page| page.campaigns.is_empty()) {
                 output.note("warning: this owner has no campaigns. Check its name");
             }
         }
         Command::Reinstate(Named { owner, .. }) => {
             let set = client.set_suspension(v1::SetSuspensionRequest { owner, ..Default::default() }).await?;
-            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            output.result(&set, |set| summary(set.owner.as_ref(), None))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn all_owners(client: &Client) -> Result<v1::ListOwnersResponse, CallError> {
-    let mut all = v1::ListOwnersResponse::default();
-    loop {
-        let request =
-            v1::ListOwnersRequest { page_size: PAGE_OWNERS, page_token: all.next_page_token, ..Default::default() };
-        let mut page = client.list_owners(request).await?;
-        all.owners.append(&mut page.owners);
-        all = v1::ListOwnersResponse { owners: all.owners, ..page };
-        if all.next_page_token.is_empty() {
-            return Ok(all);
-        }
-    }
+/// Prints the warnings of an answer.
+pub(super) fn warn(warnings: &[String], output: Output) {
+    warnings.iter().for_each(|warning| output.note(format_args!("warning: {}", in_line(warning))));
+}
+
+/// The usage after a change, for the text. The change has succeeded even if it cannot be read.
+async fn usage_after(client: &Client, owner: Option<&Owner>, output: Output) -> Option<v1::OwnerUsage> {
+    let owner = owner.filter(|_| !output.is_json())?.name.clone();
+    timeout(USAGE_WAIT, client.get_owner(v1::GetOwnerRequest { owner, with_usage: true })).await.ok()?.ok()?.usage
 }
 
 async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
@@ -280,14 +288,15 @@ async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::R
         lines.extend(set.misfits.iter().map(|one| format!("  {}: {}", one.name, terms::misfit(one))));
         lines.join("\n")
     })?;
+    warn(&set.warnings, output);
     if args.dry_run {
         output.note("this was a dry run, so nothing was changed");
     }
     Ok(())
 }
 
-fn summary(owner: Option<&Owner>) -> String {
-    owner.map_or_else(String::new, |owner| facts(owner, None))
+fn summary(owner: Option<&Owner>, usage: Option<v1::OwnerUsage>) -> String {
+    owner.map_or_else(String::new, |owner| facts(owner, usage))
 }
 
 fn facts(owner: &Owner, usage: Option<v1::OwnerUsage>) -> String {
@@ -319,9 +328,22 @@ fn terms_table(owner: &Owner) -> String {
 fn list(listed: &v1::ListOwnersResponse) -> String {
     let mut table = look::table(["owner", "terms", "credit limit", "state"]);
     for owner in &listed.owners {
+        let limit = terms::limit_in_words(owner);
         let terms = owner.own_terms.map(|_| "own").or(owner.terms.map(|_| "default")).unwrap_or("none");
-        let limit = owner.credit_limit_micros.map_or("none".into(), money_text);
         table.add_row([&*in_line(&owner.name), terms, &limit, if owner.suspended { "suspended" } else { "active" }]);
     }
     format!("{table}\ndefault terms:\n{}", terms_table(&listed.defaults.clone().unwrap_or_default()))
+}
+
+fn debtors(listed: &v1::ListOwnersResponse) -> String {
+    if listed.owners.is_empty() {
+        return "No owner is in debt.".to_owned();
+    }
+    let mut table = look::table(["owner", "balance", "credit limit", "state"]);
+    for owner in &listed.owners {
+        let balance = signed_money(listed.balances_micros[&owner.name]);
+        let state = if owner.suspended { "suspended" } else { "active" };
+        table.add_row([&*in_line(&owner.name), &balance, &terms::limit_in_words(owner), state]);
+    }
+    table.to_string()
 }

@@ -11,7 +11,7 @@ use andante_ui_shared::{
     connect::Common,
     look::bar,
     output::Output,
-    report::{Report, STATEMENT, csv, remarks},
+    report::{Report, STATEMENT, csv, csv_for_programs, remarks},
     time, typed,
 };
 
@@ -103,16 +103,16 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner, the campaign or the tag");
     }
     let report = if args.statement { report.into_statement() } else { report };
-    let dialect = match args.format {
-        Format::Csv if !output.is_json() => Dialect::COMMAS,
-        Format::CsvSemicolon if !output.is_json() => Dialect::SEMICOLONS,
+    let text = match args.format {
+        Format::Csv if !output.is_json() => csv_for_programs(&report, args.statement),
+        Format::CsvSemicolon if !output.is_json() => csv(&report, Dialect::SEMICOLONS, args.statement),
         _ => {
             return output
                 .result(&report, if args.statement { view::statement } else { view::table })
                 .map(|()| ExitCode::SUCCESS);
         }
     };
-    Output::copy(&mut Cursor::new(csv(&report, dialect, args.statement)))?;
+    Output::copy(&mut Cursor::new(text))?;
     let of_audience = audience::remarks(&report.group_by, &report.summary, &report.rows);
     of_audience.into_iter().chain(remarks(&report.summary, time::show)).for_each(|remark| output.note(remark));
     Ok(ExitCode::SUCCESS)

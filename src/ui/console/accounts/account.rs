@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     campaigns::{Figure, dates, named_owner, owner_section},
+    credit,
     editing::{
         control::{Control, Errors, Input},
         require,
@@ -82,19 +83,6 @@ fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Respons
         request: visit.info.now_ms,
         tokens: state.access_tokens.iter().map(described).collect(),
     });
-    let mut figures = Vec::new();
-    if state.journal.is_some() {
-        let remark = match owner.last_closed_day.get(..7) {
-            Some(month) => format!("plays until the end of {}, and adjustments, less payments", dates::month(month)),
-            None => "adjustments less payments; no month's plays are booked yet".to_owned(),
-        };
-        figures.push(("Balance", amounts.show_units(state.balance_units(amounts)), remark));
-        figures.push(("Payments", amounts.show(owner.paid_micros), "in total".to_owned()));
-    }
-    figures.extend(match (owner.credit_limit_micros, state.free_credit_micros()) {
-        (None, _) => Some(("Free credit", "No limit".to_owned(), String::new())),
-        (_, free) => free.map(|micros| ("Free credit", amounts.show_at_most(micros), "for new budgets".to_owned())),
-    });
     let page = Page {
         state,
         tabs: OwnerTabs::new(visit, &owner.name, PATH),
@@ -109,7 +97,7 @@ fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Respons
             _ => "",
         },
         suspension: owner.suspended.then(|| text::sentence(&owner.suspension_reason)),
-        figures,
+        figures: credit::figures(owner, state.usage, &visit.info.currency),
         journal: state.journal.as_ref().map(|_| Journal::new(visit, state, amounts, is_seller)),
         forms,
         errors,

@@ -5,6 +5,7 @@ use andante_api::v1::{
     SetCreditLimitRequest, SetSuspensionRequest,
 };
 use andante_files::value::slug;
+use andante_rules::standing;
 use andante_ui_shared::{look::counted, typed};
 
 use super::{review::Review, state::State, token};
@@ -106,10 +107,10 @@ impl Reader<'_> {
 
 /// The balance and the free credit, before and after the owner's debt grows by this amount.
 fn figures(state: &State, amounts: Amounts, more_micros: i64) -> Vec<[String; 3]> {
-    let balance = state.journal.as_ref().map(|_| state.balance_units(amounts)).map(|units| {
-        let after = units.saturating_add(amounts.units(more_micros));
-        ["Balance".to_owned(), amounts.show_units(units), amounts.show_units(after)]
-    });
+    let balance =
+        state.journal.as_ref().map(|_| state.balance_micros()).map(|micros| {
+            ["Balance".to_owned(), amounts.show(micros), amounts.show(micros.saturating_add(more_micros))]
+        });
     let credit = state.free_credit_micros().map(|micros| {
         [
             "Free credit".to_owned(),
@@ -131,6 +132,15 @@ fn unknown_owner(state: &State) -> Option<Message> {
         .then(|| Message::new("this owner has no campaigns, terms or entries. Check the spelling of its name"))
 }
 
+/// The warnings about an entry that adds this amount to the owner's debt.
+fn warnings(state: &State, more_micros: i64) -> Vec<Message> {
+    let uncovered = state.usage.filter(|_| more_micros > 0).and_then(|usage| {
+        let free_micros = usage.free_credit_micros?.saturating_sub(more_micros);
+        standing::uncovered(&state.owner.name, free_micros, usage.open_budgets_micros)
+    });
+    unknown_owner(state).into_iter().chain(uncovered.as_deref().map(Message::new)).collect()
+}
+
 fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Review)> {
     let amount_micros = reader.money(AMOUNT);
     let reference = reader.text(REFERENCE);
@@ -146,7 +156,7 @@ fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, 
     let more_micros = signed(earlier_micros.unwrap_or(0)) - signed(amount_micros);
     let mut review = Review {
         title: format!("Record a payment of {} by {owner}?", money(amount_micros, currency)),
-        warnings: Vec::from_iter(unknown_owner(state)),
+        warnings: warnings(state, more_micros),
         changes: figures(state, amounts, more_micros),
         consequences: vec![format!("The payment has the reference {reference}.")],
         finality: "The entry stays in the journal. A wrong amount can be corrected by a further entry.",
@@ -158,7 +168,8 @@ fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, 
         let warning = format!("the payment {} has nearly the same reference. Check that this is another one", alike.id);
         review.warnings.push(Message::new(&warning));
     }
-    if state.journal.is_some() && more_micros < 0 && state.balance_units(amounts) < amounts.units(-more_micros) {
+    if state.journal.is_some() && more_micros < 0 && amounts.units(state.balance_micros()) < amounts.units(-more_micros)
+    {
         review.consequences.push("The owner then has paid more than it owes for its closed months.".to_owned());
     }
     if let Some(earlier_micros) = earlier_micros {
@@ -191,7 +202,7 @@ fn adjustment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Cal
     }
     let review = Review {
         title: format!("{} {owner} {}?", if is_charge { "Charge" } else { "Credit" }, money(micros, currency)),
-        warnings: Vec::from_iter(unknown_owner(state)),
+        warnings: warnings(state, amount_micros),
         changes: figures(state, state.amounts(currency, micros), amount_micros),
         consequences: vec![
             "It appears in this month's statement. No final statement and no budget changes.".to_owned(),

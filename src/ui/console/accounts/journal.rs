@@ -2,7 +2,7 @@
 
 use andante_api::v1::JournalEntry;
 use andante_files::value::money_text;
-use andante_ui_shared::terms::change_in_words;
+use andante_ui_shared::terms::{change_in_words, missing_in_words};
 use askama::Template;
 
 use super::state::State;
@@ -37,32 +37,27 @@ struct Row {
 impl Journal {
     pub(super) fn new(visit: &Visit, state: &State, amounts: Amounts, may_change: bool) -> Self {
         let paging = Paging::new("/owner/account", &visit.query, state.entries().len());
-        let mut balance_units = state.balance_units(amounts);
         let mut rows = Vec::new();
-        for (position, entry) in state.entries().iter().rev().enumerate().take(paging.rows.end) {
-            let units = amounts.units(entry.amount_micros);
-            if position >= paging.rows.start {
-                let has_money = entry.amount_micros != 0;
-                let reason = Some(entry.reason.clone()).filter(|reason| !reason.is_empty());
-                let changes =
-                    entry.changes.iter().filter(|_| !entry.event.starts_with("month_")).filter_map(change_in_words);
-                rows.push(Row {
-                    day: dates::day(entry.at_ms, "UTC"),
-                    title: title(entry),
-                    details: capitalised(&reason.into_iter().chain(changes).collect::<Vec<_>>().join("; ")),
-                    author: entry.author.clone(),
-                    amount: if has_money { amounts.show_units(units) } else { String::new() },
-                    balance: amounts.show_units(balance_units),
-                    action: action(state, entry, may_change),
-                });
-            }
-            balance_units = balance_units.saturating_sub(units);
+        for entry in state.entries().iter().rev().take(paging.rows.end).skip(paging.rows.start) {
+            let reason = Some(entry.reason.clone()).filter(|reason| !reason.is_empty());
+            let changes =
+                entry.changes.iter().filter(|_| !entry.event.starts_with("month_")).filter_map(change_in_words);
+            rows.push(Row {
+                day: dates::day(entry.at_ms, "UTC"),
+                title: title(entry),
+                details: capitalised(&reason.into_iter().chain(changes).collect::<Vec<_>>().join("; ")),
+                author: entry.author.clone(),
+                amount: if entry.amount_micros == 0 {
+                    String::new()
+                } else {
+                    amounts.show_exactly(entry.amount_micros)
+                },
+                balance: amounts.show_exactly(entry.balance_micros),
+                action: action(state, entry, may_change),
+            });
         }
-        let lost = state.journal.iter().flat_map(|journal| &journal.missing_times);
-        let gaps = lost.map(|lost| {
-            let [from, until] = [lost.from_ms, lost.until_ms].map(|ms| text::time(ms, "UTC"));
-            format!("The service may have lost the entries from {from} to {until}.")
-        });
+        let missing = state.journal.iter().flat_map(|journal| &journal.missing_times);
+        let gaps = missing.map(|missing| text::sentence(&missing_in_words(missing, |ms| text::time(ms, "UTC"))));
         Self { rows, paging, gaps: gaps.collect() }
     }
 }
@@ -75,6 +70,8 @@ fn title(JournalEntry { id, event, amount_micros, .. }: &JournalEntry) -> String
         "adjustment" => format!("Charge {id}"),
         "month_closed" => format!("Plays of {}", dates::month(id)),
         "month_reopened" => format!("{} was reopened", dates::month(id)),
+        "rounding" => format!("Rounding of {}", dates::month(id)),
+        "migrated_payment" => "Payment from before the account".to_owned(),
         "migrated" => "The account was opened".to_owned(),
         other => capitalised(&other.replace('_', " ")),
     }

@@ -59,7 +59,11 @@ impl State {
     /// A text that changes whenever a person changes the account.
     pub(super) fn version(&self) -> String {
         let Owner { credit_limit_micros, paid_micros, suspended, terms_etag, .. } = &self.owner;
-        let entries = self.entries().iter().filter(|entry| !entry.event.starts_with("month_")).count();
+        let entries = self
+            .entries()
+            .iter()
+            .filter(|entry| !entry.event.starts_with("month_") && entry.event != "rounding")
+            .count();
         let all = format!("{credit_limit_micros:?} {paid_micros} {suspended} {terms_etag} {entries}");
         format!("{:016x}", campaign_key(&all))
     }
@@ -74,9 +78,8 @@ impl State {
         Amounts::new(currency, entries.chain([more_micros, self.free_credit_micros().unwrap_or(0).unsigned_abs()]))
     }
 
-    /// The sum of the rounded entries, in minor units. That is what was invoiced, less what was paid.
-    pub(super) fn balance_units(&self, amounts: Amounts) -> i64 {
-        self.entries().iter().fold(0, |sum, entry| sum.saturating_add(amounts.units(entry.amount_micros)))
+    pub(super) fn balance_micros(&self) -> i64 {
+        self.entries().last().map_or(0, |entry| entry.balance_micros)
     }
 
     /// The present amount of the payment with this reference, if there is one.

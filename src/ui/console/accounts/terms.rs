@@ -204,14 +204,15 @@ fn review(before: &Owner, trial: v1::SetTermsResponse, removes: bool, currency: 
             format!("{} campaigns do not fit. They keep running, but must be made to fit to book more.", count(many))
         }
     };
+    let mut warnings = Message::all(&trial.warnings);
+    if before.credit_limit_micros.is_some() && after.credit_limit_micros.is_none() {
+        warnings.push(Message::new("without a credit limit, any budget can be booked"));
+    }
     let misfit = |one: &v1::MisfitCampaign| (one.name.clone(), campaign_link(&one.name), terms::misfit(one));
     Review {
         title: format!("{} {subject}?", if removes { "Remove" } else { "Change" }),
         action: "/terms",
-        warnings: Vec::from_iter(
-            (before.credit_limit_micros.is_some() && after.credit_limit_micros.is_none())
-                .then(|| Message::new("without a credit limit, any budget can be booked")),
-        ),
+        warnings,
         consequences: [scope.to_owned()].into_iter().chain(after.terms.map(|_| fit)).collect(),
         changes,
         misfits: trial.misfits.iter().take(MISFITS_SHOWN).map(misfit).collect(),

@@ -1,4 +1,4 @@
-//! The table for a month's close, which has every owner with its amount due, its payments and its free credit.
+//! The table for a month's close, which has every owner with its amount due, its balance and its free credit.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -8,7 +8,11 @@ use andante_api::v1::{
 use andante_client::CallError;
 use andante_files::value::{clean, fold};
 use andante_machine::sort::SharedSort as _;
-use andante_ui_shared::report::{self, Report, due_micros};
+use andante_ui_shared::{
+    failure::Failure,
+    report::{self, Report, due_micros},
+    terms,
+};
 use askama::Template;
 use axum::http::StatusCode;
 use serde::Serialize;
@@ -50,6 +54,7 @@ struct Page {
     period: String,
     search: String,
     is_by_due: bool,
+    is_by_debt: bool,
     /// The days in words. It is empty if the report could not be read.
     days: String,
     figures: Vec<Figure>,
@@ -71,7 +76,7 @@ struct Row {
     statement_link: String,
     /// It is `None` if nothing was billed or credited.
     is_final: Option<bool>,
-    payments: String,
+    balance: String,
     free_credit: String,
 }
 
@@ -90,7 +95,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Box::pin(read_accounts(&visit))
     );
     let accounts = match &report {
-        Ok(report) if is_by_due(&visit) => Box::pin(read_debtors(&visit, report)).await,
+        Ok(report) if is_by_due(&visit) => Box::pin(read_by_due(&visit, report)).await,
         _ => accounts,
     };
     let mut missing = Missing::of(&visit);
@@ -114,6 +119,9 @@ async fn read_accounts(visit: &Visit) -> Result<Option<ListOwnersResponse>, Prob
     if !visit.may(Role::Seller) || is_by_due(visit) {
         return Ok(None);
     }
+    if is_by_debt(visit) {
+        return within(PART_MAX, Box::pin(read_debtors(visit))).await.map(Some);
+    }
     let request = ListOwnersRequest {
         page_size: PAGE_OWNERS as u32,
         page_token: visit.query.get("after").to_owned(),
@@ -130,7 +138,7 @@ fn is_by_due(visit: &Visit) -> bool {
 }
 
 /// The owners of such a page, and the value of `after` for the next one.
-fn debtors<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>, Option<String>) {
+fn by_due<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>, Option<String>) {
     let skipped = visit.query.get("after").parse().unwrap_or(0);
     let search = fold(visit.query.get("search"));
     let mut all: Vec<_> = sums.iter().filter(|(name, sum)| sum.has_money && fold(name).contains(&search)).collect();
@@ -140,21 +148,40 @@ fn debtors<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>,
     (names, (next < all.len()).then(|| next.to_string()))
 }
 
-async fn read_debtors(visit: &Visit, report: &Report) -> Result<Option<ListOwnersResponse>, Problem> {
+async fn read_by_due(visit: &Visit, report: &Report) -> Result<Option<ListOwnersResponse>, Problem> {
     if !visit.may(Role::Seller) {
         return Ok(None);
     }
     let sums = sums(Some(report));
-    let read = async {
-        let mut accounts = ListOwnersResponse::default();
-        for name in debtors(visit, &sums).0 {
-            let got = visit.client.get_owner(GetOwnerRequest { owner: name.to_owned(), with_usage: true }).await?;
-            accounts.usages.extend(got.usage.map(|usage| (name.to_owned(), usage)));
-            accounts.owners.extend(got.owner);
-        }
-        Ok::<_, CallError>(accounts)
-    };
-    within(PART_MAX, unless_down(read, shard_outage(visit))).await.map(Some)
+    within(PART_MAX, unless_down(read_each(visit, by_due(visit, &sums).0), shard_outage(visit))).await.map(Some)
+}
+
+/// Whether the table has only the owners with a positive balance, with the largest one first.
+fn is_by_debt(visit: &Visit) -> bool {
+    visit.query.get("order") == "debt" && visit.may(Role::Seller)
+}
+
+async fn read_debtors(visit: &Visit) -> Result<ListOwnersResponse, Failure> {
+    let all = terms::debtors(&visit.client, visit.query.get("search")).await?.owners;
+    let skipped: usize = visit.query.get("after").parse().unwrap_or(0);
+    let names = all.iter().skip(skipped).take(PAGE_OWNERS).map(|owner| &*owner.name).collect();
+    let mut accounts = read_each(visit, names).await?;
+    if skipped.saturating_add(PAGE_OWNERS) < all.len() {
+        accounts.next_page_token = (skipped + PAGE_OWNERS).to_string();
+    }
+    Ok(accounts)
+}
+
+async fn read_each(visit: &Visit, names: Vec<&str>) -> Result<ListOwnersResponse, CallError> {
+    let mut accounts = ListOwnersResponse::default();
+    for name in names {
+        let got = visit.client.get_owner(GetOwnerRequest { owner: name.to_owned(), with_usage: true }).await?;
+        let usage = got.usage.unwrap_or_default();
+        accounts.balances_micros.insert(name.to_owned(), usage.balance_micros());
+        accounts.usages.insert(name.to_owned(), usage);
+        accounts.owners.extend(got.owner);
+    }
+    Ok(accounts)
 }
 
 /// An earlier release may have stored several forms of one name.
@@ -176,8 +203,13 @@ fn on_page<'a>(
     data: &'a Data,
     sums: &'a BTreeMap<String, Sum>,
 ) -> (Vec<(&'a str, Option<&'a Owner>)>, Option<String>) {
+    if is_by_debt(visit) {
+        let Some(accounts) = &data.accounts else { return (Vec::new(), None) };
+        let next = Some(accounts.next_page_token.clone()).filter(|next| !next.is_empty());
+        return (accounts.owners.iter().map(|owner| (&*owner.name, Some(owner))).collect(), next);
+    }
     if is_by_due(visit) {
-        let (names, next) = debtors(visit, sums);
+        let (names, next) = by_due(visit, sums);
         let account = |name: &str| data.accounts.as_ref()?.owners.iter().find(|owner| owner.name == name);
         return (names.into_iter().map(|name| (name, account(name))).collect(), next);
     }
@@ -200,7 +232,9 @@ fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Probl
     let is_seller = visit.may(Role::Seller);
     let summary = data.report.as_ref().map(|report| &report.summary);
     let sums = sums(data.report.as_ref());
-    let amounts = Amounts::new(&visit.info.currency, sums.values().map(|sum| sum.due_micros.unsigned_abs()));
+    let balances = data.accounts.as_ref().map(|accounts| &accounts.balances_micros);
+    let shown = sums.values().map(|sum| &sum.due_micros).chain(balances.into_iter().flat_map(BTreeMap::values));
+    let amounts = Amounts::new(&visit.info.currency, shown.map(|micros| micros.unsigned_abs()));
     let (owners, next) = on_page(visit, data, &sums);
     let unknown = || "–".to_owned();
     let row = |&(name, owner): &(&str, Option<&Owner>)| {
@@ -219,7 +253,7 @@ fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Probl
             is_final: summary
                 .filter(|_| sum.is_some_and(|sum| sum.has_money))
                 .map(|it| it.is_final || is_closed(&it.last_day)),
-            payments: owner.map_or_else(unknown, |owner| amounts.show(owner.paid_micros)),
+            balance: balances.and_then(|all| all.get(name)).map_or_else(unknown, |micros| amounts.show(*micros)),
             free_credit: match usage.and_then(|usage| usage.free_credit_micros) {
                 Some(micros) => amounts.show_at_most(micros),
                 None => owner.map_or_else(unknown, |_| "No limit".to_owned()),
@@ -235,23 +269,37 @@ fn page(visit: &Visit, data: &Data, missing: Vec<String>, refusal: Option<&Probl
         missing,
         search: visit.query.get("search").to_owned(),
         days: summary.map(dates::of_report).unwrap_or_default(),
-        figures: data.report.as_ref().map(|report| figures(report, &sums, amounts)).unwrap_or_default(),
+        figures: data
+            .report
+            .as_ref()
+            .map(|report| figures(report, &sums, amounts, visit.info.now_ms))
+            .unwrap_or_default(),
         rows: owners.iter().map(row).collect(),
         files: ["", "semicolon"].map(file),
         first_page: (!visit.query.get("after").is_empty()).then(|| page_after("")),
         next_page: next.as_deref().map(page_after),
         is_by_due: is_by_due(visit),
+        is_by_debt: is_by_debt(visit),
         command: text::command(["report", &period, "--statement", "--time-zone", "UTC", "--format", "csv"]),
         period,
     }
 }
 
 /// The total is the sum of the rounded amounts, because those are invoiced.
-fn figures(Report { summary, .. }: &Report, sums: &BTreeMap<String, Sum>, amounts: Amounts) -> Vec<Figure> {
+fn figures(
+    Report { summary, .. }: &Report,
+    sums: &BTreeMap<String, Sum>,
+    amounts: Amounts,
+    now_ms: u64,
+) -> Vec<Figure> {
     let total_units = sums.values().fold(0, |total: i64, sum| total.saturating_add(amounts.units(sum.due_micros)));
     let (state, remark) = match (summary.is_final, summary.may_be_incomplete) {
         (true, false) => ("Final", "the amounts can no longer change".to_owned()),
         (true, true) => ("Final", "some billed plays may be lost or expired".to_owned()),
+        (false, _) if summary.final_from_ms < now_ms => (
+            "Not final yet",
+            "late plays are still accepted after an outage, or the clock awaits its confirmation".to_owned(),
+        ),
         (false, _) => (
             "Not final yet",
             format!("all are final on {} at the earliest", dates::start(summary.final_from_ms, "UTC")),

@@ -7,8 +7,7 @@ use askama::Template;
 
 use super::{PART_MAX, figures::Figure, named_owner, owner_section};
 use crate::{
-    amounts::Amounts,
-    chart::Meter,
+    credit,
     fields::link,
     missing::{Missing, shard_outage, unless_down, within},
     owner_tabs::OwnerTabs,
@@ -27,8 +26,6 @@ struct Page {
     suspension: Option<String>,
     figures: Vec<Figure>,
     has_limit: bool,
-    /// The share of the credit that is booked.
-    meter: Option<Meter>,
     rules: Vec<(&'static str, String)>,
     /// Each term by the name that the command uses.
     exact: Vec<(&'static str, String)>,
@@ -51,7 +48,6 @@ pub(super) async fn show(visit: Visit) -> Answer {
         suspension: owner.suspended.then(|| text::sentence(&owner.suspension_reason)),
         figures: figures(&owner, usage, currency),
         has_limit: owner.credit_limit_micros.is_some(),
-        meter: owner.credit_limit_micros.zip(usage).map(|(limit, usage)| Meter::share(usage.booked_micros, limit)),
         rules: owner.terms.map(|terms| rules(&terms, currency)).unwrap_or_default(),
         exact: TERMS.iter().filter_map(|term| Some((term.name, (term.text)(&owner.terms?)?))).collect(),
         command: text::command(["owner", "get", &name]),
@@ -62,19 +58,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
 }
 
 fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figure> {
-    let amounts = Amounts::new(currency, owner.credit_limit_micros.into_iter().chain(usage.map(|it| it.booked_micros)));
-    let limit = owner.credit_limit_micros.map_or("No limit".to_owned(), |limit| amounts.show(limit));
-    let with_payments = owner.credit_limit_micros.is_some() && owner.paid_micros > 0;
-    let mut figures = vec![("Credit limit", limit, if with_payments { "with the payments" } else { "" }.to_owned())];
-    if let Some(usage) = usage
-        && let Some(left_micros) = terms::credit_left_micros(owner, usage)
-    {
-        let booked = amounts.show_at_least(usage.booked_micros.cast_signed());
-        figures.extend([
-            ("Booked", booked, "spent, or still in budgets".to_owned()),
-            ("Free credit", amounts.show_at_most(left_micros.cast_signed()), "for new budgets".to_owned()),
-        ]);
-    }
+    let mut figures = credit::figures(owner, usage, currency);
     let most = owner.terms.map(|terms| terms.max_campaigns()).filter(|most| *most > 0);
     let most = most.map(|most| format!("of at most {}", count(most))).unwrap_or_default();
     figures.extend(usage.map(|usage| ("Campaigns", count(usage.campaigns), most)));
@@ -137,20 +121,4 @@ fn rules(terms: &OwnerTerms, currency: &str) -> Vec<(&'static str, String)> {
         rules.push(("Each listener", format!("A campaign reaches the same listener at most {times} in {window}.")));
     }
     rules
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_owner_above_its_limit_has_no_credit_left_and_an_unknown_usage_is_not_shown() {
-        let owner = Owner { credit_limit_micros: Some(5_000_000), ..Default::default() };
-        let values = |usage| figures(&owner, usage, "").into_iter().map(|figure| figure.1).collect::<Vec<_>>();
-        assert_eq!(
-            values(Some(OwnerUsage { campaigns: 2, booked_micros: 7_000_000, free_credit_micros: None })),
-            ["5.00", "7.00", "0.00", "2"]
-        );
-        assert_eq!(values(None), ["5.00"]);
-    }
 }

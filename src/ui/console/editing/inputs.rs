@@ -141,11 +141,11 @@ pub(super) async fn context<'a>(visit: &'a Visit, owner: &str) -> Context<'a> {
 
 /// What an owner with a credit limit can still book.
 async fn credit_left_micros(visit: &Visit, owner: &str) -> Option<u64> {
-    let limit_micros = within(OWNER_WAIT, read_owner(&visit.client, owner)).await.ok()?.credit_limit_micros?;
+    within(OWNER_WAIT, read_owner(&visit.client, owner)).await.ok()?.credit_limit_micros?;
     // The usage costs as much as a report, so only an owner with a limit is asked for it.
     let request = GetOwnerRequest { owner: owner.to_owned(), with_usage: true };
     let usage = within(OWNER_WAIT, visit.client.get_owner(request)).await.ok()?.usage?;
-    Some(limit_micros.saturating_sub(usage.booked_micros))
+    Some(usage.free_credit_micros?.max(0).cast_unsigned())
 }
 
 /// Shows the form with what was typed.

@@ -1163,6 +1163,9 @@ pub struct OwnerRecord {
     /// Its latest suspension or reinstatement. The directory follows it.
     #[prost(message, optional, tag = "16")]
     pub suspension: ::core::option::Option<Suspension>,
+    /// The closed months before this day are rounded, and `closed_micros` includes that. Feature level 7.
+    #[prost(uint32, tag = "17")]
+    pub rounded_until_day: u32,
 }
 /// Whether an owner is suspended.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1215,7 +1218,7 @@ pub struct OwnerCount {
     #[prost(message, optional, tag = "7")]
     pub spend: ::core::option::Option<OwnerSpend>,
 }
-/// What an owner has spent. From feature level 6 on, `micros` is all that it owes, and the other fields are unset.
+/// What an owner has spent. From feature level 6 on, `micros` is all that it owes, and the next two fields are unset.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OwnerSpend {
     /// The money that was billed and not credited since the owner got a credit limit.
@@ -1227,6 +1230,9 @@ pub struct OwnerSpend {
     /// What the owner owed for the recent days.
     #[prost(sint64, tag = "3")]
     pub recent_micros: i64,
+    /// The part of `micros` that is not in the journal yet.
+    #[prost(sint64, tag = "4")]
+    pub uninvoiced_micros: i64,
 }
 /// All settings, each within its limits. A change writes all of them. A new field therefore needs a
 /// feature level, so that no older node can drop it.

@@ -9,6 +9,7 @@ use andante_base::{
 use andante_campaign::proto::Caller;
 use andante_files::value::slug;
 use andante_macros::boxed;
+use andante_rules::standing::signed_money;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,17 +36,25 @@ pub async fn add(
     let etag = present.terms_etag.clone();
     let change = v1::SetTermsRequest { owner: name.clone(), terms: request.terms, etag, ..Default::default() };
     let mut owner = present.clone();
+    let mut warnings = Vec::new();
     if request.terms.is_some() {
         let trial = v1::SetTermsRequest { dry_run: true, ..change.clone() };
-        owner = set_terms(management, trial, caller.clone(), deadline).await?.owner.unwrap_or_default();
+        let trial = set_terms(management, trial, caller.clone(), deadline).await?;
+        owner = trial.owner.unwrap_or_default();
+        warnings = trial.warnings;
     }
     if present.own_terms.is_some() && present.own_terms != owner.own_terms {
         return Err(ApiError::Impossible(format!(
-            "the owner {name:?} exists, and has other terms. Change its terms instead"
+            "the owner {name:?} exists, and has other terms. It has {}. Change its terms instead",
+            limit_of(&present)
         )));
     }
-    let warnings = known::warnings(management, std::slice::from_ref(&owner), true).await;
+    warnings.extend(known::warnings(management, std::slice::from_ref(&owner), true).await);
     let id = xxh3_64(format!("{name}\n{}", request.request_id).as_bytes());
+    let is_first_call = request.terms.is_some() && management.access.find(id).is_none();
+    if is_first_call && known::names(management, true).await.contains(&name) {
+        warnings.insert(0, exists(&present, &owner));
+    }
     let mut response = v1::AddOwnerResponse { owner: Some(owner), warnings, ..Default::default() };
     if !request.dry_run {
         let by = caller.author.clone().unwrap_or_default().name;
@@ -71,6 +80,26 @@ pub async fn add(
     response.access_token = management.access.find(id).map(|info| (&*info).into());
     response.repeated = response.access_token.is_some() || !request.dry_run;
     Ok(response)
+}
+
+/// The warning for a name that the cluster already knows.
+fn exists(before: &v1::Owner, after: &v1::Owner) -> String {
+    let change = match before.limit_micros == after.limit_micros {
+        true => String::new(),
+        false => format!(" This gives it {}.", limit_of(after)),
+    };
+    format!(
+        "the owner {:?} already exists, with {}.{change} The new token can read and change all its campaigns. If this is \
+         another label, choose another name",
+        before.name,
+        limit_of(before)
+    )
+}
+
+fn limit_of(owner: &v1::Owner) -> String {
+    owner
+        .limit_micros
+        .map_or("no credit limit".to_owned(), |micros| format!("a credit limit of {}", signed_money(micros)))
 }
 
 /// The name under which change logs show what the owner's token has done.

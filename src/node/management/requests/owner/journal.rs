@@ -3,17 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
-use andante_base::{feature, owners::DEFAULTS, work::checkpoint};
+use andante_base::{
+    feature,
+    owners::{DEFAULTS, accounts_since_ms},
+    work::checkpoint,
+};
 use andante_campaign::proto::{AccountEntry, Caller, FieldChange, LostTime};
 use andante_macros::boxed;
-use andante_rules::account::entry_of;
+use andante_rules::account::{entry_of, lacks_payments_until_ms};
 use tokio::time::Instant;
 
 use super::{PAGE_SIZE_MAX, begin, name, page_size};
 use crate::{
     Management,
     counts::names_of,
-    requests::{admission::record, campaign::check_owner, error::ApiError},
+    requests::{
+        admission::{record, terms_of},
+        campaign::check_owner,
+        error::ApiError,
+    },
 };
 
 /// Lists a page of an owner's journal. A page token is the number of the entries before its page.
@@ -36,6 +44,7 @@ pub async fn list_journal(
     management.require_level(feature::ACCOUNTS, "the journals of owners")?;
     let (_, mut entries) = management.accounts.account(&name, Some(0), deadline).await?;
     let journal = management.accounts.journal(names_of(&record(management, &name)), deadline).await?;
+    let missing_times = missing_times(management, &name, &entries, journal.lost);
     entries.extend(journal.adjustments.into_iter().map(entry_of));
     // A closed month has copied its adjustments. An id can be used again when its adjustment has expired.
     let mut copies = BTreeSet::new();
@@ -57,14 +66,34 @@ pub async fn list_journal(
         }
     }
     let next_page_token = if has_more { (first + size).to_string() } else { String::new() };
-    Ok(v1::ListJournalResponse { entries: page, next_page_token, missing_times: missing_times(journal.lost) })
+    Ok(v1::ListJournalResponse { entries: page, next_page_token, missing_times })
 }
 
-/// Joins what the shards have noted about the same restore or recovery.
-pub(super) fn missing_times(lost: Vec<LostTime>) -> Vec<v1::MissingTime> {
+/// The times whose entries an owner's journal may lack.
+#[boxed]
+pub(super) async fn read_missing_times(
+    management: &Management,
+    owner: &str,
+    deadline: Instant,
+) -> Result<Vec<v1::MissingTime>, ApiError> {
+    if !management.has_accounts() {
+        return Ok(Vec::new());
+    }
+    let (_, entries) = management.accounts.account(owner, Some(0), deadline).await?;
+    let lost = management.accounts.journal(Vec::new(), deadline).await?.lost;
+    Ok(missing_times(management, owner, &entries, lost))
+}
+
+/// Joins what the shards have noted about the same restore or recovery, and adds the time before the account.
+fn missing_times(
+    management: &Management,
+    owner: &str,
+    entries: &[AccountEntry],
+    lost: Vec<LostTime>,
+) -> Vec<v1::MissingTime> {
     let mut by_start: BTreeMap<u64, u64> = BTreeMap::new();
     for LostTime { from_ms, until_ms, .. } in lost {
-        let known_ms = by_start.entry(from_ms).or_default();
+        let known_ms = by_start.entry(from_ms.max(1)).or_default();
         *known_ms = until_ms.max(*known_ms);
     }
     let mut times: Vec<v1::MissingTime> = Vec::new();
@@ -74,5 +103,10 @@ pub(super) fn missing_times(lost: Vec<LostTime>) -> Vec<v1::MissingTime> {
             _ => times.push(v1::MissingTime { from_ms, until_ms }),
         }
     }
+    let since_ms = accounts_since_ms(&management.host().directory().borrow()).unwrap_or(u64::MAX);
+    let terms = terms_of(management, &record(management, owner));
+    let window_ms = terms.map_or(management.cluster_settings().late_window_ms, |terms| terms.late_window_ms());
+    let began_ms = lacks_payments_until_ms(entries, since_ms, window_ms);
+    times.extend(began_ms.map(|until_ms| v1::MissingTime { from_ms: 0, until_ms }));
     times
 }

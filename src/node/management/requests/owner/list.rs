@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 use super::{begin, described, known, page_size, usage};
 use crate::{
-    Management,
+    Management, OPTIONAL_WAIT,
     requests::{admission::record, error::ApiError},
+    shard_client::part_of,
 };
 
 /// The most owners of a page with their usage, and how many of them are counted at once. Each count asks every shard.
@@ -39,6 +40,11 @@ pub async fn list(
 
     let defaults = record(management, DEFAULTS);
     let mut response = v1::ListOwnersResponse { defaults: Some(super::defaults(management)), ..Default::default() };
+    if request.all_known && management.has_accounts() {
+        let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+        let balances = Box::pin(management.balances(&page, patience)).await.unwrap_or_default();
+        response.balances_micros = page.iter().map(|record| record.name.clone()).zip(balances).collect();
+    }
     let mut counts = Vec::new();
     for record in page {
         checkpoint().await;
@@ -59,7 +65,7 @@ async fn count(
     record: OwnerRecord,
     deadline: Instant,
 ) -> Result<(String, v1::OwnerUsage), ApiError> {
-    let usage = usage(management, &record, deadline).await?;
+    let usage = usage(management, &record.name, deadline).await?;
     Ok((record.name, usage))
 }
 

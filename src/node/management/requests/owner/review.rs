@@ -17,7 +17,7 @@ use andante_rules::{
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
-use super::described;
+use super::{cover, described};
 use crate::{
     ListFilter, ListQuery, Management,
     requests::{admission::record, error::ApiError},
@@ -99,6 +99,7 @@ pub(super) async fn review(
         }
         next = page.next.map(|after| ListQuery { after, ..query });
     }
+    response.warnings = cover::of_new_limit(management, &changed, deadline).await;
     Ok(response)
 }
 

@@ -5,13 +5,12 @@ use andante_client::Client;
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, REFUSED},
-    look::in_line,
     output::Output,
     terms::{self, Term},
     time, typed,
 };
 
-use super::{assignment, facts, terms_table, with_assignments};
+use super::{assignment, facts, terms_table, warn, with_assignments};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -40,7 +39,7 @@ pub(super) async fn run(client: &Client, args: Args, output: Output) -> anyhow::
         unless_repeated(answer.map_err(|error| terms::named(error.into()))?)
     };
     let trial = add(true).await?;
-    trial.warnings.iter().for_each(|warning| output.note(format_args!("warning: {}", in_line(warning))));
+    warn(&trial.warnings, output);
     if args.dry_run {
         output.result(&trial, describe)?;
         output.note("this was a dry run, so nothing was changed");
@@ -63,9 +62,10 @@ fn unless_repeated(answer: AddOwnerResponse) -> Result<AddOwnerResponse, Failure
         return Ok(answer);
     }
     let id = answer.access_token.map_or("ID".to_owned(), |token| token.id);
+    let limit = terms::limit_in_words(&answer.owner.unwrap_or_default());
     let text = format!(
-        "the label was already added, and its access token cannot be shown again. If the token is lost, run \
-         `andante access token revoke {id}`, and repeat this command"
+        "the label was already added, and its credit limit is {limit}. Its access token cannot be shown again. If the \
+         token is lost, run `andante access token revoke {id}`, and repeat this command"
     );
     Err(Failure::new(REFUSED, text))
 }

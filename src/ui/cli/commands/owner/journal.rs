@@ -2,7 +2,7 @@
 
 use andante_api::v1::{JournalEntry, MissingTime};
 use andante_client::Client;
-use andante_files::value::money_text;
+use andante_rules::standing::signed_money;
 use andante_ui_shared::{
     look::{self, in_line},
     output::Output,
@@ -17,12 +17,8 @@ pub(super) async fn show(client: &Client, owner: String, output: Output) -> anyh
 }
 
 pub(super) fn warn_of_missing(times: &[MissingTime], output: Output) {
-    for MissingTime { from_ms, until_ms } in times {
-        output.note(format!(
-            "warning: a restore or a recovery may have lost the changes from {} to {}. The feed has those that it had read",
-            time::show(*from_ms),
-            time::show(*until_ms)
-        ));
+    for missing in times {
+        output.note(format_args!("warning: {}", terms::missing_in_words(missing, time::show)));
     }
 }
 
@@ -32,7 +28,7 @@ fn table(entries: &[JournalEntry]) -> String {
     }
     let mut table = look::table(["time", "event", "id", "author", "amount", "balance", "details"]);
     for entry in entries {
-        let amount = if entry.amount_micros == 0 { String::new() } else { signed(entry.amount_micros) };
+        let amount = if entry.amount_micros == 0 { String::new() } else { signed_money(entry.amount_micros) };
         let reason = Some(entry.reason.clone()).filter(|reason| !reason.is_empty());
         let details: Vec<String> =
             reason.into_iter().chain(entry.changes.iter().filter_map(terms::change_in_words)).collect();
@@ -42,13 +38,9 @@ fn table(entries: &[JournalEntry]) -> String {
             in_line(&entry.id).to_string(),
             in_line(&entry.author).to_string(),
             amount,
-            signed(entry.balance_micros),
+            signed_money(entry.balance_micros),
             in_line(&details.join("; ")).to_string(),
         ]);
     }
     table.to_string()
-}
-
-fn signed(micros: i64) -> String {
-    format!("{}{}", if micros < 0 { "-" } else { "" }, money_text(micros.unsigned_abs()))
 }

@@ -1,0 +1,82 @@
+//! Warns if a change leaves an owner with a negative free credit. No change fails for lack of a warning.
+
+use andante_base::{owners::DEFAULTS, records::OwnerRecord};
+use andante_macros::boxed;
+use andante_rules::{credit::Credit as _, standing};
+use tokio::time::Instant;
+
+use super::{journal, known};
+use crate::{
+    Management,
+    requests::admission::{self, record},
+    shard_client::part_of,
+};
+
+/// The most owners that a change of the default limit counts, and the most that it names.
+const COUNTED_MAX: usize = 1_000;
+const NAMED_MAX: usize = 20;
+
+/// The warnings about an owner as it stands.
+#[boxed]
+pub(in crate::requests) async fn warnings(management: &Management, owner: &str, deadline: Instant) -> Vec<String> {
+    of_owner(management, &record(management, owner), management.default_limit_micros(), part_of(deadline)).await
+}
+
+/// The warnings about the new record of an owner or of the default terms, if it lowers a limit.
+#[boxed]
+pub(super) async fn of_new_limit(management: &Management, changed: &OwnerRecord, deadline: Instant) -> Vec<String> {
+    let deadline = part_of(deadline);
+    let default_micros = management.default_limit_micros().filter(|_| changed.name != DEFAULTS);
+    let limit_of = |record: &OwnerRecord| record.limit_in_force(default_micros).unwrap_or(i64::MAX);
+    if limit_of(changed) >= limit_of(&record(management, &changed.name)) {
+        return Vec::new();
+    }
+    if changed.name != DEFAULTS {
+        return of_owner(management, changed, default_micros, deadline).await;
+    }
+    let mut heirs = known::names(management, true).await;
+    heirs.retain(|name| record(management, name).limit_micros.is_none());
+    let mut warnings = Vec::new();
+    for (counted, name) in heirs.iter().enumerate() {
+        if counted == COUNTED_MAX || warnings.len() >= NAMED_MAX || Instant::now() >= deadline {
+            let rest = heirs.len() - counted;
+            warnings.push(format!("{rest} more owners have this limit. The page Owners shows their free credit"));
+            break;
+        }
+        warnings.extend(of_owner(management, &record(management, name), changed.limit_micros, deadline).await);
+    }
+    warnings
+}
+
+#[boxed]
+async fn of_owner(
+    management: &Management,
+    record: &OwnerRecord,
+    default_limit_micros: Option<i64>,
+    deadline: Instant,
+) -> Vec<String> {
+    let name = &record.name;
+    if record.limit_in_force(default_limit_micros).is_none() {
+        return Vec::new();
+    }
+    let Ok((_, count)) = admission::count(management, name, deadline).await else {
+        return vec![format!(
+            "a shard did not answer in time, so it is unknown whether the credit of {name:?} covers its campaigns"
+        )];
+    };
+    let usage = standing::usage(record, &count, default_limit_micros);
+    let mut warnings = Vec::from_iter(standing::uncovered(name, usage.free_credit_micros(), usage.open_budgets_micros));
+    let has_debt = usage.balance_micros() + usage.offset_micros > 0;
+    let lacks_payments = async || {
+        let times = journal::read_missing_times(management, name, deadline).await;
+        times.is_ok_and(|times| times.iter().any(|time| time.from_ms == 0))
+    };
+    if has_debt && lacks_payments().await {
+        warnings.push(format!(
+            "the balance of {name:?} may include months that it had paid before its account began. Record those \
+             payments as one, with the reference {}",
+            andante_rules::account::OPENING_REFERENCE
+        ));
+    }
+    warnings
+}
