@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{group::Group, shared::Shared};
 use crate::{
-    NodeId,
+    GroupId, NodeId,
     directory::Directory,
     placement::{fitness::write_allowance, leaders::TAKE_OVER_WITHIN},
     raft::{config::LEASE, types::Vote},
@@ -73,21 +73,38 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let last = metrics.last_log_index.unwrap_or(0);
     let voters = metrics.committed_membership_config.voter_ids();
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
-    let mut fit: Vec<NodeId> = voters
+    let able = voters
         .filter(|voter| shared.away(*voter).is_none() && !shared.vitals.differs(*voter, group.id()))
         .filter(|voter| matches!(heard.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
         .filter(|voter| stored(voter) + MAX_LAG >= last)
-        .collect();
-    fit.sort_unstable();
+        .map(|node| Successor {
+            node,
+            stored: stored(&node),
+            is_unfit: shared.unfit(node).is_some(),
+            is_slow: !allowance_of(shared, node).is_zero(),
+        });
+    best_first(group.id(), able.collect())
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Successor {
+    node: NodeId,
+    /// The last log entry that it has stored.
+    stored: u64,
+    is_unfit: bool,
+    is_slow: bool,
+}
+
+fn best_first(group: GroupId, mut able: Vec<Successor>) -> Vec<NodeId> {
+    able.shared_sort_by_key(|successor| successor.node);
     // Groups start with different voters, so that the leaderships are spread.
-    let first = group.id().0 as usize % fit.len().max(1);
-    fit.rotate_left(first);
+    let first = group.0 as usize % able.len().max(1);
+    able.rotate_left(first);
     // A successor stands only once it has stored the whole log. On a slow disk, that can use up the time of its transfer,
     // and it would then compete with the next successor.
-    let furthest = fit.iter().map(stored).max().unwrap_or(0);
-    let is_late = |voter: &NodeId| stored(voter) < furthest && !allowance_of(shared, *voter).is_zero();
-    fit.shared_sort_by_key(|voter| (shared.unfit(*voter).is_some(), is_late(voter)));
-    fit
+    let furthest = able.iter().map(|successor| successor.stored).max().unwrap_or(0);
+    able.shared_sort_by_key(|successor| (successor.is_unfit, successor.is_slow && successor.stored < furthest));
+    able.iter().map(|successor| successor.node).collect()
 }
 
 async fn hand_over_group(shared: &Shared, group: &Group) {
@@ -153,4 +170,21 @@ pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) 
         () = given_up => {}
     }
     metrics.borrow_watched().vote.leader_id.node_id == successor
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_take_turns_unless_a_successor_is_unfit_or_behind_on_a_slow_disk() {
+        let usual = Successor { node: 2, stored: 9, is_unfit: false, is_slow: false };
+        let first =
+            |other| [0, 1].map(|group| best_first(GroupId(group), vec![Successor { node: 3, ..other }, usual])[0]);
+        assert_eq!(first(usual), [2, 3]);
+        assert_eq!(first(Successor { stored: 8, ..usual }), [2, 3]);
+        assert_eq!(first(Successor { is_slow: true, ..usual }), [2, 3]);
+        assert_eq!(first(Successor { stored: 8, is_slow: true, ..usual }), [2, 2]);
+        assert_eq!(first(Successor { stored: 10, is_unfit: true, ..usual }), [2, 2]);
+    }
 }
