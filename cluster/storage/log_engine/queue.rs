@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io,
     ops::Range,
+    time::Duration,
 };
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -22,6 +23,10 @@ const MAX_QUEUED_BYTES: usize = 256 * 1024 * 1024;
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Writes without a callback need no sync of their own; this many start one, which bounds them on an idle node.
 const MAX_LAZY_WRITES: usize = 1024;
+/// After a batch that took this long, the next one waits for [`GATHER_FOR`]. The groups of a failover all vote within a
+/// millisecond. If the first vote went alone, the others would wait for two slow writes at every step of the election.
+const SLOW_WRITE: Duration = Duration::from_millis(200);
+const GATHER_FOR: Duration = Duration::from_millis(10);
 
 /// A write on its way to the disk.
 pub(super) struct Queued {
@@ -178,7 +183,10 @@ impl Queue {
     // For the writer and its helpers.
 
     /// Waits for work; fills `batch` in queue order. Waits for ever if `lag` is false, else a second at most.
-    pub(super) fn next(&self, batch: &mut Vec<Queued>, lag: bool) -> Work {
+    ///
+    /// `last_write` is the time that the previous batch took.
+    pub(super) fn next(&self, batch: &mut Vec<Queued>, lag: bool, last_write: Duration) -> Work {
+        let mut gathers = last_write >= SLOW_WRITE;
         let mut state = self.state.lock();
         loop {
             let refused = state.error.is_some() || state.phase == Phase::Closed || state.dropped;
@@ -194,6 +202,10 @@ impl Queue {
                 return Work::Close;
             }
             if !state.queued.is_empty() && (state.sync_requested || state.phase == Phase::Closing) {
+                if std::mem::take(&mut gathers) {
+                    self.work.wait_while_for(&mut state, |state| state.queued_bytes < MAX_BATCH_BYTES, GATHER_FOR);
+                    continue;
+                }
                 take(&mut state, batch, MAX_BATCH_BYTES);
                 self.progress.notify_all();
                 return Work::Write;

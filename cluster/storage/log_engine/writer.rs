@@ -4,6 +4,7 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use raft_engine::env::FileSystem;
@@ -42,10 +43,15 @@ impl<F: FileSystem> Writer<F> {
     /// Runs until the store is dropped.
     pub(super) fn run(mut self) {
         let mut batch = Vec::new();
+        let mut last_write = Duration::ZERO;
         loop {
             let lag = self.engine.is_some() && self.watch.witness.stale();
-            match self.shared.queue.next(&mut batch, lag) {
-                Work::Write => self.write(&mut batch),
+            match self.shared.queue.next(&mut batch, lag, last_write) {
+                Work::Write => {
+                    let begun = self.clock.monotonic_micros();
+                    self.write(&mut batch);
+                    last_write = Duration::from_micros(self.clock.monotonic_micros().saturating_sub(begun));
+                }
                 Work::Refuse(error) => call_back(&mut batch, &Err(error)),
                 Work::Idle => self.store_witness(),
                 Work::Close => {
