@@ -66,9 +66,9 @@ pub(crate) fn check(
     log: &GroupLog,
     snapshots: &dyn SnapshotStore,
 ) -> io::Result<Result<(), Gap>> {
-    let snapshot = match snapshots.current(group) {
-        Ok(None) => None,
-        Ok(Some(info)) => codec::decode_applied(info.meta)?.last.map(|id| id.index),
+    let records = records.last.map(|id| id.index);
+    let snapshot = match snapshot_index(group, records, snapshots) {
+        Ok(index) => index,
         Err(e) if e.kind() == io::ErrorKind::InvalidData => {
             tracing::error!(%group, error = %e, "the snapshot file was damaged and has been removed; a new one will be built");
             snapshots.remove_group(group)?;
@@ -76,7 +76,6 @@ pub(crate) fn check(
         }
         Err(e) => return Err(e),
     };
-    let records = records.last.map(|id| id.index);
     let purged = log.purged().map(|id| id.index);
     let last = log.last().map(|id| id.index);
     let newest = records.max(snapshot);
@@ -93,4 +92,14 @@ pub(crate) fn check(
         return Ok(Err(Gap::LogBehindState { state, log: last.unwrap_or(0) }));
     }
     Ok(Ok(()))
+}
+
+/// The last log entry in the group's snapshot. If the start will need the snapshot, the whole file is verified.
+fn snapshot_index(group: GroupId, records: Option<u64>, snapshots: &dyn SnapshotStore) -> io::Result<Option<u64>> {
+    let Some(info) = snapshots.current(group)? else { return Ok(None) };
+    let index = codec::decode_applied(info.meta)?.last.map(|id| id.index);
+    if index > records {
+        snapshots.load(group, &mut drop)?;
+    }
+    Ok(index)
 }
