@@ -37,6 +37,7 @@ mod proto;
 pub mod raft;
 pub mod report;
 pub mod security;
+pub mod streak;
 pub mod tasks;
 
 pub use andante_machine::{

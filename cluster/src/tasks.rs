@@ -25,7 +25,7 @@ use futures::{
 use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::sleep};
 
-use crate::fatal::Fatal;
+use crate::{fatal::Fatal, streak::Streak};
 
 /// The pause before an advisory task restarts. A task that always fails must not fill the log.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
@@ -41,6 +41,7 @@ struct Shared {
     /// The latest vital or advisory task of each name.
     lasting: Mutex<BTreeMap<&'static str, AbortHandle>>,
     restarts: Mutex<BTreeMap<&'static str, u64>>,
+    streaks: Mutex<BTreeMap<&'static str, Streak>>,
 }
 
 type Work = BoxFuture<'static, ()>;
@@ -61,7 +62,7 @@ impl Tasks {
         self.spawn(name, work.boxed(), true)
     }
 
-    /// Starts a task that only measures or advises. Each start of `work` gets a clone of `state`.
+    /// Starts a task that can begin again at any time. Each start of `work` gets a clone of `state`.
     pub fn advisory<S, W>(&self, name: &'static str, state: S, work: fn(S) -> W) -> JoinHandle<()>
     where
         S: Clone + Send + 'static,
@@ -78,6 +79,11 @@ impl Tasks {
     /// The number of restarts of each advisory task.
     pub fn restarts(&self) -> BTreeMap<&'static str, u64> {
         self.0.restarts.lock().clone()
+    }
+
+    /// The advisory tasks that keep restarting, each with the latest cause.
+    pub fn restarting(&self) -> Vec<(&'static str, String)> {
+        self.0.streaks.lock().iter().filter_map(|(name, streak)| Some((*name, streak.cause()?.to_owned()))).collect()
     }
 
     /// The names of the vital and advisory tasks.
@@ -113,6 +119,7 @@ impl Tasks {
             while let Some(failure) = tasks.failure_of(work, false).await {
                 tracing::error!(task = name, failure, "an advisory task has failed and will restart");
                 *tasks.0.restarts.lock().entry(name).or_default() += 1;
+                tasks.0.streaks.lock().entry(name).or_default().add(&failure);
                 sleep(RESTART_AFTER).await;
                 work = tasks.listed(name, start());
             }

@@ -182,7 +182,7 @@ impl ActorState {
         drop(book);
         self.message_handled();
         let Decision { grants, checkpoint, wake_ms, idle, status, traffic, .. } = decision;
-        self.shard.count_step(traffic.opportunities);
+        self.shard.count_step(self.cell().key, traffic.opportunities);
         if let Some(status) = status {
             self.set_stranded(status.stranded_micros);
         }

@@ -432,6 +432,7 @@ impl Children {
         if !child.retiring {
             let reason = reason.unwrap_or_else(|| "killed".into());
             tracing::error!(shard = %self.args.shard.id, campaign = %cell.view().settings.name, reason, "campaign actor failed; the campaign gets no placements until it is restarted");
+            self.args.shard.failures.add((key, cell.incarnation), self.args.clock.now_ms(), reason);
             self.failed(key);
         }
         Some(Ended { key, shrinks })

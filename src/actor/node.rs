@@ -163,6 +163,7 @@ impl NodeState {
             None => {
                 if let Err(error) = self.start(myself, position).await {
                     tracing::error!(shard = %self.shards[position].shard.id, %error, "shard supervisor did not start");
+                    self.shards[position].shard.failures.supervisor.lock().add(&error.to_string());
                 }
             }
         }
@@ -178,6 +179,7 @@ impl NodeState {
     fn ended(&mut self, actor: &ActorCell, reason: &str) {
         if let Some(position) = self.positions.remove(&actor.get_id()) {
             tracing::error!(shard = %self.shards[position].shard.id, reason, "shard supervisor ended; restarting it");
+            self.shards[position].shard.failures.supervisor.lock().add(reason);
             self.supervisors[position] = None;
         }
     }

@@ -28,6 +28,7 @@ pub use self::{
     counts::{Counts, Request, request_weight},
     evidence::Evidence,
     model::{Answer, Interval, Limit, Prediction, REQUESTS_MIN, TrackPrediction, predict},
+    row::ROW_BYTES,
     table::PARTS,
 };
 

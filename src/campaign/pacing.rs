@@ -45,6 +45,7 @@ mod plan;
 mod previews;
 mod ratios;
 mod silence;
+mod stall;
 mod surge;
 mod watermark;
 
@@ -52,6 +53,7 @@ pub use billable::KnownShare;
 pub use life::allowance_life_ms;
 pub use plan::uses_of_credit;
 pub use silence::Silence;
+pub use stall::Stall;
 
 use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;

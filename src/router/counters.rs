@@ -4,6 +4,7 @@
 //! one number, which makes up for those that were left out. A serve-only node lets other nodes count ([`forward`]).
 
 mod forward;
+mod hand_over;
 
 use std::{
     fs::{self, File},
@@ -71,6 +72,7 @@ pub struct Counters {
     forwards: AtomicBool,
     unsent: Mutex<Unsent>,
     turn: AtomicUsize,
+    arriving: Opaque<Mutex<hand_over::Arriving>>,
     /// The lock is held while the file is written.
     file: Mutex<PathBuf>,
     clock: Arc<NodeClock>,
@@ -114,6 +116,7 @@ impl Counters {
             forwards: AtomicBool::new(false),
             unsent: Mutex::default(),
             turn: AtomicUsize::new(0),
+            arriving: Opaque::new(Mutex::default()),
             file: Mutex::new(file),
             clock,
             blocking,

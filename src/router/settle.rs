@@ -180,7 +180,7 @@ impl Answerer for PeerAnswerer {
                     router.settler.settle_for_peer(settle, now).await
                 }
                 (Some(router), Ok(Some(question::Question::Count(count)))) => {
-                    return router.counters.count_forwarded(count).encode_to_vec().into();
+                    return router.counters.count_forwarded(count).await.encode_to_vec().into();
                 }
                 (Some(_), _) => {
                     tracing::warn!(from, "another node sent a request that this version does not know");

@@ -64,10 +64,12 @@ pub(super) async fn follow_status(client: &Client, is_wanted: fn(&Advice) -> boo
     let (copies, troubles): (Vec<_>, Vec<_>) = status.troubles.iter().partition(|remark| had_copy && adds_node(remark));
     // Notes wait until the troubles are over. A cluster that the plan has made small stays so.
     let notes = status.notes.iter().filter(|note| troubles.is_empty() && !adds_node(note));
+    // The workloads try expired and revoked tokens on purpose.
+    let notes = notes.filter(|note| note.command != "andante access token list");
     // An operator who has turned the balancer on leaves an imbalance to it.
     let notes = notes.filter(|note| !(client.plan.load.balances && note.command == "andante cluster rebalance"));
     for remark in troubles.iter().copied().chain(notes).filter(|remark| !remark.command.is_empty()) {
-        let v1::Remark { text, command } = remark;
+        let v1::Remark { text, command, .. } = remark;
         let Some(advice) = advice::parse(command) else {
             client.judge("advice", Err(format!("the simulated operator cannot carry out `{command}`")));
             continue;

@@ -14,7 +14,8 @@ mod state;
 pub use machine::{DirectoryMachine, MAX_SETTING_BYTES, MAX_SETTING_NAME_BYTES, MAX_SETTINGS};
 pub use operation::{
     BYTES_PER_SECOND_MIN, Cordon, LEADER_OWNER, MAX_MOVES_AT_ONCE, MAX_OPERATIONS_ENDED, MAX_OPERATIONS_OPEN,
-    MAX_REASON_BYTES, MAX_STEPS, Operation, OperationKind, OperationState, OperationStep, STEP_TIMEOUT_MS, StepState,
+    MAX_REASON_BYTES, MAX_STEPS, Operation, OperationKind, OperationState, OperationStep, OtherNode, SEVERAL_NODES,
+    STEP_TIMEOUT_MS, StepState,
 };
 pub use placed::{MAX_NODES, REPLICATION, REPLICATION_FACTORS};
 pub(crate) use serve_only::NEEDS_LEVEL;

@@ -217,11 +217,14 @@ impl DirectoryMachine {
         if operation.kind() == OperationKind::Unspecified || is_about_one == (node == 0) {
             return Err("the operation lacks its kind or its node".into());
         }
-        if node == 0 {
-            return Ok(());
+        if !operation.others.is_empty() && !operation.empties_node() {
+            return Err("only an operation that empties nodes can name several".into());
         }
-        self.check_known(node)?;
-        self.state.check_only(node)
+        for node in operation.nodes() {
+            self.check_known(node)?;
+            self.state.check_only(node)?;
+        }
+        Ok(())
     }
 
     /// Cordons the node of an operation that begins, or lifts the node's cordon, according to its kind.
@@ -245,12 +248,14 @@ impl DirectoryMachine {
             // A node that comes back may get replicas again.
             OperationKind::Heal => {}
             _ if operation.empties_node() => {
-                let own = self.state.nodes.get(&node).and_then(|node| node.cordon.clone());
-                // An operator's cordon without an end stays.
-                if own.as_ref().is_none_or(|own| own.until_ms != 0) {
-                    operation.former_cordon = own;
-                    let operation_id = operation.operation_id;
-                    self.set_cordon(node, Some(Cordon { until_ms: 0, operation_id, ..cordon }));
+                let cordon = Cordon { until_ms: 0, operation_id: operation.operation_id, ..cordon };
+                for (node, former) in former_cordons(operation) {
+                    let own = self.state.nodes.get(&node).and_then(|node| node.cordon.clone());
+                    // An operator's cordon without an end stays.
+                    if own.as_ref().is_none_or(|own| own.until_ms != 0) {
+                        *former = own;
+                        self.set_cordon(node, Some(cordon.clone()));
+                    }
                 }
             }
             _ => {}
@@ -389,13 +394,14 @@ impl DirectoryMachine {
     pub(super) fn end_operation(&mut self, index: u64, command: EndOperation) -> Result<Reply, String> {
         let mut operation = self.open_operation(command.operation_id)?;
         let id = operation.operation_id;
-        let node = operation.node_id;
         let state = command.state();
         if operation.steps.iter().any(OperationStep::is_open) {
             return Err(format!("operation {id} has steps left"));
         }
         let is_true = match state {
-            OperationState::Done if operation.empties_node() => self.is_empty(node),
+            OperationState::Done if operation.empties_node() => {
+                operation.nodes().into_iter().all(|node| self.is_empty(node))
+            }
             OperationState::Done => operation.is_made(),
             OperationState::Cancelled => {
                 let mut steps = operation.steps.iter();
@@ -409,12 +415,14 @@ impl DirectoryMachine {
             return Err(format!("operation {id} is not {state:?}"));
         }
         if state == OperationState::Done && operation.forgets_node() {
-            self.forget_node(node)?;
+            operation.nodes().into_iter().try_for_each(|node| self.forget_node(node))?;
         }
-        let cordon = self.state.nodes.get(&node).and_then(|node| node.cordon.as_ref());
-        let is_its_own = cordon.is_some_and(|cordon| cordon.operation_id == id);
-        if is_its_own && state != OperationState::Done && !mutant!(CordonLeftBehind) {
-            self.set_cordon(node, operation.former_cordon.take());
+        for (node, former) in former_cordons(&mut operation) {
+            let cordon = self.state.nodes.get(&node).and_then(|node| node.cordon.as_ref());
+            let is_its_own = cordon.is_some_and(|cordon| cordon.operation_id == id);
+            if is_its_own && state != OperationState::Done && !mutant!(CordonLeftBehind) {
+                self.set_cordon(node, former.take());
+            }
         }
         if operation.kind() == OperationKind::Replicate
             && state != OperationState::Done
@@ -444,6 +452,12 @@ impl DirectoryMachine {
         self.next_generation();
         Ok(())
     }
+}
+
+/// Each node of an operation, with the cordon that it had before.
+fn former_cordons(operation: &mut Operation) -> impl Iterator<Item = (NodeId, &mut Option<Cordon>)> {
+    let others = operation.others.iter_mut().map(|other| (other.node_id, &mut other.former_cordon));
+    std::iter::once((operation.node_id, &mut operation.former_cordon)).chain(others)
 }
 
 /// Resets a step to the state in which it waits for its turn.

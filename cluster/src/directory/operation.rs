@@ -8,7 +8,9 @@ use std::{
 use andante_machine::sort::CollectMap as _;
 
 use super::state::{Directory, same_nodes};
-pub use crate::proto::{Cordon, OperationKind, OperationRecord as Operation, OperationState, OperationStep, StepState};
+pub use crate::proto::{
+    Cordon, OperationKind, OperationRecord as Operation, OperationState, OperationStep, OtherNode, StepState,
+};
 use crate::{NodeId, ShardId};
 
 /// Most operations at once.
@@ -30,10 +32,18 @@ pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Limits of a step's timeout: after it the step is taken back.
 pub const STEP_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 
+/// From this feature level on one operation can empty several nodes.
+pub const SEVERAL_NODES: u32 = 7;
 /// The owner of operations that the directory's leader begins itself.
 pub const LEADER_OWNER: &str = "andante";
 
 impl Operation {
+    /// The nodes that it is about.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let first = Some(self.node_id).filter(|node| *node != 0);
+        first.into_iter().chain(self.others.iter().map(|other| other.node_id)).collect()
+    }
+
     /// Whether the directory's leader has begun it because nodes have joined, shards lack replicas, or load is uneven.
     pub fn is_automatic_rebalance(&self) -> bool {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
@@ -129,7 +139,7 @@ impl Directory {
 
     /// Refuses a node that another operation is about.
     pub(crate) fn check_only(&self, node: NodeId) -> Result<(), String> {
-        match self.open_operations().find(|other| other.node_id == node) {
+        match self.open_operations().find(|other| other.nodes().contains(&node)) {
             Some(other) => {
                 Err(format!("operation {} already works on node {node}; cancel it first", other.operation_id))
             }
@@ -158,10 +168,10 @@ impl Directory {
     pub fn leaving(&self) -> BTreeSet<NodeId> {
         let holds = |node| self.replicas.values().any(|replicas| replicas.all().any(|here| here == node));
         let leaves = |operation: &&Arc<Operation>| {
-            let is_free = operation.kind() == OperationKind::Replace || !holds(operation.node_id);
+            let is_free = operation.kind() == OperationKind::Replace || !operation.nodes().into_iter().any(holds);
             operation.forgets_node() && operation.state() != OperationState::Cancelling && is_free
         };
-        self.open_operations().filter(leaves).map(|operation| operation.node_id).collect()
+        self.open_operations().filter(leaves).flat_map(|operation| operation.nodes()).collect()
     }
 
     /// Whether an operation may still return a shard to a node. A step that only would move there finds another node.

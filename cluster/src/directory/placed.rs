@@ -46,9 +46,14 @@ impl Directory {
 
     /// Refuses the operations of feature level 4 in a cluster below that level.
     pub(crate) fn check_has_maintenance(&self) -> Result<(), String> {
+        self.check_level(MAINTENANCE)
+    }
+
+    /// Refuses an operation that needs a higher feature level than the cluster has.
+    pub(crate) fn check_level(&self, needed: u32) -> Result<(), String> {
         match self.cluster.as_ref().map_or(0, |cluster| cluster.feature_level) {
-            level if level < MAINTENANCE => Err(format!(
-                "this operation needs feature level {MAINTENANCE}, but the cluster has level {level}. Finish the upgrade first"
+            level if level < needed => Err(format!(
+                "this operation needs feature level {needed}, but the cluster has level {level}. Finish the upgrade first"
             )),
             _ => Ok(()),
         }

@@ -421,6 +421,9 @@ pub struct OperationRecord {
     pub replication_factor: u32,
     #[prost(uint32, tag = "21")]
     pub former_replication_factor: u32,
+    /// Further nodes that it empties. Feature level 7.
+    #[prost(message, repeated, tag = "22")]
+    pub others: ::prost::alloc::vec::Vec<OtherNode>,
 }
 /// Begins an operation. Refused if the plan is stale, or if another operation works on one of its shards or on its node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -587,6 +590,15 @@ pub mod directory_reply {
         #[prost(string, tag = "3")]
         Refused(::prost::alloc::string::String),
     }
+}
+/// A further node that an operation empties.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OtherNode {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// The cordon that the operation has replaced.
+    #[prost(message, optional, tag = "2")]
+    pub former_cordon: ::core::option::Option<Cordon>,
 }
 /// What an operation does with nodes or shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1062,6 +1074,9 @@ pub struct LeadsNotice {
     /// The replicas that the sender has found to differ from their majority.
     #[prost(message, repeated, tag = "12")]
     pub differing: ::prost::alloc::vec::Vec<DifferingReplica>,
+    /// Whether the sender has local data to pass on before it is removed from the cluster.
+    #[prost(bool, tag = "13")]
+    pub delays_removal: bool,
 }
 /// A replica whose data differs from that of the majority.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

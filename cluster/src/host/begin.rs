@@ -48,7 +48,7 @@ pub(super) fn does(known: &Operation, asked: &Operation, begin: &Begin) -> bool 
         }
         Begin::Goal(_) | Begin::Cordon => true,
     };
-    let request = |operation: &Operation| (operation.kind, operation.node_id, operation.replication_factor);
+    let request = |operation: &Operation| (operation.kind, operation.nodes(), operation.replication_factor);
     is_same && request(known) == request(asked)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn named(operation: &Operation, begin: &Begin) -> (Option<ShardId>, V
     match begin {
         Begin::Goal(Goal::Move { shard, from, to }) => (Some(*shard), vec![*from, *to]),
         Begin::Goal(Goal::Lead { shard, node }) => (Some(*shard), vec![*node]),
-        _ => (None, Vec::from_iter(Some(operation.node_id).filter(|node| *node != 0))),
+        _ => (None, operation.nodes()),
     }
 }
 
@@ -84,14 +84,14 @@ pub(super) fn under_way(directory: &Directory, asked: &Operation, begin: &Begin)
 /// Whether a request needs no operation, provided that nothing has to move for it.
 pub(super) fn is_reached(directory: &Directory, operation: &Operation) -> bool {
     let node = operation.node_id;
-    let cordon = directory.nodes.get(&node).and_then(|node| node.cordon.as_ref());
+    let cordon = |node: NodeId| directory.nodes.get(&node).and_then(|node| node.cordon.as_ref());
     match operation.kind() {
-        OperationKind::Uncordon => cordon.is_none(),
+        OperationKind::Uncordon => cordon(node).is_none(),
         OperationKind::Replicate => directory.replication() == operation.replication_factor as usize,
-        OperationKind::Drain => {
+        OperationKind::Drain => operation.nodes().into_iter().all(|node| {
             let holds = directory.replicas.values().any(|here| here.all().any(|holder| holder == node));
-            cordon.is_some_and(|cordon| cordon.until_ms == 0) && !holds
-        }
+            cordon(node).is_some_and(|cordon| cordon.until_ms == 0) && !holds
+        }),
         _ => node == 0,
     }
 }

@@ -213,6 +213,7 @@ impl Shared {
         full.extend(self.disk.is_low().then_some(self.node_id));
         Observation {
             full,
+            delaying_removal: self.vitals.delaying_removal(),
             yielding: directory.nodes.keys().copied().filter(|node| self.yields(directory, *node)).collect(),
             unfit: directory.nodes.keys().filter_map(|node| Some((*node, self.unfit(*node)?))).collect_map(),
             directory_voters: self.directory_voters(),

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     NodeId, ShardId,
-    directory::{Directory, Operation, OperationKind, OperationState, OperationStep},
+    directory::{Directory, Operation, OperationKind, OperationState, OperationStep, SEVERAL_NODES},
     peer::DEFAULT_SNAPSHOT_RATE_BYTES,
     placement::{
         PlanInput, automatic,
@@ -146,12 +146,18 @@ impl Host {
         self.shared.directory_voters().pop().unwrap_or_default()
     }
 
-    fn plan_from(&self, directory: &Directory, goal: Goal, loads: &Loads) -> Result<Plan, OperationError> {
+    fn plan_from(
+        &self,
+        directory: &Directory,
+        goal: Goal,
+        nodes: &[NodeId],
+        loads: &Loads,
+    ) -> Result<Plan, OperationError> {
         if is_about_directory(goal) && !directory.has_standbys() {
             let why = "the directory can be moved once every node runs this version".to_owned();
             return Err(OperationError::Refused(why));
         }
-        let observed = PlanInput { loads: loads.clone(), ..self.observed(directory, goal) };
+        let observed = PlanInput { loads: loads.clone(), ..self.observed(directory, goal).with_leaving(nodes) };
         let mut steps = plan(&observed, goal).map_err(OperationError::Refused)?;
         check(&observed, goal, &steps)
             .map_err(|why| OperationError::Refused(format!("the plan failed the safety check: {why}")))?;
@@ -162,8 +168,9 @@ impl Host {
     }
 
     /// Whether a plan that was made before is still valid.
-    fn judge(&self, directory: &Directory, plan: &Plan, loads: &Loads) -> Result<(), OperationError> {
-        let mut observed = PlanInput { loads: loads.clone(), ..self.observed(directory, plan.goal) };
+    fn judge(&self, directory: &Directory, plan: &Plan, nodes: &[NodeId], loads: &Loads) -> Result<(), OperationError> {
+        let mut observed =
+            PlanInput { loads: loads.clone(), ..self.observed(directory, plan.goal).with_leaving(nodes) };
         observed.replicas.retain(|shard, _| !is_later(directory, plan.goal, *shard));
         check(&observed, plan.goal, &plan.steps)
             .map_err(|why| OperationError::Stale(format!("the plan is stale: {why}")))
@@ -221,10 +228,14 @@ impl Host {
         // Checked before planning: a plan from a half-finished state would be refused with a less helpful reason.
         match begin {
             Begin::Goal(Goal::Move { shard, .. } | Goal::Lead { shard, .. }) => check_free(&directory, *shard)?,
-            _ if operation.node_id != 0 => {
-                directory.check_only(operation.node_id).map_err(OperationError::Refused)?;
-            }
-            _ => {}
+            _ => operation
+                .nodes()
+                .into_iter()
+                .try_for_each(|node| directory.check_only(node))
+                .map_err(OperationError::Refused)?,
+        }
+        if !operation.others.is_empty() {
+            directory.check_level(SEVERAL_NODES).map_err(OperationError::Refused)?;
         }
         let now_ms = self.shared.env.clock.now_ms();
         if (1..=now_ms).contains(&operation.until_ms) {
@@ -245,11 +256,11 @@ impl Host {
         }
         let (placement_generation, steps) = match begin {
             Begin::Goal(goal) => {
-                let plan = self.plan_from(&directory, *goal, &loads)?;
+                let plan = self.plan_from(&directory, *goal, &operation.nodes(), &loads)?;
                 (plan.placement_generation, plan.steps)
             }
             Begin::Plan(plan) => {
-                self.judge(&directory, plan, &loads)?;
+                self.judge(&directory, plan, &operation.nodes(), &loads)?;
                 (plan.placement_generation, plan.steps.clone())
             }
             Begin::Cordon => (directory.cluster.as_ref().map_or(0, |cluster| cluster.placement_generation), Vec::new()),

@@ -29,6 +29,7 @@ struct Known {
     vitals: Vitals,
     slow_since: Option<Instant>,
     is_memory_short: bool,
+    delays_removal: bool,
     /// The replicas that it has found to differ from their majority, on any node.
     differing: BTreeSet<(NodeId, GroupId)>,
 }
@@ -63,6 +64,7 @@ impl VitalsTable {
         self.change(from, |known| {
             known.set(vitals, notice.memory_short);
             known.differing = differing;
+            known.delays_removal = notice.delays_removal;
         });
     }
 
@@ -73,16 +75,22 @@ impl VitalsTable {
 
     /// The part of a notice that tells what this node knows.
     pub(super) fn notice(&self, me: NodeId) -> LeadsNotice {
-        let Known { vitals, is_memory_short, differing, .. } = self.0.read().get(&me).cloned().unwrap_or_default();
+        let Known { vitals, is_memory_short, delays_removal, differing, .. } =
+            self.0.read().get(&me).cloned().unwrap_or_default();
         let replica = |(node_id, group): (NodeId, GroupId)| DifferingReplica { node_id, group: group.0 };
         LeadsNotice {
             sync_micros: vitals.sync.as_micros() as u64,
             disk_full: vitals.is_disk_full,
             failing_link: vitals.has_failing_link,
             memory_short: is_memory_short,
+            delays_removal,
             differing: differing.into_iter().map(replica).collect(),
             ..LeadsNotice::default()
         }
+    }
+
+    pub(super) fn delaying_removal(&self) -> BTreeSet<NodeId> {
+        self.0.read().iter().filter(|(_, known)| known.delays_removal).map(|(node, _)| *node).collect()
     }
 
     pub(super) fn sync_time(&self, node: NodeId) -> Duration {
@@ -111,12 +119,10 @@ pub enum Shortage {
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Disk => f.write_str("the node's disk is nearly full. Add space, or delete finished campaigns"),
-            Self::Memory(node) => write!(
-                f,
-                "node {node} uses more than {MEMORY_SHORT_PERCENT} % of its memory limit. Raise the limit, or delete \
-                 finished campaigns"
-            ),
+            Self::Disk => f.write_str("the node's disk is nearly full. Add space"),
+            Self::Memory(node) => {
+                write!(f, "node {node} uses more than {MEMORY_SHORT_PERCENT} % of its memory limit. Raise the limit")
+            }
         }
     }
 }
@@ -184,18 +190,28 @@ impl Host {
         self.disk_low().then_some(Shortage::Disk).or(short.map(|(node, _)| Shortage::Memory(*node)))
     }
 
-    /// The replicas that this node has found to differ from their majority.
-    pub fn differing(&self) -> BTreeSet<(NodeId, ShardId)> {
-        let all = self.shared.vitals.0.read();
-        let own = all.get(&self.shared.node_id).into_iter().flat_map(|known| &known.differing);
-        own.filter_map(|(node, group)| Some((*node, group.shard()?))).collect()
+    /// While this is set, a decommission waits before it removes this node.
+    pub fn delay_removal(&self, delays: bool) {
+        self.shared.vitals.change(self.shared.node_id, |known| known.delays_removal = delays);
+        self.shared.peers.notify_leads();
     }
 
-    /// Replaces them, and tells all nodes. The nodes with these replicas are unfit from now on.
+    /// The replicas that any node has marked, because they differ from their majority.
+    pub fn differing(&self) -> BTreeSet<(NodeId, ShardId)> {
+        let all = self.shared.vitals.0.read();
+        let marked = all.values().flat_map(|known| &known.differing);
+        marked.filter_map(|(node, group)| Some((*node, group.shard()?))).collect()
+    }
+
+    /// Replaces this node's marks, and tells all nodes. The nodes with these replicas are unfit from now on.
     pub fn set_differing(&self, replicas: &BTreeSet<(NodeId, ShardId)>) {
-        if self.differing() != *replicas {
-            let differing = replicas.iter().map(|(node, shard)| (*node, shard.group())).collect();
-            self.shared.vitals.change(self.shared.node_id, |known| known.differing = differing);
+        let differing = replicas.iter().map(|(node, shard)| (*node, shard.group())).collect();
+        let mut is_changed = false;
+        self.shared.vitals.change(self.shared.node_id, |known| {
+            is_changed = known.differing != differing;
+            known.differing = differing;
+        });
+        if is_changed {
             self.shared.peers.notify_leads();
         }
     }

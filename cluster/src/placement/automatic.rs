@@ -58,7 +58,7 @@ pub fn heal(directory: &Directory, seen: &Observation, node: NodeId) -> Result<B
     let operation = Operation {
         node_id: node,
         reason: format!("node {node} has not answered for {away_s} s"),
-        steps: free_steps(directory, seen, Goal::Empty(node))?.unwrap_or_default(),
+        steps: free_steps(directory, seen, Goal::Empty(node), &[])?.unwrap_or_default(),
         moves_at_once: MOVES_AT_ONCE,
         step_timeout_ms: HEAL_STEP_TIMEOUT_MS,
         ..Operation::default()
@@ -82,7 +82,7 @@ pub fn replace_predecessor(directory: &Directory, seen: &Observation) -> Option<
         let operation = Operation {
             node_id: former,
             reason: format!("node {new} has joined with an empty disk at its address"),
-            steps: free_steps(directory, seen, Goal::Empty(former)).ok()??,
+            steps: free_steps(directory, seen, Goal::Empty(former), &[]).ok()??,
             moves_at_once: FILLS_AT_ONCE,
             step_timeout_ms: REBALANCE_STEP_TIMEOUT_MS,
             ..Operation::default()
@@ -97,8 +97,9 @@ pub(super) fn free_steps(
     directory: &Directory,
     seen: &Observation,
     goal: Goal,
+    leaving: &[NodeId],
 ) -> Result<Option<Vec<OperationStep>>, String> {
-    let observed = seen.observed(directory);
+    let observed = seen.observed(directory).with_leaving(leaving);
     let mut steps = plan(&observed, goal)?;
     check(&observed, goal, &steps).map_err(|why| format!("the plan failed the safety check: {why}"))?;
     let planned = steps.len();

@@ -117,7 +117,10 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
             true
         }
         Goal::Replicas(factor) => wanted.all(|(_, nodes)| nodes.len() == factor.min(observed.nodes.len())),
-        Goal::Empty(node) | Goal::Remove(node) => wanted.all(|(_, nodes)| !nodes.contains(&node)),
+        Goal::Empty(node) | Goal::Remove(node) => {
+            let leaving = observed.leaving_with(node);
+            wanted.all(|(_, nodes)| !nodes.iter().any(|node| leaving.contains(node)))
+        }
         Goal::Move { shard, from, to } => {
             replicas.get(&shard).is_some_and(|here| here.target.contains(&to) && !here.target.contains(&from))
         }

@@ -9,6 +9,7 @@ use andante_machine::sort::{CollectMap as _, SharedSort as _};
 
 use super::{
     observed::{Place, PlanInput},
+    ranking::{Rank, neighbours},
     work::Busiest,
 };
 use crate::{
@@ -82,12 +83,14 @@ impl<'a> Draft<'a> {
         self.drop_lost_standbys();
         for (_, target) in self.targets.iter_mut().filter(|(shard, _)| !self.stuck.contains(shard)) {
             while target.len() > self.replication {
-                // The preferred leader keeps its replica. Unreachable nodes lose theirs first, and then nodes that
-                // share a zone.
+                // A fit preferred leader keeps its replica. Unreachable nodes lose theirs first, then nodes that share a
+                // zone, and then unfit ones.
                 let surplus = |node: &&NodeId| {
-                    (!self.nodes[*node].leads, neighbours(self.nodes, target, **node), self.counts[*node])
+                    let place = &self.nodes[*node];
+                    (!place.leads, neighbours(self.nodes, target, **node), place.unfit.is_some(), self.counts[*node])
                 };
-                let most = target[1..].iter().max_by_key(surplus).copied();
+                let kept = usize::from(self.nodes[&target[0]].unfit.is_none());
+                let most = target[kept..].iter().max_by_key(surplus).copied();
                 target.retain(|node| Some(*node) != most);
                 if let Some(load) = most.and_then(|node| self.counts.get_mut(&node)) {
                     *load -= 1;
@@ -96,7 +99,7 @@ impl<'a> Draft<'a> {
             while target.len() < self.replication {
                 let nodes = self.nodes;
                 let free = self.counts.iter_mut().filter(|(node, _)| !target.contains(node) && nodes[*node].takes);
-                let best = free.min_by_key(|(node, load)| (neighbours(nodes, target, **node), **load));
+                let best = free.min_by_key(|(node, load)| Rank::of_receiver(nodes, &[], target, **node, **load));
                 let Some((node, load)) = best else { break };
                 target.push(*node);
                 *load += 1;
@@ -127,10 +130,12 @@ impl<'a> Draft<'a> {
         let shrinks = shrinks && self.has_standbys && nodes.len() <= REPLICATION;
         for (shard, target) in self.targets.iter_mut().filter(|(_, target)| target.contains(&node)) {
             let was_first = target.first() == Some(&node);
+            let before = target.clone();
             target.retain(|here| *here != node);
-            // The next leader has the data already; of these nodes the one in a preferred zone that leads fewest.
-            let heirs = target.iter().enumerate().filter(|(_, heir)| nodes[*heir].leads);
-            let heir = heirs.min_by_key(|(_, heir)| (!nodes[*heir].is_preferred, led[*heir])).map(|(at, _)| at);
+            let kept = Vec::from_iter(target.iter().copied().filter(|here| !nodes[here].is_leaving));
+            // The next leader has the data already.
+            let heirs = target.iter().enumerate().filter(|(_, heir)| nodes[*heir].leads && kept.contains(heir));
+            let heir = heirs.min_by_key(|(_, heir)| Rank::of_heir(&nodes[*heir], led[*heir])).map(|(at, _)| at);
             if let Some(heir) = heir.filter(|_| was_first) {
                 let heir = target.remove(heir);
                 target.insert(0, heir);
@@ -140,11 +145,12 @@ impl<'a> Draft<'a> {
                 .counts
                 .iter()
                 .filter(|(other, _)| **other != node && !target.contains(other) && nodes[*other].takes);
-            let best = free.min_by_key(|(other, load)| (neighbours(nodes, target, **other), **load));
+            let best = free.min_by_key(|(other, load)| Rank::of_receiver(nodes, &before, &kept, **other, **load));
             match best.map(|(other, _)| *other) {
                 Some(successor) => {
-                    // The new node leads if no node that has the data can, or if only it is in a preferred zone.
-                    let is_better = nodes[&successor].is_preferred && !target.iter().any(|it| nodes[it].is_preferred);
+                    // The new node leads if no node that has the data can, or if it is fitter or in a better zone.
+                    let rank = |node: &NodeId| Rank::of_heir(&nodes[node], 0);
+                    let is_better = kept.iter().all(|other| rank(&successor) < rank(other));
                     let at = if was_first && (heir.is_none() || is_better) { 0 } else { target.len() };
                     target.insert(at, successor);
                     *self.counts.entry(successor).or_default() += 1;
@@ -177,9 +183,11 @@ impl<'a> Draft<'a> {
                     |node: &NodeId| (neighbours(nodes, target, *node), Some(node) != target.first(), self.counts[node]);
                 let Some(from) = target.iter().copied().max_by_key(crowding) else { break };
                 let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
-                let free = self.counts.iter().filter(|(node, _)| !target.contains(node) && nodes[*node].takes);
-                let best = free.map(|(node, load)| (neighbours(nodes, &others, *node), *load, *node)).min();
-                let Some((.., to)) = best.filter(|(crowd, ..)| *crowd < neighbours(nodes, &others, from)) else {
+                let free = self.counts.iter().filter(|(node, _)| !target.contains(node) && nodes[*node].is_welcome());
+                let best = free.min_by_key(|(node, load)| Rank::of_receiver(nodes, &[], &others, **node, **load));
+                let Some((&to, _)) =
+                    best.filter(|(to, _)| neighbours(nodes, &others, **to) < neighbours(nodes, &others, from))
+                else {
                     break;
                 };
                 target.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
@@ -205,7 +213,7 @@ impl<'a> Draft<'a> {
     fn next_to_balance(&self) -> Option<(ShardId, NodeId, NodeId)> {
         let mut most: Vec<(NodeId, usize)> = self.counts.iter().map(|(node, load)| (*node, *load)).collect();
         let mut fewest: Vec<(NodeId, usize)> =
-            most.iter().filter(|(node, _)| self.nodes[node].takes).copied().collect();
+            most.iter().filter(|(node, _)| self.nodes[node].is_welcome()).copied().collect();
         let is_away = |node: &NodeId| !self.nodes[node].leads;
         // Replicas are taken from unreachable nodes first. Among nodes with equal load, they move from the highest id
         // to the lowest.
@@ -322,13 +330,6 @@ pub(super) fn order_pair(nodes: &BTreeMap<NodeId, Place>, has_standbys: bool, ta
     if has_standbys && target.len() == 2 && older.is_some_and(|older| nodes[&older].leads) {
         target.sort_unstable();
     }
-}
-
-/// The number of other nodes among these that share a node's zone.
-pub(super) fn neighbours(nodes: &BTreeMap<NodeId, Place>, target: &[NodeId], node: NodeId) -> usize {
-    let zone = |node: &NodeId| nodes.get(node).map(|place| place.zone.as_str()).filter(|zone| !zone.is_empty());
-    let own = zone(&node);
-    target.iter().filter(|other| **other != node && own.is_some() && zone(other) == own).count()
 }
 
 /// The way back from the last node of a chain to the first.

@@ -243,7 +243,7 @@ pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String>
     }
     let is_there = |shard: u32| {
         let here = directory.replicas.get(&ShardId(shard));
-        here.is_some_and(|here| here.all().any(|here| here == node))
+        here.is_some_and(|here| here.all().any(|here| operation.nodes().contains(&here)))
     };
     let may_return = |step: &OperationStep| step.is_under_way() && step.from_ids.contains(&node);
     let others = directory.open_operations().filter(|_| operation.kind() != OperationKind::Maintain);
@@ -343,6 +343,7 @@ const CONFIRMED: &str = "each confirmed by its shard's leader";
 fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> Option<Command> {
     let id = operation.operation_id;
     let node = operation.node_id;
+    let nodes = operation.nodes();
     let total = operation.steps.len();
     let made = made(operation);
     let end = |state, result| end(operation, seen, state, result);
@@ -350,19 +351,24 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
         return end(OperationState::Cancelled, format!("cancelled: {made}"));
     }
     let reached = if operation.empties_node() {
-        let holds = directory.replicas.values().any(|replicas| replicas.all().any(|here| here == node));
+        let holds = directory.replicas.values().any(|replicas| replicas.all().any(|here| nodes.contains(&here)));
         // A node hands over its leaderships before it goes.
-        !holds && seen.leaders.values().all(|leader| *leader != node)
+        !holds && seen.leaders.values().all(|leader| !nodes.contains(leader))
     } else {
         operation.is_made()
     };
     if reached {
         // A step that may return a shard to the node ends soon, either way. The directory's voters change as soon as a
         // majority of the new ones answers.
-        if directory.may_go_back_to(node) || operation.forgets_node() && seen.votes(node) {
+        let hands_over =
+            |node| operation.kind() == OperationKind::Decommission && seen.delaying_removal.contains(&node);
+        let is_needed = |node| directory.may_go_back_to(node) || operation.forgets_node() && seen.votes(node);
+        if nodes.iter().any(|node| is_needed(*node) || hands_over(*node)) {
             return None;
         }
         let result = match operation.kind() {
+            OperationKind::Drain if nodes.len() > 1 => format!("{made}; nodes {nodes:?} have no replicas"),
+            _ if nodes.len() > 1 => format!("{made}; nodes {nodes:?} were removed from the cluster"),
             OperationKind::Drain | OperationKind::Heal => {
                 format!("{made}; node {node} has no replicas and leads no shard")
             }
@@ -392,7 +398,7 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
     if operation.replanned >= REPLANS_MAX {
         return end(OperationState::Failed, why);
     }
-    match free_steps(directory, seen, goal) {
+    match free_steps(directory, seen, goal, &nodes) {
         Ok(None) => None,
         Ok(Some(steps)) if steps.is_empty() && operation.empties_node() => None,
         Ok(Some(steps)) if steps.is_empty() => end(OperationState::Failed, why),

@@ -7,8 +7,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use andante_machine::sort::CollectMap as _;
 
-use super::draft::{Draft, neighbours};
 pub use super::observed::{Load, Loads};
+use super::{draft::Draft, ranking::neighbours};
 use crate::{NodeId, ShardId};
 
 /// A difference of fewer bytes is not worth a move.
@@ -83,6 +83,6 @@ impl Draft<'_> {
     pub(super) fn may_replace(&self, target: &[NodeId], from: NodeId, to: NodeId) -> bool {
         let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
         let crowd = |node| neighbours(self.nodes, &others, node);
-        self.nodes[&to].takes && !target.contains(&to) && crowd(to) <= crowd(from)
+        self.nodes[&to].is_welcome() && !target.contains(&to) && crowd(to) <= crowd(from)
     }
 }

@@ -25,6 +25,7 @@ pub mod load;
 pub mod membership;
 mod observed;
 pub mod plan;
+mod ranking;
 pub mod work;
 
 pub use crate::directory::REPLICATION;

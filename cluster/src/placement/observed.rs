@@ -33,6 +33,8 @@ pub struct Place {
     pub unfit: Option<Unfit>,
     /// Whether it is in a zone that the operator prefers for leaders.
     pub is_preferred: bool,
+    /// Whether a plan that empties another node empties this one too.
+    pub is_leaving: bool,
 }
 
 impl Place {
@@ -41,10 +43,16 @@ impl Place {
         Self { takes: true, leads: true, ..Self::default() }
     }
 
+    /// Whether it may get a replica that could also stay where it is.
+    pub(super) fn is_welcome(&self) -> bool {
+        self.takes && self.unfit.is_none()
+    }
+
     /// Why it accepts no replica, in words.
     pub(super) fn why_not(&self) -> &'static str {
         match (self.leads, self.takes) {
             (false, _) => "does not answer",
+            (true, false) if self.is_leaving => "is leaving too",
             (true, false) if self.is_full => "has hardly any disk space left",
             (true, false) if self.unfit == Some(Unfit::OtherData) => "has damaged data",
             (true, false) => "is cordoned",
@@ -81,6 +89,22 @@ pub struct PlanInput {
 }
 
 impl PlanInput {
+    /// The input of a plan that empties these nodes together with that of its goal.
+    #[must_use]
+    pub fn with_leaving(mut self, others: &[NodeId]) -> Self {
+        for (_, place) in self.nodes.iter_mut().filter(|(node, _)| others.contains(node)) {
+            place.is_leaving = true;
+            place.takes = false;
+        }
+        self
+    }
+
+    /// This node and those that leave with it.
+    pub(super) fn leaving_with(&self, node: NodeId) -> Vec<NodeId> {
+        let others = self.nodes.iter().filter(|(other, place)| place.is_leaving && **other != node);
+        std::iter::once(node).chain(others.map(|(other, _)| *other)).collect()
+    }
+
     /// The number of replicas that each shard should have.
     pub fn replication(&self) -> usize {
         self.replication_factor.max(REPLICATION)
@@ -118,6 +142,8 @@ pub struct Observation {
     pub yielding: BTreeSet<NodeId>,
     /// Those of them that are unfit.
     pub unfit: BTreeMap<NodeId, Unfit>,
+    /// The nodes that have local data to pass on before they are removed.
+    pub delaying_removal: BTreeSet<NodeId>,
     /// The zones that the operator prefers for leaders.
     pub leader_zones: BTreeSet<String>,
     /// Whether shards have [shared zones](super::automatic::can_spread) for so long that the cluster spreads them.

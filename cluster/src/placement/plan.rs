@@ -218,20 +218,35 @@ fn steps(observed: &PlanInput, draft: Draft<'_>, why: impl Fn(ShardId, &[NodeId]
 
 /// Leaders first, then replicas.
 fn empty(observed: &PlanInput, node: NodeId, shrinks: bool) -> Result<Vec<Step>, String> {
-    let place = observed.nodes.get(&node).ok_or_else(|| format!("there is no node {node}"))?;
-    let mut draft = Draft::new(observed);
-    if let Err(shard) = draft.empty(node, shrinks) {
-        return Err(no_successor(observed, shard, node, shrinks));
+    observed.nodes.get(&node).ok_or_else(|| format!("there is no node {node}"))?;
+    let leaving = observed.leaving_with(node);
+    let left = observed.nodes.len() - leaving.len();
+    if leaving.len() > 1 && left < observed.replication() {
+        let needed = observed.replication();
+        return Err(format!("{needed} nodes must stay when several leave together, but only {left} would"));
     }
-    let moves = steps(observed, draft, |shard, to| match observed.replicas[&shard].target.len() > to.len() {
-        true => format!("node {node} is leaving, and no other node can take its replica"),
-        false => format!("node {node} is being emptied"),
+    let observed = &observed.clone().with_leaving(&leaving);
+    let mut draft = Draft::new(observed);
+    for node in &leaving {
+        draft.empty(*node, shrinks).map_err(|shard| no_successor(observed, shard, *node, shrinks))?;
+    }
+    let moves = steps(observed, draft, |shard, to| {
+        let from = &observed.replicas[&shard].target;
+        match Vec::from_iter(leaving.iter().filter(|node| from.contains(node))).as_slice() {
+            _ if from.len() > to.len() => format!("node {node} is leaving, and no other node can take its replica"),
+            [node] => format!("node {node} is being emptied"),
+            nodes => format!("nodes {nodes:?} are being emptied"),
+        }
     });
-    let mut plan = Vec::new();
+    let mut plan: Vec<Step> = Vec::new();
     // A node that is away leads nothing that it could hand over. A standby takes over only when the other node leaves.
     let is_pair = |step: &Step| observed.has_standbys && step.from.len() == 2;
-    for step in moves.iter().filter(|step| place.leads && step.from.first() == Some(&node) && !is_pair(step)) {
-        let can_lead = |heir: &&NodeId| **heir != node && step.from.contains(heir) && observed.nodes[*heir].leads;
+    for step in moves.iter().filter(|step| !is_pair(step)) {
+        let Some(node) = step.from.first().filter(|node| leaving.contains(node) && observed.nodes[*node].leads) else {
+            continue;
+        };
+        let can_lead =
+            |heir: &&NodeId| !leaving.contains(heir) && step.from.contains(heir) && observed.nodes[*heir].leads;
         let Some(heir) = step.to.iter().find(can_lead) else { continue };
         let to = first(&step.from, *heir);
         plan.push(Step {

@@ -52,6 +52,11 @@ impl Machine for BookMachine {
                     Some(proto::command::Kind::CreateMany(many)) => many.campaigns.len() as u64,
                     _ => 1,
                 };
+                if let Some(proto::command::Kind::Settle(settle)) = &command.kind
+                    && shard.hosts_actors()
+                {
+                    shard.work.add(settle.outcomes.iter().map(|outcome| outcome.campaign));
+                }
                 shard.writes.fetch_add(writes.max(1), Ordering::Relaxed);
                 let mut book = shard.book.write();
                 let before_ms = book.shard_time_ms();

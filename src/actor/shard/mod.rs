@@ -5,6 +5,7 @@
 
 mod batch;
 mod digests;
+pub mod failures;
 mod machine;
 pub mod patience;
 mod proposer;
@@ -12,6 +13,7 @@ mod role;
 mod spacing;
 mod stranded;
 mod upcoming;
+pub mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -126,6 +128,10 @@ pub struct Shard {
     pub(crate) upcoming: Upcoming,
     /// The digests of the book that replicas compare.
     pub digests: Digests,
+    /// What has failed on this node.
+    pub failures: failures::FailureLog,
+    /// What its campaigns have recently cost this node as their leader.
+    pub work: work::Work,
     /// Campaigns with a new checkpoint from another node. Their cells may have older weights.
     checkpointed: Mutex<BTreeSet<u64>>,
     /// Campaigns that have changed while this node hosted the actors. Their bars may be out of date.
@@ -166,6 +172,8 @@ impl Shard {
             stranded: Stranded::default(),
             upcoming: Upcoming::default(),
             digests: Digests::new(id),
+            failures: Default::default(),
+            work: Default::default(),
             checkpointed: Mutex::default(),
             changed: Mutex::default(),
             role: AtomicU8::new(Role::Following as u8),
@@ -277,7 +285,8 @@ impl Shard {
     }
 
     /// Counts a step of a controller, and the opportunities that it has learned of.
-    pub(crate) fn count_step(&self, opportunities: u64) {
+    pub(crate) fn count_step(&self, campaign: u64, opportunities: u64) {
+        self.work.add([campaign]);
         self.steps.fetch_add(1, Ordering::Relaxed);
         self.opportunities.fetch_add(opportunities, Ordering::Relaxed);
     }

@@ -2649,6 +2649,10 @@ pub struct ExplainCampaignResponse {
     /// more than a twentieth of the budget is left.
     #[prost(message, optional, tag = "12")]
     pub shortfall: ::core::option::Option<Shortfall>,
+    /// The campaign's actor. It is unset for an access token that is bound to owners.
+    #[prost(message, optional, tag = "13")]
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub actor: ::core::option::Option<ActorStatus>,
 }
 /// The certainty of a campaign's projection. Its amounts are plays if the campaign has a goal.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2942,6 +2946,29 @@ pub struct ListBlockedTracksResponse {
     /// All blocked tracks.
     #[prost(message, repeated, tag = "1")]
     pub tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
+}
+/// The actor that paces a campaign.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActorStatus {
+    /// The campaign's shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The node that leads the shard and runs the actor.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    /// `running`, `idle` until the campaign's next traffic, `restarting` after a failure, or `quarantined` after too many.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// How often it has failed on this node since the node started.
+    #[prost(uint64, tag = "4")]
+    pub restarts: u64,
+    /// The cause of the latest failure, if any.
+    #[prost(string, tag = "5")]
+    pub last_failure: ::prost::alloc::string::String,
+    /// The time of that failure, in UTC milliseconds.
+    #[prost(uint64, tag = "6")]
+    pub last_failure_ms: u64,
 }
 /// What a campaign's owner pays for. The comments are also the help of `andante campaign create --billable`.
 #[cfg_attr(
@@ -5265,6 +5292,9 @@ pub struct OperationSpec {
     /// For REPLICATE, the new number of replicas, which is 3 or 5.
     #[prost(uint32, tag = "11")]
     pub replication_factor: u32,
+    /// For DRAIN and DECOMMISSION, further nodes that are emptied in the same plan. It needs feature level 7.
+    #[prost(uint64, repeated, tag = "12")]
+    pub other_node_ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// One step of an operation. It changes the nodes or the leader of one shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7091,7 +7121,7 @@ pub struct GetClusterStatusResponse {
     /// The cluster's problems, each with a suggested command. Empty if there are none.
     #[prost(message, repeated, tag = "9")]
     pub troubles: ::prost::alloc::vec::Vec<Remark>,
-    /// Information that is useful to know but is not a problem.
+    /// Findings that leave `health` as it is. Warnings about promotion and billing come first.
     #[prost(message, repeated, tag = "10")]
     pub notes: ::prost::alloc::vec::Vec<Remark>,
     /// The schedules of backups, with the latest backup of each. Backups that are made without a schedule are not known to
@@ -7208,6 +7238,10 @@ pub struct Remark {
     /// The command to run next. Empty if no `andante` command helps.
     #[prost(string, tag = "2")]
     pub command: ::prost::alloc::string::String,
+    /// What kind of finding it is, such as `token_expires`. The gauge `andante_status_findings` counts the findings by kind.
+    /// Programs before version 0.7 leave it empty.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
 }
 /// The status of one node.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -175,6 +175,7 @@ const PRINTED: &[&str] = &[
     "ForecastOptInResponse",
     "SuggestTracksResponse",
     "TrackForecast",
+    "ActorStatus",
     // Owners.
     "AddOwnerResponse",
     "GetOwnerResponse",
@@ -339,6 +340,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("OutcomeEvent.token", r#"deserialize_with = "crate::json::token::deserialize""#),
     ("Offer.quote", r#"serialize_with = "crate::json::token::serialize""#),
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
+    ("ExplainCampaignResponse.actor", r#"skip_serializing_if = "Option::is_none""#),
     ("ListOwnersResponse.usages", r#"skip_serializing_if = "std::collections::BTreeMap::is_empty""#),
     ("OutcomeEvent.stream_ms", "default"),
     ("OutcomeEvent.last", "default"),

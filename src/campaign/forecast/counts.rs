@@ -3,6 +3,8 @@
 //! Time is divided into windows. Each is half as long as all earlier ones together, up to two days. A node can therefore
 //! compare an earlier with a later time both after three minutes and after a year.
 
+mod absorb;
+
 use std::collections::BTreeMap;
 
 use super::{

@@ -3,7 +3,7 @@
 use super::grid::BANDS;
 
 /// The size of a row in memory, in a file and in a message.
-pub(super) const ROW_BYTES: usize = 128;
+pub const ROW_BYTES: usize = 128;
 /// All older times, the latest complete window, and the current one.
 pub(super) const WINDOWS: usize = 3;
 /// The extra band of the candidates that were in their slates without promotion.
@@ -62,6 +62,12 @@ impl Row {
     pub(super) fn add(&mut self, band: usize, market: u16, weight: f32, draw: impl FnOnce() -> f32) {
         self.windows[WINDOWS - 1] += weight;
         self.bands[band] += weight;
+        self.add_market(market, weight, draw);
+    }
+
+    /// The part of [`Row::add`] that counts the market.
+    #[inline]
+    pub(super) fn add_market(&mut self, market: u16, weight: f32, draw: impl FnOnce() -> f32) {
         if let Some(at) = self.markets.iter().position(|listed| *listed == market) {
             self.market_weights[at] += weight;
             return;

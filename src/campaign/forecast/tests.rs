@@ -475,7 +475,7 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
         rows
     });
     assert_eq!(rows, restored_rows);
-    let useful = rows.rows.as_chunks::<{ row::ROW_BYTES }>().0.iter().filter(|row| row::Row::read(row).weight() > 20.0);
+    let useful = rows.rows.as_chunks::<{ ROW_BYTES }>().0.iter().filter(|row| row::Row::read(row).weight() > 20.0);
     assert_eq!(useful.count(), 300);
 }
 

@@ -43,9 +43,9 @@ const USUAL_MEMORY_PART: u64 = 5;
 const BACKLOG_WAIT_MS: u64 = 2 * DAY_MS;
 const BACKLOG_WAIT_PART: u64 = 3;
 /// Daily logs alone do not keep reports away for this long.
-const LONG_STALL_MS: u64 = 5 * DAY_MS / 2;
+pub(super) const LONG_STALL_MS: u64 = 5 * DAY_MS / 2;
 /// No token counts as missing for longer.
-const MISSING_MAX_MS: u64 = 8 * DAY_MS;
+pub(super) const MISSING_MAX_MS: u64 = 8 * DAY_MS;
 /// If most plays come late, days of spend rest on the billable share. The shard's then weighs as much as this many tokens.
 const LATE_SHARE_PRIOR: f64 = 300.0;
 /// If this share of the tokens outlives its hold time, the punctual reports say too little about the billable share.
@@ -154,10 +154,23 @@ impl SilenceWatch {
         if !has_silence {
             return Silence { due_ms, ..Silence::default() };
         }
-        let memory_ms = USUAL_MEMORY_MS.min(spec.end_ms.saturating_sub(spec.start_ms) / USUAL_MEMORY_PART).max(1);
-        let watermark = Watermark::of(self.cohorts(&billable), now_ms, memory_ms as f64);
+        let watermark = self.watermark(&billable, campaign);
         let reading = Reading { campaign, past: &self.past, billable, chances, watermark, now_ms };
         Silence { due_ms, ..reading.estimate(self.day) }
+    }
+
+    fn watermark(&self, billable: &[ClosedTokens], CampaignState { spec, .. }: &CampaignState) -> Watermark {
+        let memory_ms = USUAL_MEMORY_MS.min(spec.end_ms.saturating_sub(spec.start_ms) / USUAL_MEMORY_PART).max(1);
+        Watermark::of(self.cohorts(billable), self.at_ms, memory_ms as f64)
+    }
+
+    /// The watermark as a reading at this time would find it, and the number of allowances that it has read.
+    pub(super) fn watermark_at(mut self, book: &Book, campaign: &CampaignState, now_ms: u64) -> (Watermark, usize) {
+        self.at_ms = now_ms;
+        let until_ms = campaign.open.values().filter_map(|open| open.bills_until_ms()).fold(now_ms + 1, u64::min) - 1;
+        let closed = book.closed_tokens(campaign, now_ms.saturating_sub(MISSING_MAX_MS), until_ms);
+        let billable = self.remember(closed, campaign, until_ms);
+        (self.watermark(&billable, campaign), billable.len())
     }
 
     /// Adds the tokens that have stopped billing since the previous reading to the past. Returns the others.

@@ -38,7 +38,7 @@ impl Cohort {
             && self.from_ms <= self.until_ms
     }
 
-    fn reported_share(&self) -> f64 {
+    pub(super) fn reported_share(&self) -> f64 {
         1.0 - self.silent as f64 / self.tokens as f64
     }
 
@@ -88,6 +88,8 @@ pub(super) struct Watermark {
     pub(super) at_ms: u64,
     /// The gaps, oldest first.
     pub(super) gaps: Vec<Cohort>,
+    /// The usual share of reported tokens.
+    pub(super) usual: f64,
 }
 
 impl Watermark {
@@ -97,7 +99,7 @@ impl Watermark {
         let Some(first) = cohorts.first() else { return Self::default() };
         let least = FIRST_SHARE_MIN * faded(first.from_ms, now_ms, memory_ms);
         let usual = usual_share(&cohorts, now_ms, memory_ms);
-        let mut watermark = Self::default();
+        let mut watermark = Self { usual, ..Self::default() };
         for cohort in cohorts {
             let share = cohort.reported_share();
             if share < GAP_BELOW * usual || share <= least && cohort.tokens >= FIRST_TOKENS_MIN {

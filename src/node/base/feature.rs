@@ -128,6 +128,9 @@ pub const PLAYS_BY_SURFACE: u32 = 7;
 /// accounts for a new reader.
 pub const ONE_SUM: u32 = 7;
 
+/// From this level on a node that is being decommissioned hands its counts for forecasts to another one.
+pub const HANDED_COUNTS: u32 = 7;
+
 /// From this level on owners can opt in tracks.
 pub const OPT_INS: u32 = 5;
 

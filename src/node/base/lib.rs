@@ -22,6 +22,7 @@ pub mod config;
 pub mod directory_setting;
 mod documented;
 pub mod feature;
+pub mod finding;
 pub mod listener_keys;
 pub mod metrics;
 pub mod owners;

@@ -4,7 +4,10 @@
 //! therefore calls a setting by its title, and gives amounts and lengths of time in everyday units. Its first line is for
 //! everybody. Further lines are for those who run commands, and the console folds them away.
 
-use andante_api::settings::{Kind, Presence, Setting};
+use andante_api::{
+    settings::{Kind, Presence, Setting},
+    v1::ActorStatus,
+};
 use andante_files::value::{length_text, money_text};
 
 /// A value for people, from its text in a `FieldChange` or from [`Setting::text`].
@@ -70,6 +73,23 @@ pub fn lengths(min_ms: u64, max_ms: u64) -> String {
 /// Why a length of time is refused.
 pub fn outside(value_ms: u64, min_ms: u64, max_ms: u64) -> String {
     format!("must be {}, but is {}", lengths(min_ms, max_ms), length_text(value_ms))
+}
+
+/// A sentence about a campaign's actor, without its full stop.
+pub fn actor(actor: &ActorStatus) -> String {
+    let ActorStatus { shard, node_id, state, restarts, last_failure, last_failure_ms } = actor;
+    let failures = match restarts {
+        0 => "no restarts".to_owned(),
+        _ => {
+            format!("{}. It last failed at {}: {last_failure}", counted(*restarts, "restart"), moment(*last_failure_ms))
+        }
+    };
+    format!("the actor in shard {shard} on node {node_id} is {state}, with {failures}")
+}
+
+/// A time in UTC to the second, such as `2027-03-14T09:30:00Z`.
+pub fn moment(at_ms: u64) -> String {
+    jiff::Timestamp::from_second((at_ms / 1_000).cast_signed()).unwrap_or(jiff::Timestamp::MAX).to_string()
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! The accounts of owners. Each lives in the shard of its owner's name.
 //!
 //! This file reads them from the shards, and `copy` keeps this node's copy of them. `change` writes them, `months` closes
-//! their months, and `upkeep` does what no caller waits for.
+//! their months, and `closing` and `upkeep` do what no caller waits for.
 
 mod change;
+mod closing;
 mod copy;
 mod free_plays;
 mod months;
@@ -12,10 +13,7 @@ mod upkeep;
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_base::{owners, records::OwnerRecord, work::checkpoint};
-use andante_campaign::{
-    proto::{Account, AccountEntry},
-    request::admits,
-};
+use andante_campaign::proto::{Account, AccountEntry};
 use andante_cluster::{ShardId, directory::Directory};
 use andante_router::{
     peer::v1::{AccountsPart, ReadAccounts, ReadEntries, ReadJournal, read_accounts::Query},
@@ -26,8 +24,12 @@ use parking_lot::RwLock;
 use prost::Message as _;
 use tokio::time::Instant;
 
-pub(crate) use self::change::Target;
 use self::copy::Known;
+pub(crate) use self::{
+    change::Target,
+    closing::Closing,
+    upkeep::{Migration, follow_shards},
+};
 use super::{Read, ReadError, SHARDS_AT_ONCE, shard_client::ShardClient};
 
 /// The accounts, the entries and the parts of statements in one answer. Each kind then stays below a megabyte or two.

@@ -11,10 +11,10 @@ use andante_actor::{
     cell::HolderState,
     shard::{Role, Shard},
 };
-use andante_api::v1::{Attention, AttentionKind, CampaignPhase};
+use andante_api::v1::{Attention, AttentionKind, CampaignPhase, Remark};
 use andante_base::{
     feature,
-    work::{Job, Tenant, checkpoint},
+    work::{Job, checkpoint},
 };
 use andante_campaign::{
     book::CampaignState,
@@ -29,7 +29,7 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_files::value::percent;
 use parking_lot::RwLock;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant};
 
 use super::{
     Campaigns, Diagnoses, ListFilter,
@@ -37,7 +37,7 @@ use super::{
     projection::{Progress, most_plays, plays},
     scan::{Scan, phase},
 };
-use crate::reports::explanation::why_blocked;
+use crate::{Management, chores::Chore, reports::explanation::why_blocked, stalls::Stalls};
 
 /// The pause between two looks at which shards this node leads.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -212,45 +212,65 @@ impl Campaigns {
     }
 }
 
-impl Diagnoses {
-    /// Keeps the flags and their metric up to date.
-    pub async fn watch_attention(self: Arc<Self>) {
-        let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
-        let metrics = &self.topology.metrics;
-        metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-        let mut led = Vec::new();
-        let mut projected = Projected::default();
-        // The end of the latest round, and the cluster's campaigns at its beginning.
-        let mut latest: Option<(Instant, usize)> = None;
-        loop {
-            sleep(PAUSE).await;
-            let topology = &self.topology;
-            let is_on = self.shards.feature_level() >= feature::ATTENTION;
-            let shards: Vec<&Shard> =
-                topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
-            let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
-            if ids != led {
-                self.campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
-                metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-                metrics.booked.set(0);
-                metrics.projected_unspent.set(0);
-                (led, latest, projected) = (ids, None, Projected::default());
-            }
-            let count = topology.catalog.campaigns();
-            let is_due = latest.is_none_or(|(ended, before)| {
-                let rest = if count > before { Duration::ZERO } else { ROUND_EVERY };
-                ended.elapsed() >= rest + ROUND_EVERY_PER_CAMPAIGN * u32::try_from(before).unwrap_or(u32::MAX)
-            });
-            if is_due && !shards.is_empty() {
-                job.run(pin!(self.flag(shards, &mut projected))).await;
-                metrics.set_attention(|kind| self.campaigns.flags.count(kind));
-                latest = Some((Instant::now(), count));
-            }
-        }
+/// Keeps the flags and their metric up to date, and looks for reports that have stopped.
+pub(crate) struct Flagger {
+    diagnoses: Arc<Diagnoses>,
+    led: Vec<ShardId>,
+    projected: Projected,
+    /// The end of the latest round, and the cluster's campaigns at its beginning.
+    latest: Option<(Instant, usize)>,
+    stalls: Stalls,
+}
+
+impl Chore for Flagger {
+    const NAME: &str = "attention";
+    const WHAT: &str = "flagging campaigns";
+    const PAUSE: Duration = PAUSE;
+
+    fn new(management: Arc<Management>) -> Self {
+        let diagnoses = management.diagnoses.clone();
+        diagnoses.topology.metrics.set_attention(|kind| diagnoses.campaigns.flags.count(kind));
+        Self { diagnoses, led: Vec::new(), projected: Projected::default(), latest: None, stalls: Stalls::default() }
     }
 
+    async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
+        let Diagnoses { topology, campaigns, .. } = &*self.diagnoses;
+        let metrics = &topology.metrics;
+        let is_on = self.diagnoses.shards.feature_level() >= feature::ATTENTION;
+        let shards: Vec<&Shard> =
+            topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
+        let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
+        if ids != self.led {
+            campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+            metrics.set_attention(|kind| campaigns.flags.count(kind));
+            metrics.booked.set(0);
+            metrics.projected_unspent.set(0);
+            self.led = ids;
+            self.latest = None;
+            self.projected = Projected::default();
+            self.stalls = Stalls::default();
+        }
+        let count = topology.catalog.campaigns();
+        let is_due = self.latest.is_none_or(|(ended, before)| {
+            let rest = if count > before { Duration::ZERO } else { ROUND_EVERY };
+            ended.elapsed() >= rest + ROUND_EVERY_PER_CAMPAIGN * u32::try_from(before).unwrap_or(u32::MAX)
+        });
+        if is_due && !shards.is_empty() {
+            job.run(pin!(self.diagnoses.flag(shards, &mut self.projected, &mut self.stalls))).await;
+            metrics.set_attention(|kind| campaigns.flags.count(kind));
+            self.latest = Some((Instant::now(), count));
+        }
+        Ok(())
+    }
+
+    fn finding(&self) -> Option<Remark> {
+        self.stalls.finding.clone()
+    }
+}
+
+impl Diagnoses {
     /// Goes through the campaigns of these shards, and projects those for which that is due.
-    async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected) {
+    async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected, stalls: &mut Stalls) {
         let filter = ListFilter::default();
         let now_ms = self.topology.clock.now_ms();
         let is_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= PROJECT_EVERY_MS;
@@ -263,6 +283,7 @@ impl Diagnoses {
         let mut unspent_micros = 0i64;
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
+            stalls.consider(&campaign, now_ms);
             let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);
             if let Some(Trouble::Short(_, offered)) = trouble
                 && shortfall(&campaign, &self.campaigns.delivery(&campaign, shard, now_ms), offered, true) == Some(None)
@@ -288,6 +309,7 @@ impl Diagnoses {
                 doubtful.push((campaign, shard));
             }
         }
+        stalls.examine(&self.topology).await;
         self.topology.metrics.booked.set(booked_micros);
         self.topology.metrics.projected_unspent.set(unspent_micros);
         projected.round_ms = now_ms;

@@ -15,7 +15,7 @@ use andante_actor::shard::{Role, Shard};
 use andante_base::{
     feature,
     owners::{self, DEFAULTS},
-    work::{Job, Tenant, checkpoint},
+    work::{Job, checkpoint},
 };
 use andante_campaign::{
     book::CampaignState,
@@ -29,15 +29,15 @@ use andante_rules::register::{Allowed, Lookup};
 use futures::future::join_all;
 use tokio::{
     sync::watch,
-    task::JoinHandle,
-    time::{Duration, Instant, sleep},
+    time::{Duration, Instant},
 };
 
-use super::{ListFilter, Management, Register, accounts::Accounts, register, scan::Scan, stops::StopKeeper};
+use super::{
+    ListFilter, Management, Register, accounts::Accounts, chores::Chore, register, scan::Scan, stops::StopKeeper,
+};
 
-/// The pause between two rounds, and the longer one after a shard has not answered.
+/// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// The longest wait for a shard.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The tracks that are looked up together. Their bars fit into one command.
@@ -86,7 +86,7 @@ impl Restricted {
 type Basis = (u64, u32, bool);
 
 /// What one node knows between two rounds.
-struct Enforcer {
+pub(crate) struct Enforcer {
     register: Arc<Register>,
     accounts: Arc<Accounts>,
     /// What `restricted` was computed from.
@@ -105,33 +105,35 @@ struct Enforcer {
     stops: StopKeeper,
 }
 
-impl Management {
-    /// Starts the task that keeps the bars and the stops up to date.
-    pub(crate) fn enforce_rights(self: &Arc<Self>) -> JoinHandle<()> {
-        let mut enforcer = Enforcer {
-            register: self.register.clone(),
-            accounts: self.accounts.clone(),
-            stops: StopKeeper::new(self.clone()),
+impl Chore for Enforcer {
+    const NAME: &str = "bars";
+    const WHAT: &str = "barring tracks and stopping opt-ins";
+    const PAUSE: Duration = PAUSE;
+
+    fn new(management: Arc<Management>) -> Self {
+        Self {
+            register: management.register.clone(),
+            accounts: management.accounts.clone(),
             basis: None,
-            roles: self.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect_map(),
+            roles: management.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect_map(),
             restricted: Restricted::default(),
             led: BTreeSet::new(),
             stamps: BTreeMap::new(),
             pending: BTreeSet::new(),
             silent: BTreeSet::new(),
-        };
-        let job = Job::new(self.register.workload.clone(), Tenant::OPERATOR, true);
-        self.topology.host.tasks().vital("bars", async move {
-            loop {
-                sleep(if mem::take(&mut enforcer.silent).is_empty() { PAUSE } else { PAUSE_AFTER_FAILURE }).await;
-                if let Some(news) = enforcer.news() {
-                    job.run(pin!(enforcer.round(news))).await;
-                }
-                if enforcer.stops.has_work() {
-                    job.run(pin!(enforcer.stops.round(&enforcer.led))).await;
-                }
-            }
-        })
+            stops: StopKeeper::new(management),
+        }
+    }
+
+    async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
+        let mut result = Ok(());
+        if let Some(news) = self.news() {
+            result = job.run(pin!(self.enforce(news))).await;
+        }
+        if self.stops.has_work() {
+            result = result.and(job.run(pin!(self.stops.round(&self.led))).await);
+        }
+        mem::take(&mut self.silent).first().map_or(result, |shard| Err(format!("shard {} does not answer", shard.0)))
     }
 }
 
@@ -187,7 +189,7 @@ impl Enforcer {
         Some(News { gained, before, is_unannounced })
     }
 
-    async fn round(&mut self, News { gained, before, is_unannounced }: News) {
+    async fn enforce(&mut self, News { gained, before, is_unannounced }: News) -> Result<(), String> {
         let led = Vec::from_iter(self.led.iter().copied());
         if !self.note_changed_rights().await {
             self.note_campaigns(&led, &Restricted::default()).await;
@@ -195,11 +197,13 @@ impl Enforcer {
             self.note_campaigns(&led, &before).await;
         }
         self.note_campaigns(&gained, &Restricted::default()).await;
-        if is_unannounced && let Err(error) = self.register.announce_register(Instant::now() + WAIT_MAX).await {
-            tracing::debug!(%error, "the track register could not be announced");
+        let mut announced = Ok(());
+        if is_unannounced {
+            announced =
+                self.register.announce_register(Instant::now() + WAIT_MAX).await.map_err(|error| error.to_string());
         }
         if self.pending.is_empty() || self.has_old_terms().await {
-            return;
+            return announced;
         }
         let mut batch = Vec::new();
         let mut tracks = 0;
@@ -214,6 +218,7 @@ impl Enforcer {
             }
         }
         self.compare(&batch).await;
+        announced
     }
 
     fn current_basis(&self) -> Basis {

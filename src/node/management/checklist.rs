@@ -7,7 +7,7 @@ use andante_actor::{
     shard::{Role, Shard},
 };
 use andante_api::v1::{self, CampaignPhase, CheckResult};
-use andante_base::{blocked::Blocked, settings::SettingsInForce, work::Workload};
+use andante_base::{blocked::Blocked, settings::SettingsInForce};
 use andante_campaign::{
     book::CampaignState,
     explain::{NO_TRAFFIC_MS, projection::Delivery},
@@ -43,7 +43,6 @@ pub struct Diagnoses {
     pub(super) topology: Arc<Topology>,
     pub(super) shards: ShardClient,
     pub(super) cluster_settings: SettingsInForce,
-    pub(super) workload: Arc<Workload>,
     pub(super) blocked: Arc<Blocked>,
     pub(super) campaigns: Arc<Campaigns>,
     pub(super) register: Arc<Register>,
@@ -83,7 +82,7 @@ impl Diagnoses {
     }
 
     /// What a campaign's leader knows of it. A scheduled or running campaign also has its delivery.
-    pub(crate) async fn checklist_of_leader(
+    pub async fn checklist_of_leader(
         &self,
         name: &str,
         deadline: Instant,
@@ -155,6 +154,21 @@ impl Diagnoses {
             tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
         };
         let checks = checks::all(&facts);
+        let failures = shard.failures.of((campaign.key, campaign.incarnation));
+        let state = match cell.state() {
+            HolderState::Running => "running",
+            HolderState::Dormant => "idle",
+            HolderState::Failed => "restarting",
+            HolderState::Quarantined => "quarantined",
+        };
+        let actor = is_leader.then(|| v1::ActorStatus {
+            shard: shard.id.0,
+            node_id: self.topology.me,
+            state: state.to_owned(),
+            restarts: failures.count,
+            last_failure: failures.cause,
+            last_failure_ms: failures.at_ms,
+        });
         let budget_micros = campaign.ledger.budget_micros();
         let settled_micros = campaign.ledger.settled_micros();
         if campaign.spec.goal() == Goal::OptIn {
@@ -168,6 +182,7 @@ impl Diagnoses {
                 tracks,
                 counts_plays: true,
                 floor_factor: Some(weights.floor_factor.into()),
+                actor,
                 ..v1::ExplainCampaignResponse::default()
             };
             return Some((checklist, None));
@@ -184,6 +199,7 @@ impl Diagnoses {
             tracks,
             counts_plays: campaign.spec.counts_plays,
             shortfall: self.shortfall(&campaign, shard, now_ms),
+            actor,
             ..v1::ExplainCampaignResponse::default()
         };
         let delivery = is_open.then(|| self.campaigns.delivery(&campaign, shard, now_ms));

@@ -14,6 +14,7 @@
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
 //! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
+//! - `chores` runs the leaders' background work, and `stalls` notices when reports have stopped.
 //! - `backup` reads and restores whole shards.
 
 mod accounts;
@@ -24,6 +25,7 @@ mod bars;
 mod carriers;
 mod cause;
 mod checklist;
+mod chores;
 mod counts;
 mod feed;
 mod for_peers;
@@ -39,6 +41,7 @@ pub mod requests;
 mod scan;
 pub mod selection;
 mod shard_client;
+mod stalls;
 mod stops;
 mod writes;
 

@@ -22,6 +22,12 @@ use super::{
     requests::{error::ApiError, opt_in::follow},
     shard_client::ShardClient,
 };
+use crate::{
+    accounts::{Closing, Migration, follow_shards},
+    attention::Flagger,
+    bars::Enforcer,
+    chores::Findings,
+};
 
 /// One node's access to the campaigns of the whole cluster.
 pub struct Management {
@@ -52,6 +58,7 @@ pub struct Management {
     /// The locks of owners, by the hashes of their names. Bookings take turns, so that those of one node neither conflict
     /// nor fence each other.
     pub(crate) bookings: [Mutex<()>; owners::PARTS],
+    pub(crate) findings: Findings,
 }
 
 impl Management {
@@ -90,7 +97,6 @@ impl Management {
             topology: topology.clone(),
             shards: shards.clone(),
             cluster_settings: cluster_settings.clone(),
-            workload: workload.clone(),
             blocked: blocked.clone(),
             campaigns: campaigns.clone(),
             register: register.clone(),
@@ -121,18 +127,20 @@ impl Management {
             access,
             rng,
             bookings: std::array::from_fn(|_| Mutex::new(())),
+            findings: Findings::default(),
         })
     }
 
     /// Starts the tasks that keep the bars, the terms of opt-ins, the flags of the campaigns and the accounts up to date.
     pub fn start_tasks(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
-        let mut tasks = vec![
-            self.enforce_rights(),
-            self.host().tasks().vital("opt_in_terms", follow::keep_updated(self.clone())),
-            self.host().tasks().advisory("attention", self.diagnoses.clone(), Diagnoses::watch_attention),
-        ];
-        tasks.extend(self.keep_accounts());
-        tasks
+        vec![
+            self.host().tasks().vital("account_copies", follow_shards(self.accounts.clone())),
+            self.start_chore::<Enforcer>(),
+            self.start_chore::<follow::TermsKeeper>(),
+            self.start_chore::<Flagger>(),
+            self.start_chore::<Migration>(),
+            self.start_chore::<Closing>(),
+        ]
     }
 
     /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.

@@ -234,16 +234,19 @@ impl Register {
         author: &str,
         deadline: Instant,
     ) -> Result<Vec<TrackResult>, WriteError> {
+        // A takedown must work while memory or disk space is short.
+        let shortage = self.topology.host.shortage();
+        let is_allowed = |change: &TrackChange| shortage.is_none() || change.removes || change.eligible == Some(false);
         if changes.iter().any(|change| !change.removes) {
-            if let Some(shortage) = self.topology.host.shortage() {
+            if let Some(shortage) = shortage.filter(|_| !changes.iter().any(is_allowed)) {
                 return Err(WriteError::Full { reason: shortage.to_string() });
             }
             let failed = |error: SettingError| WriteError::Unavailable { reason: error.to_string(), retry_after_ms: 0 };
             self.announce_register(deadline).await.map_err(failed)?;
         }
-        let mut results = vec![TrackResult::Unspecified; changes.len()];
+        let mut results = vec![TrackResult::Full; changes.len()];
         let mut shards: BTreeMap<ShardId, Vec<(usize, TrackChange)>> = BTreeMap::new();
-        for (position, change) in changes.into_iter().enumerate() {
+        for (position, change) in changes.into_iter().enumerate().filter(|(_, change)| is_allowed(change)) {
             shards.entry(self.shard_of_track(&change.id)).or_default().push((position, change));
         }
         let writes = shards.into_iter().map(|(shard, changes)| self.change_tracks_of(shard, changes, author, deadline));

@@ -110,7 +110,7 @@ impl StopKeeper {
     }
 
     /// Corrects the stops in the shards that are `led`. A carrier stays pending if its shard does not answer.
-    pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) {
+    pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) -> Result<(), String> {
         if !mem::replace(&mut self.has_level, true) {
             self.gained.clone_from(led);
         }
@@ -123,16 +123,23 @@ impl StopKeeper {
         self.known = causes;
         let differing = self.differing(led).await;
         if differing.is_empty() {
-            return;
+            return Ok(());
         }
         // A node that is behind would bring back old stops, so they come from the causes after this read.
         let is_read = Box::pin(self.management.host().read_directory(Instant::now() + WAIT_MAX)).await.is_ok();
         sleep(FOLLOW_WAIT).await;
+        let mut result = Ok(());
         for (shard, carriers) in differing {
             if !(is_read && self.write(shard, &carriers).await) {
                 self.pending.extend(carriers.iter().map(|carrier| carrier.key));
+                result = Err(if is_read {
+                    format!("shard {} takes no write", shard.0)
+                } else {
+                    "the directory does not answer".into()
+                });
             }
         }
+        result
     }
 
     async fn note_carriers(&mut self, shard: ShardId) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use andante_base::finding::Kind;
 use andante_cluster::{
     NodeId,
     placement::fitness::{SLOW_SYNC, is_only_slow},
@@ -72,7 +73,10 @@ impl Ailment {
         }
         let has = |is_so: fn(&Condition) -> bool| seen.conditions.get(&node).is_some_and(is_so);
         match self {
-            Self::OtherData => differences(seen.conditions).iter().any(|found| found.damaged().contains(&node)),
+            Self::OtherData => {
+                has(|condition| condition.has_other_data)
+                    || differences(seen.conditions).iter().any(|found| found.damaged().contains(&node))
+            }
             Self::FailingLink => has(|condition| condition.failing_link),
             Self::MemoryShort => has(|condition| condition.memory_short),
             Self::DiskFull => has(|condition| condition.disk_full),
@@ -81,6 +85,20 @@ impl Ailment {
             Self::StoreHangs => has(|condition| condition.records_wait_ms >= RECORDS_WAIT_MAX_MS),
             Self::ClockUntrusted => has(|condition| condition.clock_untrusted),
             Self::Tentative => has(|condition| condition.tentative),
+        }
+    }
+
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::OtherData => Kind::ReplicasDiffer,
+            Self::FailingLink => Kind::LinkFails,
+            Self::MemoryShort => Kind::MemoryLow,
+            Self::DiskFull => Kind::DiskFull,
+            Self::DiskLow => Kind::DiskLow,
+            Self::DiskSlow => Kind::DiskSlow,
+            Self::StoreHangs => Kind::StateStoreHangs,
+            Self::ClockUntrusted => Kind::ClockUntrusted,
+            Self::Tentative => Kind::AddressUnconfirmed,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Points out a cluster that a rebalance would improve, and says why the balancer does not.
 
 use andante_api::v1::{NodeStatus, Remark, ShardStatus};
+use andante_base::finding::Kind;
 
 use super::{Seen, why_unfit};
 
@@ -10,9 +11,8 @@ pub const REBALANCE: &str = "andante cluster rebalance";
 /// The notes for these nodes, of which none is serve-only.
 pub(super) fn notes(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus]) -> Vec<Remark> {
     let waits = seen.reports.values().flatten().map(|report| &report.balancer_waits).find(|why| !why.is_empty());
-    let waits =
-        waits.map(|why| Remark { text: format!("automatic balancing waits, because {why}"), command: String::new() });
-    let uneven = uneven(seen, nodes, shards).map(|text| Remark { text, command: REBALANCE.to_owned() });
+    let waits = waits.map(|why| Kind::BalancerWaits.remark(format!("automatic balancing waits, because {why}"), ""));
+    let uneven = uneven(seen, nodes, shards).map(|text| Kind::Uneven.remark(text, REBALANCE));
     uneven.into_iter().chain(waits).collect()
 }
 
@@ -35,5 +35,6 @@ fn uneven(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus]) -> Opti
     let only = free.iter().find(leads_all).filter(|_| shards.len() > 1)?;
     // The operator may prefer its zone.
     let has_neighbour = only.zone.is_empty() || free.iter().filter(|node| node.zone == only.zone).count() > 1;
-    has_neighbour.then(|| format!("node {} ({}) leads all {} shards", only.node_id, only.address, shards.len()))
+    let leads = if only.leads as usize == shards.len() { "leads" } else { "is the preferred leader of" };
+    has_neighbour.then(|| format!("node {} ({}) {leads} all {} shards", only.node_id, only.address, shards.len()))
 }

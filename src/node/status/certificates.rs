@@ -1,7 +1,10 @@
 //! Certificates that have expired or will soon, and a replacement of the authority that is not finished.
 
 use andante_api::v1::Remark;
-use andante_base::records::{CertificateLife, CertificateUse};
+use andante_base::{
+    finding::Kind,
+    records::{CertificateLife, CertificateUse},
+};
 use andante_cluster::security::{Authorities, Authority, ReplacementStage};
 
 use super::Seen;
@@ -56,7 +59,8 @@ pub fn remark(life: &CertificateLife, expiry: Expiry, node: &str) -> Remark {
     let at = i64::try_from(life.not_after_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let verb = if expiry == Expiry::Past { "expired" } else { "expires" };
     let at = at.unwrap_or(jiff::Timestamp::MAX);
-    Remark { text: format!("{subject} {verb} at {at}. {remedy}"), command: command.to_owned() }
+    let kind = if expiry == Expiry::Past { Kind::CertificateExpired } else { Kind::CertificateExpires };
+    kind.remark(format!("{subject} {verb} at {at}. {remedy}"), command)
 }
 
 /// One remark for each certificate with this expiry. All nodes report the authority, but it is named once.
@@ -77,6 +81,7 @@ pub(super) fn remarks(seen: &Seen<'_>, expiry: Expiry) -> Vec<Remark> {
 pub(super) fn replacement(seen: &Seen<'_>) -> Option<Remark> {
     let stage = Authorities::decode(&seen.directory.settings.get(Authority::SETTING)?.value).ok()?.stage();
     (stage != ReplacementStage::None).then(|| Remark {
+        kind: Kind::AuthorityReplacement.name().into(),
         text: "the replacement of the certificate authority is not finished, so the nodes trust two authorities".into(),
         command: "andante access replace-ca status".into(),
     })

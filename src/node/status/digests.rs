@@ -49,6 +49,12 @@ pub fn differences(conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> 
     found.into_values().collect()
 }
 
+/// Whether a node's latest digest of a shard equals that of another replica. A node that has just started has none.
+pub fn agrees(conditions: &BTreeMap<NodeId, Condition>, node: NodeId, shard: u32) -> bool {
+    let own = conditions.get(&node).and_then(|own| own.digests.iter().find(|taken| taken.shard == shard));
+    own.is_some_and(|own| conditions.iter().any(|(other, condition)| *other != node && condition.digests.contains(own)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@
 //! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
 //! - [`setup`]: what an operator has not set up yet.
-//! - `zones`: what the loss of each zone would stop.
+//! - [`Safety`]: which failures and which zones a layout survives. [`preview`] gives the layout after a plan.
 //! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
@@ -18,11 +18,14 @@ mod ailment;
 mod balance;
 pub mod certificates;
 mod digests;
+pub mod disk_trend;
 mod listener_cost;
 pub(crate) mod network;
 pub mod operation;
+pub mod preview;
 mod progress;
 mod restart;
+mod safety;
 pub mod setup;
 mod troubles;
 mod zones;
@@ -39,10 +42,12 @@ use andante_cluster::{
 use self::{ailment::Ailment, certificates::Expiry, troubles::Shown};
 pub use self::{
     balance::REBALANCE,
-    digests::{Difference, differences},
+    digests::{Difference, agrees, differences},
     progress::stuck,
     restart::why_not_stop,
+    safety::Safety,
     troubles::{RECOVER, by},
+    zones::critical_zones,
 };
 
 /// A replica that has not answered its leader for this long, several heartbeats, counts as not working.
@@ -107,16 +112,20 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let root = group_status(GroupId::DIRECTORY, Vec::new(), replication_factor.min(members), seen.reports, seen.stuck);
     let mut nodes: Vec<NodeStatus> =
         directory.nodes.iter().map(|(id, info)| node_status(seen, &shards, *id, info)).collect();
-    let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
-    let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
+    let safety = Safety::of_groups(&nodes, &shards, Some(&root));
+    let (health, mut verdict) = verdict(seen, &nodes, &shards, &root, &safety.in_words());
+    let Safety { failures: survives, zones } = safety;
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
     let mut troubles = shown.troubles();
-    let mut notes = shown.notes();
+    let mut notes = shown.warnings();
+    if !notes.is_empty() {
+        verdict += &format!("; {} attention", count_of(notes.len(), "warning needs", "warnings need"));
+    }
+    notes.extend(shown.notes());
     troubles.extend(certificates::remarks(seen, Expiry::Past));
     notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
     notes.extend(listener_cost::advice(&listener_costs));
-    let zones = zones::of(directory, &shards, &root);
     notes.extend(zones::notes(&zones).into_iter().chain(balance::notes(seen, &nodes, &shards)));
     // They are added last, because nothing that is wrong with them is a trouble of the cluster.
     nodes.extend(directory.serve_only.iter().map(|(id, info)| node_status(seen, &shards, *id, info)));
@@ -171,22 +180,6 @@ fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeI
         scores_per_second: condition.and_then(|own| own.scores_per_second),
         serve_only,
     }
-}
-
-/// Number of shards with fewer working replicas than required, as reported by their leaders. The directory counts as
-/// one.
-pub fn under_replicated(directory: &Directory, replication_factor: u32, reports: &Reports, stuck: &Stuck) -> usize {
-    let shards = directory.replicas.iter().map(|(shard, here)| (shard.group(), here.target.clone()));
-    let groups = shards.chain([(GroupId::DIRECTORY, Vec::new())]);
-    let status = |(group, target)| group_status(group, target, replication_factor, reports, stuck);
-    groups.map(status).filter(|status| status.under_replicated).count()
-}
-
-/// Number of zones whose loss would stop a shard or the directory, as reported by their leaders.
-pub fn critical_zones(directory: &Directory, reports: &Reports, stuck: &Stuck) -> usize {
-    let status = |group| group_status(group, Vec::new(), 0, reports, stuck);
-    let shards: Vec<ShardStatus> = directory.replicas.keys().map(|shard| status(shard.group())).collect();
-    zones::critical(&zones::of(directory, &shards, &status(GroupId::DIRECTORY)))
 }
 
 fn cordon(cordon: andante_cluster::directory::Cordon) -> v1::Cordon {
@@ -302,21 +295,9 @@ fn why_unfit(reports: &Reports, node: NodeId) -> Option<&str> {
     Some(reports.get(&node)?.as_ref().ok()?.unfit.as_str()).filter(|why| !why.is_empty())
 }
 
-/// Whether a group could rely on this voter if another one stopped.
-fn can_take_over(replica: &ReplicaStatus) -> bool {
-    is_in_step(replica) && !replica.unfit
-}
-
 /// Whether a replica could take the place of another one at once.
 fn is_in_step(replica: &ReplicaStatus) -> bool {
     replica.follows && replica.lag_entries <= LAG_ENTRIES_MAX
-}
-
-/// How many voters of a group may fail, in the worst case, while a majority remains that is up to date and fit.
-fn survives(shard: &ShardStatus) -> u32 {
-    let voters: Vec<_> = shard.replicas.iter().filter(|replica| replica.voter).collect();
-    let up_to_date = voters.iter().filter(|replica| can_take_over(replica)).count();
-    up_to_date.saturating_sub(voters.len() / 2 + 1) as u32
 }
 
 /// The health, and a sentence that explains it.
@@ -325,14 +306,9 @@ fn verdict(
     nodes: &[NodeStatus],
     shards: &[ShardStatus],
     root: &ShardStatus,
-    survives: u32,
+    tolerance: &str,
 ) -> (ClusterHealth, String) {
     let unavailable: Vec<&ShardStatus> = shards.iter().filter(|shard| !shard.probe_error.is_empty()).collect();
-    let tolerance = match survives {
-        0 => "survives no further failure".to_owned(),
-        1 => "survives 1 more failure".to_owned(),
-        more => format!("survives {more} more failures"),
-    };
     if !unavailable.is_empty() {
         let first = unavailable[0];
         let why = &first.probe_error;

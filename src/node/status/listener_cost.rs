@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_api::v1::{Remark, SurfaceCost};
-use andante_base::records;
+use andante_base::{finding::Kind, records};
 use andante_files::value::percent;
 
 use super::Condition;
@@ -96,6 +96,7 @@ pub(super) fn advice(surfaces: &[SurfaceCost]) -> Option<Remark> {
     let unlimited = surfaces.iter().filter(|surface| surface.limit == 0.0);
     let SurfaceCost { surface, cost, .. } = unlimited.max_by(|one, other| one.cost.total_cmp(&other.cost))?;
     Some(Remark {
+        kind: Kind::NoListenerCostLimit.name().into(),
         text: format!(
             "promotion costs the listeners of {surface} {} of their slates' relevance, and no limit is set",
             percent::<2>(*cost)

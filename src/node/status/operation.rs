@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_cluster::{
     NodeId, ShardId,
-    directory::{Directory, Operation, OperationStep, StepState},
+    directory::{Directory, Operation, OperationStep, OtherNode, StepState},
     host::{BeginOperation, ChangeOperation, Plan},
     placement::{
         execute,
@@ -45,6 +45,17 @@ pub fn goal(spec: &v1::OperationSpec) -> Option<Goal> {
     }
 }
 
+/// The nodes that a specification names.
+pub fn nodes_of(spec: &v1::OperationSpec) -> Vec<NodeId> {
+    [&[spec.node_id], &spec.other_node_ids[..]].concat()
+}
+
+/// Those nodes in words, such as `nodes 4, 5`.
+fn named_nodes(spec: &v1::OperationSpec) -> String {
+    let ids: Vec<String> = nodes_of(spec).iter().map(NodeId::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
+}
+
 /// Whether a specification is about its node as a whole.
 fn is_about_node(kind: OperationKind) -> bool {
     !matches!(
@@ -69,11 +80,14 @@ pub fn would_be(spec: &v1::OperationSpec, directory: &Directory, voters: &BTreeS
         vote.into_iter().chain(price).collect::<String>()
     };
     match spec.kind() {
+        OperationKind::Drain if !spec.other_node_ids.is_empty() => {
+            format!("{} would give up all replicas and accept no new ones until they are uncordoned", named_nodes(spec))
+        }
         OperationKind::Drain => {
             format!("node {node} would give up all its replicas and accept no new ones until it is uncordoned")
         }
         OperationKind::Decommission => {
-            format!("node {node} would be removed from the cluster and would stop{}", removed())
+            format!("{} would be removed from the cluster and would stop{}", named_nodes(spec), removed())
         }
         OperationKind::Replace => format!("node {node} would be removed from the cluster{}", removed()),
         OperationKind::Cordon if spec.until_ms == 0 => {
@@ -95,6 +109,7 @@ pub fn record(spec: &v1::OperationSpec, owner: String, request_id: String) -> Op
     Operation {
         kind: spec.kind,
         node_id: if is_about_node(spec.kind()) { spec.node_id } else { 0 },
+        others: spec.other_node_ids.iter().map(|&node_id| OtherNode { node_id, former_cordon: None }).collect(),
         owner,
         reason: spec.reason.clone(),
         request_id,
@@ -178,6 +193,7 @@ pub(crate) fn asked_for(operation: &Operation) -> v1::OperationSpec {
     let mut spec = v1::OperationSpec {
         kind: operation.kind,
         node_id: operation.node_id,
+        other_node_ids: operation.others.iter().map(|other| other.node_id).collect(),
         reason: operation.reason.clone(),
         moves_at_once: operation.moves_at_once,
         bytes_per_second: operation.bytes_per_second,
@@ -241,8 +257,8 @@ pub fn title(spec: &v1::OperationSpec) -> String {
         OperationKind::Rebalance => "rebalance".into(),
         OperationKind::Move => format!("move {} from node {from} to node {to}", OperationStep::name_of(*shard)),
         OperationKind::Transfer => format!("transfer {} to node {node}", OperationStep::name_of(*shard)),
-        OperationKind::Drain => format!("drain node {node}"),
-        OperationKind::Decommission => format!("decommission node {node}"),
+        OperationKind::Drain => format!("drain {}", named_nodes(spec)),
+        OperationKind::Decommission => format!("decommission {}", named_nodes(spec)),
         OperationKind::Replace => format!("replace node {node}"),
         OperationKind::Heal => format!("rebuild the replicas of node {node}"),
         OperationKind::Cordon => format!("cordon node {node}"),

@@ -1,11 +1,11 @@
 //! Decides whether a node can be stopped without an outage, for rolling restarts.
 
-use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus};
+use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ShardStatus};
 use andante_cluster::NodeId;
 
 use super::{
-    ailment::{Ailment, DISK_STALLED},
     is_in_step,
+    safety::{Standard, has_majority, is_unreliable, voters},
 };
 
 /// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
@@ -14,12 +14,10 @@ pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> 
     if status.nodes.iter().any(|known| known.serve_only && Some(known.node_id) == node) {
         return None;
     }
-    let unreliable: Vec<NodeId> =
-        status.nodes.iter().filter(|known| is_unreliable(known)).map(|known| known.node_id).collect();
     let shards = status.shards.iter().map(|shard| (format!("shard {}", shard.shard), shard));
     let mut groups = shards.chain(status.directory.iter().map(|directory| ("the directory".to_owned(), directory)));
     let mut others = status.nodes.iter().filter(|other| Some(other.node_id) != node && !other.serve_only);
-    groups.find_map(|(name, group)| Some(format!("{name} {}", obstacle(group, node, &unreliable)?))).or_else(|| {
+    groups.find_map(|(name, group)| Some(format!("{name} {}", obstacle(&status.nodes, group, node)?))).or_else(|| {
         others.find_map(|other| match other.links.iter().find(|link| link.via_node_id != 0) {
             Some(link) if node.is_none_or(|node| node == link.via_node_id) => Some(format!(
                 "node {} reaches node {} only through node {}",
@@ -31,41 +29,34 @@ pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> 
     })
 }
 
-/// Whether a majority must do without this node. Elections tolerate a disk that is only slow. Unlike fitness, this rule
-/// does not compare disks, so repairing one of them never withdraws a permission.
-fn is_unreliable(node: &NodeStatus) -> bool {
-    let severe = [Ailment::OtherData.name(), Ailment::DiskFull.name(), Ailment::FailingLink.name(), DISK_STALLED];
-    node.flaws.iter().any(|flaw| severe.contains(&flaw.as_str()))
-}
-
-fn obstacle(group: &ShardStatus, node: Option<NodeId>, unreliable: &[NodeId]) -> Option<String> {
+fn obstacle(nodes: &[NodeStatus], group: &ShardStatus, node: Option<NodeId>) -> Option<String> {
     if !group.probe_error.is_empty() {
         return Some(format!("does not answer: {}", group.probe_error));
     }
-    let voters = || group.replicas.iter().filter(|replica| replica.voter);
-    let left = |counts: &dyn Fn(&ReplicaStatus) -> bool| {
-        let others = voters().filter(|replica| counts(replica) && Some(replica.node_id) != node);
-        others.count().saturating_sub(usize::from(node.is_none()))
-    };
-    let all = voters().count();
-    let in_sync = left(&is_in_step);
+    let votes = |node: NodeId| voters(group).any(|voter| voter.node_id == node);
+    // The group loses nothing with a node that has no vote in it.
+    let standard = if node.is_none_or(votes) { Standard::Reliable } else { Standard::InStep };
+    let candidates = node.map_or_else(|| voters(group).map(|voter| voter.node_id).collect(), |node| vec![node]);
+    let lost = candidates.into_iter().find(|lost| !has_majority(nodes, group, &[*lost], standard))?;
+    let all = voters(group).count();
+    let in_sync = voters(group).filter(|voter| is_in_step(voter) && voter.node_id != lost).count();
     if 2 * in_sync <= all {
         return Some(format!("would have only {in_sync} of its {all} voters in sync"));
     }
-    // The group loses nothing with a node that has no vote in it.
-    let loses_voter = node.is_none_or(|node| voters().any(|replica| replica.node_id == node));
-    let unfit = voters()
-        .find(|replica| unreliable.contains(&replica.node_id) && Some(replica.node_id) != node)
-        .filter(|_| loses_voter)?;
-    let reliable = left(&|replica| is_in_step(replica) && !unreliable.contains(&replica.node_id));
-    (2 * reliable <= all).then(|| format!("would depend on node {}, which is unfit to lead", unfit.node_id))
+    Some(match nodes.iter().find(|other| other.node_id != lost && votes(other.node_id) && is_unreliable(other)) {
+        Some(unfit) => format!("would depend on node {}, which is unfit to lead", unfit.node_id),
+        None => format!("has voters that reach each other only through node {lost}"),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use andante_api::v1::{Link, Remark};
 
+    use andante_api::v1::ReplicaStatus;
+
     use super::*;
+    use crate::ailment::Ailment;
 
     /// Three nodes, of which those in `following` are in sync.
     fn status(following: &[NodeId]) -> GetClusterStatusResponse {
@@ -78,7 +69,7 @@ mod tests {
         GetClusterStatusResponse {
             nodes: (1..=3).map(|node_id| NodeStatus { node_id, ..Default::default() }).collect(),
             shards: vec![ShardStatus { replicas: (1..=3).map(replica).collect(), ..Default::default() }],
-            troubles: vec![Remark { text: "a backup is overdue".into(), command: String::new() }],
+            troubles: vec![Remark { text: "a backup is overdue".into(), ..Default::default() }],
             ..Default::default()
         }
     }

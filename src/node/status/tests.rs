@@ -137,7 +137,8 @@ fn a_whole_cluster_is_healthy_and_says_what_it_survives() {
 fn a_shard_lacks_a_replica_that_does_not_follow_its_leader() {
     let behind = |followers, stuck: &[(u32, NodeId)]| {
         let stuck = stuck.iter().map(|(group, node)| (GroupId(*group), *node)).collect();
-        under_replicated(&directory(3), 3, &reports(3, followers), &stuck)
+        let status = View { stuck, ..View::with(3, followers) }.judged();
+        status.shards.iter().chain(&status.directory).filter(|group| group.under_replicated).count()
     };
     assert_eq!(behind(&[(2, 0, 10), (3, 5, 10)], &[]), 0);
     assert_eq!(behind(&[(2, 0, 10), (3, 0, 60_000)], &[]), 3, "it does not answer, nor for the directory");
@@ -360,7 +361,7 @@ fn each_trouble_has_its_sentence_and_its_command() {
             |view| {
                 let text = "no new backup in /backups".into();
                 let command = "andante backup run /backups --once".into();
-                view.overdue_backups.push(Remark { text, command });
+                view.overdue_backups.push(Remark { text, command, ..Default::default() });
             },
             "no new backup in /backups",
             "andante backup run /backups --once",
@@ -523,7 +524,7 @@ fn the_status_says_what_the_loss_of_each_zone_would_stop() {
         // With one intended leader for both shards there would be a note about that, too.
         view.directory.replicas.get_mut(&ShardId(1)).unwrap().target.rotate_left(1);
         let notes: Vec<String> = view.judged().notes.into_iter().map(|note| note.text).collect();
-        (notes.join("; "), critical_zones(&view.directory, &view.reports, &view.stuck))
+        (notes.join("; "), critical_zones(&view.judged().zones))
     };
     assert_eq!(in_zones(View::of(3), ["", "", ""]), (String::new(), 0));
     assert_eq!(in_zones(View::of(3), ["a", "b", "c"]), ("the cluster survives the loss of zone a or b or c".into(), 0));

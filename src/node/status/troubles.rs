@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use andante_base::finding::Kind;
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
 use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network, why_unfit};
@@ -36,16 +37,12 @@ fn explain(group: Group) -> String {
     format!("andante cluster explain shard {name}")
 }
 
-fn remark(text: impl Into<String>, command: impl Into<String>) -> Remark {
-    Remark { text: text.into(), command: command.into() }
-}
-
 /// The first remark, with the number of similar ones. The operator fixes one problem at a time.
 fn first(mut remarks: impl Iterator<Item = Remark>) -> Option<Remark> {
     let first = remarks.next()?;
     Some(match remarks.count() {
         0 => first,
-        more => remark(format!("{} (and {more} more with the same problem)", first.text), first.command),
+        more => Remark { text: format!("{} (and {more} more with the same problem)", first.text), ..first },
     })
 }
 
@@ -60,8 +57,11 @@ impl Shown<'_> {
         let mut troubles =
             Vec::from_iter(first(differences(self.seen.conditions).iter().map(|found| self.diverged(found))));
         troubles.extend(self.silent_nodes());
-        troubles
-            .extend(first(network::broken_links(self.seen.reports, |_| true).into_iter().map(|text| remark(text, ""))));
+        troubles.extend(first(
+            network::broken_links(self.seen.reports, |_| true)
+                .into_iter()
+                .map(|text| Kind::LinkBroken.remark(text, "")),
+        ));
         troubles.extend(self.unavailable());
         troubles.extend(
             self.nodes
@@ -75,7 +75,7 @@ impl Shown<'_> {
         troubles.extend(self.moving());
         troubles.extend(self.old_catalogs());
         if !self.seen.is_current {
-            troubles.push(remark(
+            troubles.push(Kind::StatusOutdated.remark(
                 "this status may be out of date, because the node that answered cannot reach the directory's leader",
                 WATCH,
             ));
@@ -83,7 +83,7 @@ impl Shown<'_> {
         if self.seen.is_restoring() {
             let text = "the campaigns are being restored from a backup. Until the restore is complete, no campaign \
                         delivers and changes are refused. If the restore command was interrupted, run it again";
-            troubles.push(remark(text, RESTORE));
+            troubles.push(Kind::Restoring.remark(text, RESTORE));
         }
         troubles.extend(self.seen.overdue_backups.iter().cloned());
         troubles
@@ -101,21 +101,27 @@ impl Shown<'_> {
                 false => format!("{name} receives no new replicas because it was cordoned by {by}{why}"),
             };
             let verb = if cordon.maintenance { "end-maintenance" } else { "uncordon" };
-            Some(remark(text, format!("andante cluster {verb} {}", node.node_id)))
+            Some(Kind::NodeCordoned.remark(text, format!("andante cluster {verb} {}", node.node_id)))
         });
-        self.pair()
-            .into_iter()
-            .chain(self.unverified_time())
-            .chain(self.held_upgrade())
-            .chain(cordoned)
-            .chain(self.full_ports())
-            .collect()
+        self.pair().into_iter().chain(self.held_upgrade()).chain(cordoned).chain(self.full_ports()).collect()
+    }
+
+    /// What threatens promotion or billing although the cluster itself may be healthy.
+    pub(super) fn warnings(&self) -> Vec<Remark> {
+        let mut warnings = Vec::from_iter(self.unverified_time());
+        for finding in self.seen.conditions.values().flat_map(|condition| &condition.findings) {
+            if warnings.iter().all(|known| known.text != finding.text) {
+                warnings.push(finding.clone().into());
+            }
+        }
+        warnings
     }
 
     fn full_ports(&self) -> impl Iterator<Item = Remark> {
         self.seen.conditions.iter().filter(|(_, condition)| condition.connections_full).map(|(node, _)| {
             let name = self.name(*node);
-            remark(format!("{name} has no free connection, so new clients take turns. Raise max_connections"), "")
+            Kind::ConnectionsFull
+                .remark(format!("{name} has no free connection, so new clients take turns. Raise max_connections"), "")
         })
     }
 
@@ -126,7 +132,7 @@ impl Shown<'_> {
                 "the whole cluster was down for {hours}, or its clocks have jumped. Until you confirm the time, it closes \
                  months and frees credit that much later"
             );
-            remark(text, "andante server confirm-clock")
+            Kind::ClockUnconfirmed.remark(text, "andante server confirm-clock")
         })
     }
 
@@ -137,11 +143,11 @@ impl Shown<'_> {
             self.nodes.iter().filter(|node| supported(node) > node.feature_level).map(|node| node.feature_level).min();
         let Some(held) = held else {
             let text = format!("the upgrade to feature level {} is held", withheld_level(self.seen.directory)?);
-            return Some(remark(text, "andante cluster finalize"));
+            return Some(Kind::UpgradeHeld.remark(text, "andante cluster finalize"));
         };
         let text =
             format!("the upgrade is held at feature level {held}, so you can still go back to the previous program");
-        Some(remark(
+        Some(Kind::UpgradeHeld.remark(
             text,
             if self.nodes.iter().all(|node| supported(node) > held) { "andante cluster finalize" } else { "" },
         ))
@@ -193,17 +199,23 @@ impl Shown<'_> {
                 "shard {shard} has different data on {odd} after log entry {index}, and no majority shows which is right. \
                  Keep a copy of each data directory, and report the fault"
             );
-            return remark(text, explain(Some(*shard)));
+            return Kind::ReplicasDiffer.remark(text, explain(Some(*shard)));
         }
-        let what = format!(
-            "shard {shard} has other data on {odd} than on {usual} after log entry {index}. A node with other data leads \
-             nothing. Keep a copy of its data directory for a fault report"
-        );
-        let drain = format!("andante cluster drain {}", others[0]);
-        match self.is_replaceable(others[0]) {
-            true => remark(format!("{what}, and rebuild its replicas on the other nodes"), drain),
-            false => remark(format!("{what}. Add a node, and then rebuild the replicas there with `{drain}`"), JOIN),
+        let what = format!("shard {shard} has other data on {odd} than on {usual} after log entry {index}");
+        self.damaged(&what, others[0])
+    }
+
+    /// Says how to get rid of a node's damaged replicas. Neither way starts the node on that data again.
+    fn damaged(&self, what: &str, node: NodeId) -> Remark {
+        let what = format!("{what}. A node with other data leads nothing");
+        if self.is_replaceable(node) {
+            return Kind::ReplicasDiffer.remark(
+                format!("{what}. Rebuild its replicas on the other nodes"),
+                format!("andante cluster drain {node}"),
+            );
         }
+        let steps = "Stop it, move its data directory away for a fault report, and let it join again with an empty one";
+        Kind::ReplicasDiffer.remark(format!("{what}. {steps}"), JOIN)
     }
 
     fn silent_nodes(&self) -> Vec<Remark> {
@@ -214,14 +226,14 @@ impl Shown<'_> {
             let check =
                 format!("{} does not answer. Check its process, its disk space and its network", self.name(*node));
             if lacks_majority {
-                remark(format!("{check}, because shards need it for a majority"), "")
+                Kind::NodeSilent.remark(format!("{check}, because shards need it for a majority"), "")
             } else if self.is_replaceable(*node) || !self.votes(*node) {
-                remark(
+                Kind::NodeSilent.remark(
                     format!("{check}. Only if it is permanently lost, replace it"),
                     format!("andante cluster replace {node}"),
                 )
             } else {
-                remark(
+                Kind::NodeSilent.remark(
                     format!("{check}. Only if it is permanently lost, add a new node"),
                     format!("andante cluster explain node {node}"),
                 )
@@ -231,7 +243,7 @@ impl Shown<'_> {
         if lacks_majority && !silent.is_empty() {
             let text = "these nodes may be working, and only the node that answered may be cut off, so ask them directly with \
                         --addr. Only if their disks are permanently lost, recover the cluster from a remaining node";
-            remarks.push(remark(text, RECOVER));
+            remarks.push(Kind::MajorityLost.remark(text, RECOVER));
         }
         remarks
     }
@@ -243,7 +255,8 @@ impl Shown<'_> {
         }
         let unavailable = self.groups().filter(|(_, group)| !group.probe_error.is_empty());
         first(unavailable.map(|(group, status)| {
-            remark(format!("{} does not answer: {}", called(group), status.probe_error), explain(group))
+            Kind::ShardUnavailable
+                .remark(format!("{} does not answer: {}", called(group), status.probe_error), explain(group))
         }))
     }
 
@@ -255,11 +268,11 @@ impl Shown<'_> {
                 format!("{} is {} log entries behind on {}", self.name(node), replica.lag_entries, called(group));
             let can_lead = |other: &&ReplicaStatus| other.voter && other.node_id != status.leader && is_in_step(other);
             Some(match (group, status.replicas.iter().find(can_lead)) {
-                (Some(shard), Some(other)) => remark(
+                (Some(shard), Some(other)) => Kind::ReplicaStuck.remark(
                     format!("{lacks} and is not catching up. Choose another leader for the shard"),
                     format!("andante cluster transfer {shard} --to {}", other.node_id),
                 ),
-                _ => remark(
+                _ => Kind::ReplicaStuck.remark(
                     format!("{lacks} and is not catching up. Restart the leader, {}", self.name(status.leader)),
                     "",
                 ),
@@ -273,16 +286,18 @@ impl Shown<'_> {
         ailments.filter(|(ailment, node)| ailment.is_of(self.seen, node.node_id)).filter_map(|(ailment, node)| {
             let condition = self.seen.conditions.get(&node.node_id).cloned().unwrap_or_default();
             let what = ailment.of_nodes(&self.name(node.node_id));
+            let kind = ailment.kind();
             let drain = || format!("andante cluster drain {}", node.node_id);
             Some(match ailment {
                 // Its shard has a remark.
-                Ailment::OtherData => return None,
+                Ailment::OtherData if !differences(self.seen.conditions).is_empty() => return None,
+                Ailment::OtherData => self.damaged(&format!("{what}, and no later comparison has cleared it"), node.node_id),
                 Ailment::FailingLink => {
-                    remark(format!("{what}, so it gets no clients until the link has been up for a while. Check its network"), "")
+                    let check = "Check its network, and whether its process or its machine freezes";
+                    kind.remark(format!("{what}, so it gets no clients until the link has been up for a while. {check}"), "")
                 }
-                Ailment::MemoryShort => remark(
-                    format!("{what}, so new campaigns are refused. Raise its limit, or delete finished campaigns"),
-                    "andante campaign list --state finished",
+                Ailment::MemoryShort => kind.remark(
+                    format!("{what}, so new campaigns are refused. Raise its limit. Deleting campaigns frees no memory soon"), "",
                 ),
                 Ailment::DiskFull | Ailment::DiskLow => {
                     let effect = match ailment {
@@ -293,24 +308,23 @@ impl Shown<'_> {
                         _ => "It accepts no new campaigns or replicas",
                     };
                     if self.is_replaceable(node.node_id) {
-                        remark(format!("{what}. {effect}. Add disk space, or drain the node"), drain())
+                        kind.remark(format!("{what}. {effect}. Add disk space, or drain the node"), drain())
                     } else {
-                        let text = format!("{what}. {effect}. Add disk space, or delete finished campaigns");
-                        remark(text, "andante campaign list --state finished")
+                        kind.remark(format!("{what}. {effect}. Add disk space"), "")
                     }
                 }
                 Ailment::DiskSlow => {
                     let takes = format!("{what}: a sync takes {} ms", condition.sync_micros / 1_000);
                     if why_unfit(self.seen.reports, node.node_id).is_none() {
-                        return Some(remark(format!("{takes}. Writes and elections are slow until the disks are quicker"), ""));
+                        return Some(kind.remark(format!("{takes}. Writes and elections are slow until the disks are quicker"), ""));
                     }
                     let text = format!("{takes}. It leads nothing while other disks are quicker. Repair the disk, or");
                     match self.is_replaceable(node.node_id) {
-                        true => remark(format!("{text} drain the node"), drain()),
-                        false => remark(format!("{text} add a node and drain this one"), JOIN),
+                        true => kind.remark(format!("{text} drain the node"), drain()),
+                        false => kind.remark(format!("{text} add a node and drain this one"), JOIN),
                     }
                 }
-                Ailment::Tentative => remark(
+                Ailment::Tentative => kind.remark(
                     format!(
                         "{what}, so it does not vote. It may be a copy of a node that still runs elsewhere. If it is not, start \
                          the other nodes, or restart it with --moved"
@@ -319,7 +333,7 @@ impl Shown<'_> {
                 ),
                 Ailment::StoreHangs => {
                     let waited_s = condition.records_wait_ms / 1_000;
-                    remark(format!("{what}: changes have waited {waited_s} s to be written. Restart the node"), "")
+                    kind.remark(format!("{what}: changes have waited {waited_s} s to be written. Restart the node"), "")
                 }
                 Ailment::ClockUntrusted => {
                     let host = node.address.rsplit_once(':').map_or(node.address.as_str(), |(host, _)| host);
@@ -330,7 +344,7 @@ impl Shown<'_> {
                     let text = format!(
                         "{what}, so unused money stays reserved. Correct the clock, or confirm that it is right"
                     );
-                    remark(text, format!("andante server confirm-clock{address}"))
+                    kind.remark(text, format!("andante server confirm-clock{address}"))
                 }
             })
         })
@@ -340,7 +354,7 @@ impl Shown<'_> {
         let copies: BTreeSet<&String> = self.seen.conditions.values().flat_map(|c| &c.refused_copies).collect();
         // Each says what to do. Tokens need a leader: without one the silent nodes come first.
         let command = if self.directory.leader == 0 { "" } else { JOIN };
-        copies.into_iter().map(move |copy| remark(copy, command))
+        copies.into_iter().map(move |copy| Kind::NodeCopied.remark(copy, command))
     }
 
     /// Groups with too few replicas, unless silent or stuck ones are the reason.
@@ -359,19 +373,20 @@ impl Shown<'_> {
                     let name = self.name(late.node_id);
                     let text =
                         format!("{name} is catching up and is still {} log entries behind on {what}", late.lag_entries);
-                    remark(text, explain(group))
+                    Kind::UnderReplicated.remark(text, explain(group))
                 }
                 (Some(late), _) => {
                     let [name, leader] = [late.node_id, status.leader].map(|node| self.name(node));
                     let text =
                         format!("{name} does not answer {leader}, which leads {what}. Check the network between them");
-                    remark(text, explain(group))
+                    Kind::UnderReplicated.remark(text, explain(group))
                 }
                 (None, Some(shard)) if self.is_moving(shard) => return None,
-                (None, Some(_)) => remark(format!("{what} has too few replicas"), "andante cluster rebalance"),
-                (None, None) => {
-                    remark(format!("{what} has too few replicas. The cluster adds them automatically"), WATCH)
+                (None, Some(_)) => {
+                    Kind::UnderReplicated.remark(format!("{what} has too few replicas"), "andante cluster rebalance")
                 }
+                (None, None) => Kind::UnderReplicated
+                    .remark(format!("{what} has too few replicas. The cluster adds them automatically"), WATCH),
             })
         }))
     }
@@ -384,7 +399,7 @@ impl Shown<'_> {
         let moving = self.shards.iter().filter(|status| self.is_moving(status.shard));
         first(moving.map(|status| {
             let text = format!("shard {} is moving to nodes {:?}", status.shard, status.target);
-            remark(text, explain(Some(status.shard)))
+            Kind::ShardMoving.remark(text, explain(Some(status.shard)))
         }))
     }
 
@@ -393,7 +408,7 @@ impl Shown<'_> {
             let name = self.name(node.node_id);
             let shards = count_of(node.catalog_shards_behind as usize, "shard", "shards");
             let text = format!("{name} is scoring with an outdated list of campaigns for {shards}");
-            remark(text, format!("andante cluster explain node {}", node.node_id))
+            Kind::CatalogBehind.remark(text, format!("andante cluster explain node {}", node.node_id))
         })
     }
 
@@ -413,6 +428,9 @@ impl Shown<'_> {
             }
             _ => "with only two nodes, the shards stop if either node stops".to_owned(),
         };
-        Some(remark(format!("{text}. Add a third node so that the cluster survives the failure of any node"), JOIN))
+        Some(
+            Kind::TwoNodes
+                .remark(format!("{text}. Add a third node so that the cluster survives the failure of any node"), JOIN),
+        )
     }
 }

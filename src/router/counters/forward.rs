@@ -12,11 +12,11 @@ use andante_cluster::{NodeId, host::Host};
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep};
 
-use super::Counters;
+use super::{Counters, hand_over::is_decommissioned};
 use crate::peer::v1::{CountRequest, CountResponse, Question, SampledRequest, SurfaceFates, question};
 
 /// A node that is killed loses the traffic of this time.
-const SEND_EVERY: Duration = Duration::from_millis(250);
+pub(super) const SEND_EVERY: Duration = Duration::from_millis(250);
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// No further request is sampled while this many candidates wait. The receiver counts them in a few milliseconds.
 const CANDIDATES_MAX: usize = 16_000;
@@ -58,8 +58,12 @@ impl Unsent {
 }
 
 impl Counters {
-    /// Counts what a serve-only node has sent.
-    pub(crate) fn count_forwarded(&self, CountRequest { samples, fates }: CountRequest) -> CountResponse {
+    /// Counts what another node has sent.
+    pub(crate) async fn count_forwarded(self: &Arc<Self>, request: CountRequest) -> CountResponse {
+        let CountRequest { samples, fates, handed } = request;
+        if let Some(handed) = handed {
+            return CountResponse { is_accepted: Box::pin(self.take_over(handed)).await.is_some(), thinning: 0.0 };
+        }
         let is_whole = |sample: &&SampledRequest| self.rows_max > 0 && sample.tracks.len() == sample.relevances.len();
         for sample in samples.iter().filter(is_whole) {
             let length = sample.slate_length as usize;
@@ -88,7 +92,7 @@ impl Counters {
                 own.fetch_add(count, Relaxed);
             }
         }
-        CountResponse { thinning: f32::from_bits(self.thinning.load(Relaxed)) }
+        CountResponse { thinning: f32::from_bits(self.thinning.load(Relaxed)), is_accepted: false }
     }
 
     /// Sends the samples of a serve-only node, until the task is aborted.
@@ -102,8 +106,7 @@ impl Counters {
 
     /// Sends what has been sampled since the last time. It is lost if the node that gets it does not answer.
     pub async fn forward(&self, host: &Host) {
-        let receivers: Vec<NodeId> = host.directory().borrow().nodes.keys().copied().collect();
-        let receivers: Vec<NodeId> = receivers.into_iter().filter(|node| host.away(*node).is_none()).collect();
+        let receivers = receivers(host);
         if !self.forwards.load(Relaxed) || receivers.is_empty() {
             return;
         }
@@ -113,11 +116,28 @@ impl Counters {
         if samples.is_empty() && fates.is_empty() {
             return;
         }
-        let question = Question { question: Some(question::Question::Count(CountRequest { samples, fates })) };
         let receiver = receivers[self.turn.fetch_add(1, Relaxed) % receivers.len()];
-        let answer = host.ask(receiver, question.encode_to_vec().into(), Instant::now() + SEND_TIMEOUT).await;
-        if let Some(CountResponse { thinning }) = answer.ok().and_then(|bytes| CountResponse::decode(bytes).ok()) {
+        let request = CountRequest { samples, fates, handed: None };
+        if let Some(CountResponse { thinning, .. }) = ask(host, receiver, request, Instant::now() + SEND_TIMEOUT).await
+        {
             self.thinning.store(thinning.max(1.0).to_bits(), Relaxed);
         }
     }
+}
+
+/// The nodes that answer and will stay.
+pub(super) fn receivers(host: &Host) -> Vec<NodeId> {
+    let directory = host.directory().borrow().clone();
+    let stays = |node: &NodeId| host.away(*node).is_none() && !is_decommissioned(&directory, *node);
+    directory.nodes.keys().copied().filter(stays).collect()
+}
+
+pub(super) async fn ask(
+    host: &Host,
+    receiver: NodeId,
+    request: CountRequest,
+    deadline: Instant,
+) -> Option<CountResponse> {
+    let question = Question { question: Some(question::Question::Count(request)) };
+    CountResponse::decode(host.ask(receiver, question.encode_to_vec().into(), deadline).await.ok()?).ok()
 }

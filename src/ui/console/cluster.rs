@@ -7,6 +7,7 @@ mod operations;
 mod overview;
 mod picture;
 mod preview;
+mod shard;
 mod traffic;
 
 use std::{sync::Arc, time::Duration};
@@ -32,6 +33,7 @@ pub(super) fn routes() -> Routes {
     let feed = Arc::new(feed::SharedFeed::default());
     Routes::new()
         .route("/cluster", get(move |visit: Visit| overview::page(visit, feed)))
+        .route("/shard", get(shard::page))
         .route("/operations", get(operations::list))
         .route("/operations/preview", get(preview::page))
         .route("/operation", get(operations::one))

@@ -2,6 +2,7 @@
 
 pub mod loads;
 pub mod plan;
+pub mod risk;
 pub mod view;
 
 use self::{plan::PlanView, view::OperationView};

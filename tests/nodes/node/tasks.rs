@@ -4,25 +4,26 @@ use andante_testkit::served::TIMEOUT;
 
 use super::fixture::Fixture;
 
-const ADVISORY: [&str; 10] = [
+const ADVISORY: [&str; 13] = [
+    "account_migration",
     "attention",
     "auto_balance",
-    "compare_digests",
+    "bars",
     "compute_digests",
-    "count_replicas",
     "measure_tables",
+    "month_closing",
+    "opt_in_terms",
     "record_weeks",
     "shard_load",
     "store_activity",
     "store_counts",
+    "watch_status",
 ];
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_any_vital_task_stops_the_node_and_is_named() {
     let names = Fixture::start().await.node.host().tasks().names();
-    for name in
-        ["access_tokens", "bars", "blocked_tracks", "collect_outcomes", "flush_records", "propose_outcomes", "ticks"]
-    {
+    for name in ["access_tokens", "blocked_tracks", "collect_outcomes", "flush_records", "propose_outcomes", "ticks"] {
         assert!(names.contains(&name), "{name} is not supervised");
     }
     for name in names.into_iter().filter(|name| !ADVISORY.contains(name)) {

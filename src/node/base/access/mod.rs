@@ -9,6 +9,7 @@
 //! - [`ServerTls`]: the server's certificate, from the cluster's authority or from files, replaced while the server
 //!   runs.
 
+mod callers;
 mod certificate;
 mod first;
 mod join;

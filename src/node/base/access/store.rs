@@ -124,6 +124,7 @@ pub struct Access {
     pub(super) host: Arc<Host>,
     pub(super) rng: Arc<dyn Rng>,
     pub(super) shown: Arc<ArcSwapOption<ShownCertificate>>,
+    pub(super) callers: super::callers::Callers,
     clock: Arc<NodeClock>,
     table: Arc<ArcSwap<AccessTable>>,
     follower: AbortHandle,
@@ -155,7 +156,16 @@ impl Access {
         let table = Arc::new(ArcSwap::<AccessTable>::default());
         refresh(&table, &directory.borrow());
         let follower = host.tasks().vital("access_tokens", follow(Arc::clone(&table), directory)).abort_handle();
-        Self { host, rng, shown: Arc::default(), clock, table, follower, sign_on: ArcSwapOption::empty() }
+        Self {
+            host,
+            rng,
+            shown: Arc::default(),
+            callers: Default::default(),
+            clock,
+            table,
+            follower,
+            sign_on: ArcSwapOption::empty(),
+        }
     }
 
     /// The certificate that the node shows to clients, if they connect with TLS.
@@ -163,12 +173,12 @@ impl Access {
         self.shown.load().as_deref().copied()
     }
 
-    /// Authenticates the caller by its `authorization` header, with one load and one hash, without a lock.
+    /// Authenticates the caller by its `authorization` header, with one load and one hash.
     ///
     /// # Errors
     /// The header has no valid token.
     pub fn authenticate(&self, authorization: Option<&[u8]>, now_ms: u64) -> Result<Grant, Denied> {
-        self.table.load().authenticate(authorization, now_ms)
+        self.table.load().authenticate(authorization, now_ms).inspect(|grant| self.callers.note_use(&grant.0, now_ms))
     }
 
     /// All tokens, by name.

@@ -290,6 +290,8 @@ metrics! {
          report 0";
     pub arriving_shards: Gauge = "arriving", "shards",
         "Shards that are still moving to other nodes";
+    findings: GaugeBy<&'static str> = "status", "findings",
+        "The findings of the cluster's status, by kind. Only the directory's leader counts them, or any node without one";
     table_fill: ShareBy<&'static str> = "table_fill", "ratio",
         "How full each table with a limit is, from 0 to 1. Entries that would make room for a new one do not count";
 
@@ -419,6 +421,14 @@ impl Metrics {
         self.catalog_lag_entries.get_or_create(&[("shard", shard)]).set(entries.map_or(-1, gauge_value));
     }
 
+    /// Shows how many of these findings have each kind.
+    pub fn set_findings(&self, findings: &[v1::Remark]) {
+        for kind in crate::finding::Kind::ALL.iter().map(|kind| kind.name()) {
+            let count = findings.iter().filter(|finding| finding.kind == kind).count();
+            self.findings.get_or_create(&[("kind", kind)]).set(gauge_value(count as u64));
+        }
+    }
+
     /// Shows how full a table is. Takes a lock: for ticks, not for requests.
     pub fn set_table_fill(&self, table: &'static str, share: f64) {
         self.table_fill.get_or_create(&[("table", table)]).set(share);
@@ -518,6 +528,7 @@ mod tests {
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_table_fill("nodes", 0.5);
         metrics.set_attention(|_| 0);
+        metrics.set_findings(&[]);
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
         metrics.set_listener_costs(&[SurfaceCost { surface: "radio".into(), ..SurfaceCost::default() }]);

@@ -168,6 +168,7 @@ pub async fn explain(
     let spec = current.as_ref().and_then(|view| view.campaign.spec.as_ref());
     let (mut checklist, spec) = checklist.zip(spec).ok_or_else(|| missing(name, found.deleted.as_ref()))?;
     if !caller.owners.is_empty() {
+        checklist.actor = None;
         // The leader's finding has the operator's reason for a block.
         let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
         let own = management.diagnoses.check_blocks(spec, bars, false);

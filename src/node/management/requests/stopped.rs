@@ -47,7 +47,7 @@ pub(super) async fn find(
         let owner = &*campaign.owner;
         let is_opt_in = campaign.goal == GoalKind::OptIn;
         let rule = allowed.entry((owner, is_opt_in)).or_insert_with(|| allowed_tracks(management, owner, is_opt_in));
-        let after = change.applied_to(lookup.track(&change.id).map(Track::borrowed)).map(Track::from);
+        let after = change.applied_to(lookup.track(&change.id).map(Track::borrowed)).map(|track| track.to_track());
         let Some(bar) = rule.forbids(owner, &change.id, after.as_ref()) else { continue };
         let name = if is_opt_in { "" } else { &*campaign.name };
         let one = stopped.entry((owner, name)).or_insert_with(|| {

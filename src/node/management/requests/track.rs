@@ -126,7 +126,8 @@ pub async fn put(
             TrackResult::Updated => response.updated += 1,
             TrackResult::Unchanged => response.unchanged += 1,
             TrackResult::Full => {
-                let description = format!("the register is full. It holds about {TRACKS_MAX} tracks");
+                let is_full = || format!("the register is full. It holds about {TRACKS_MAX} tracks");
+                let description = management.host().shortage().map_or_else(is_full, |shortage| shortage.to_string());
                 response.failures.push(TrackFailure { index, field: String::new(), description });
             }
             TrackResult::Invalid | TrackResult::Removed | TrackResult::Unspecified => return Err(ApiError::Internal),

@@ -120,6 +120,10 @@ impl Guard {
             (_, Ok(_)) => return Ok(()),
             (_, Err(denied)) => denied,
         };
+        if let (Needs::Role(role), None) = (needs, &person) {
+            let authorization = request.headers().get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
+            self.node.access().note_refusal(role, authorization, denied);
+        }
         let status = Status::from(ApiError::Denied(denied));
         if let Some(method) = method {
             self.node.metrics().rpc.begin(method).finish(status.code(), 0);

@@ -21,6 +21,18 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     bad.check(!names_node || requested.node_id != 0, || "spec.node_id".into(), || "must name a node".into());
     bad.check(!moves || requested.from_node_id != 0, || "spec.from_node_id".into(), || "must name a node".into());
     bad.check(!moves || requested.to_node_id != 0, || "spec.to_node_id".into(), || "must name a node".into());
+    let others = &requested.other_node_ids;
+    bad.check(
+        others.is_empty() || matches!(kind, OperationKind::Drain | OperationKind::Decommission),
+        || "spec.other_node_ids".into(),
+        || "is allowed only for a drain or a decommission".into(),
+    );
+    let distinct = std::collections::BTreeSet::from_iter(others.iter().chain([&requested.node_id]));
+    bad.check(
+        distinct.len() > others.len(),
+        || "spec.other_node_ids".into(),
+        || "must name each node only once".into(),
+    );
     let factor = requested.replication_factor;
     match kind {
         OperationKind::Replicate => bad.check(

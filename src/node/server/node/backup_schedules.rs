@@ -10,6 +10,7 @@
 use andante_api::v1::{BackupStatus, Remark};
 use andante_base::{
     directory_setting,
+    finding::Kind,
     records::{BackupSchedule, BackupSchedules},
 };
 use andante_cluster::{directory::Directory, host::SettingError};
@@ -131,7 +132,7 @@ fn overdue(schedules: &[BackupSchedule], now_ms: u64) -> Vec<Remark> {
         let BackupSchedule { target, keeper, .. } = schedule;
         let late = format!("no new backup in {target} for {age} min, but one is due every {every} min");
         let text = format!("{late}: {keeper} should make it, or `andante backup unschedule` ends the schedule");
-        Remark { text, command: command(schedule) }
+        Kind::BackupOverdue.remark(text, command(schedule))
     };
     overdue.map(remark).collect()
 }
@@ -169,12 +170,11 @@ impl Node {
         };
         schedules(&directory).into_iter().map(status).collect()
     }
+}
 
-    /// One remark for each schedule whose next backup is overdue.
-    pub fn overdue_backups(&self) -> Vec<Remark> {
-        let directory = self.host.directory().borrow().clone();
-        overdue(&schedules(&directory), self.agreed_ms())
-    }
+/// A finding for each schedule whose next backup is overdue.
+pub(super) fn overdue_backups(directory: &Directory, now_ms: u64) -> Vec<Remark> {
+    overdue(&schedules(directory), now_ms)
 }
 
 #[cfg(test)]
@@ -226,7 +226,7 @@ mod tests {
         note(&mut schedules, &report("/new", "a", NOW_MS - HOUR_MS), NOW_MS);
         note(&mut schedules, &report("/none", "a", 0), NOW_MS);
         let said = overdue(&schedules, NOW_MS);
-        let [Remark { text, command }] = said.as_slice() else { panic!("{said:?}") };
+        let [Remark { text, command, .. }] = said.as_slice() else { panic!("{said:?}") };
         let late = "no new backup in /old for 120 min, but one is due every 60 min: a should make it";
         assert!(text.starts_with(late), "{text}");
         assert_eq!(command, "andante backup run /old --once --every 1h --keep 1000000");

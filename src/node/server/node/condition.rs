@@ -1,6 +1,9 @@
 //! What each node knows of its own condition, for the cluster's status.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, Weak},
+};
 
 use andante_base::{
     metrics::{CallWindow, Metrics},
@@ -13,7 +16,8 @@ use andante_base::{
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
 use andante_machine::sort::CollectMap as _;
 use andante_macros::grpc_service;
-use andante_status::{Condition, Difference, differences};
+use andante_router::topology::Topology;
+use andante_status::{Condition, Difference, agrees, differences};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -26,13 +30,25 @@ pub(super) struct OwnCondition {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     calls: Arc<Mutex<CallWindow>>,
+    /// It is set once the node has started.
+    topology: Arc<OnceLock<Weak<Topology>>>,
 }
 
 impl OwnCondition {
     /// All is well until the first sample.
     pub(super) fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, supported_level: u32) -> Self {
         let sampled = Arc::new(Mutex::new(Condition { supported_level, ..Condition::default() }));
-        Self { sampled, clock, metrics, calls: Arc::new(Mutex::new(CallWindow::new(Instant::now()))) }
+        Self {
+            sampled,
+            clock,
+            metrics,
+            topology: Arc::default(),
+            calls: Arc::new(Mutex::new(CallWindow::new(Instant::now()))),
+        }
+    }
+
+    pub(super) fn attach(&self, topology: &Arc<Topology>) {
+        self.topology.get_or_init(|| Arc::downgrade(topology));
     }
 
     /// Sets all but the CPU time and the recent calls, which are read when somebody asks.
@@ -55,9 +71,12 @@ impl OwnCondition {
         self.clock.memory_limit_bytes().unwrap_or(0)
     }
 
-    fn now(&self) -> Condition {
+    fn now(&self, asked: ReadConditionRequest) -> Condition {
+        let describe =
+            |shard| Some(super::busiest::describe(self.topology.get()?.upgrade()?.shards.get(ShardId(shard))?));
+        let busiest = asked.busiest_of_shard.and_then(describe).unwrap_or_default();
         let calls = self.calls.lock().read(&self.metrics.rpc, Instant::now());
-        Condition { cpu_micros: self.cpu_micros(), calls, ..self.sampled.lock().clone() }
+        Condition { cpu_micros: self.cpu_micros(), calls, busiest, ..self.sampled.lock().clone() }
     }
 
     /// Tells it to other nodes.
@@ -67,12 +86,27 @@ impl OwnCondition {
 
     /// The conditions of all nodes that answer in time, this one included.
     pub(super) async fn and_others(&self, host: &Host, deadline: Instant) -> BTreeMap<NodeId, Condition> {
+        self.ask_all(host, ReadConditionRequest::default(), deadline).await
+    }
+
+    /// What the leader of a shard says about its busiest campaigns and owners.
+    pub(super) async fn busiest(&self, host: &Host, shard: ShardId, deadline: Instant) -> Vec<String> {
+        let conditions = self.ask_all(host, ReadConditionRequest { busiest_of_shard: Some(shard.0) }, deadline).await;
+        conditions.into_values().flat_map(|condition| condition.busiest).collect()
+    }
+
+    async fn ask_all(
+        &self,
+        host: &Host,
+        question: ReadConditionRequest,
+        deadline: Instant,
+    ) -> BTreeMap<NodeId, Condition> {
         let asked = host.nodes_to_ask().into_iter().map(|node| async move {
             if node == host.identity().node_id {
-                return Some((node, self.now()));
+                return Some((node, self.now(question)));
             }
             let mut client = ConditionServiceClient::new(host.peer(node)?);
-            let mut request = Request::new(ReadConditionRequest {});
+            let mut request = Request::new(question);
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let answer = timeout_at(deadline, client.read_condition(request)).await.ok()?.ok()?;
             Some((node, answer.into_inner()))
@@ -83,14 +117,15 @@ impl OwnCondition {
 
 /// Compares the digests in these conditions, and tells the host which replicas are damaged.
 ///
-/// A replica stays damaged until it is removed, or until all replicas of its shard have answered without a difference.
+/// A replica stays damaged until it is removed, or until its digest agrees. Each node adopts the marks of the others,
+/// so that they outlast restarts.
 pub(super) fn note_differences(host: &Host, conditions: &BTreeMap<NodeId, Condition>) -> Vec<Difference> {
     let found = differences(conditions);
     let directory = host.directory().borrow().clone();
     let mut damaged = host.differing();
     damaged.retain(|(node, shard)| {
         let holders = directory.replicas.get(shard).map_or(&[][..], |here| &here.nodes);
-        holders.contains(node) && !holders.iter().all(|holder| conditions.contains_key(holder))
+        holders.contains(node) && !agrees(conditions, *node, shard.0)
     });
     for difference in &found {
         damaged.extend(difference.damaged().iter().map(|node| (*node, ShardId(difference.shard))));
@@ -103,8 +138,8 @@ pub(super) fn note_differences(host: &Host, conditions: &BTreeMap<NodeId, Condit
 impl ConditionService for OwnCondition {
     async fn read_condition(
         &self,
-        _request: Request<ReadConditionRequest>,
+        request: Request<ReadConditionRequest>,
     ) -> Result<Response<ReadConditionResponse>, Status> {
-        Ok(Response::new(self.now()))
+        Ok(Response::new(self.now(request.into_inner())))
     }
 }

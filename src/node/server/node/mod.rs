@@ -6,15 +6,18 @@
 mod activity;
 mod authority;
 mod backup_schedules;
+mod busiest;
 mod certificates;
 mod cluster_settings;
 mod condition;
 mod config;
+mod findings;
 mod keys;
 mod market_weeks;
 mod operations;
 mod peer_service;
 mod restore;
+mod sampled;
 mod sampler;
 mod start;
 mod status;
@@ -23,6 +26,7 @@ mod stored;
 mod tables;
 mod upgrade;
 mod verified_time;
+mod watch;
 
 use std::{
     net::SocketAddr,
@@ -115,6 +119,7 @@ pub struct Node {
     tasks: Vec<JoinHandle<()>>,
     week_recorder: Arc<WeekRecorder>,
     condition: OwnCondition,
+    time_file: Arc<verified_time::TimeFile>,
     recorder: Arc<Recorder>,
     shared_status: status::SharedStatus,
     ports: andante_status::setup::Ports,
@@ -343,6 +348,7 @@ impl Node {
             );
             ConfirmClockError::Refused(detail)
         })?;
+        self.time_file.store().await;
         for shard in self.topology.shards.iter() {
             // Campaigns may be due for purging now.
             shard.mark_due_dirty();

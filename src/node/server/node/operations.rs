@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::v1;
+use andante_base::words;
 use andante_campaign::token::campaign_key;
 use andante_cluster::{
     NodeId, ShardId,
@@ -178,22 +179,29 @@ impl Node {
             Subject::Campaign(name) => {
                 // The other half of the time is for the nodes' reports.
                 let half = deadline.saturating_duration_since(Instant::now()) / 2;
-                let pacing =
-                    match self.management.campaigns.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
-                        Ok(view) => match view?.explanation {
-                            nothing if nothing.is_empty() => "no reason for a delay is known".to_owned(),
-                            why => why,
-                        },
-                        // The explanation of its shard says more.
-                        Err(error) => format!("the campaign can't be read now: {error}"),
-                    };
-                (Some(pacing), self.host.shard_of(campaign_key(name)))
+                let until = Instant::now() + half.min(NODE_TIMEOUT);
+                let pacing = match self.management.campaigns.campaign(name, until).await {
+                    Ok(view) => match view?.explanation {
+                        nothing if nothing.is_empty() => "no reason for a delay is known".to_owned(),
+                        why => why,
+                    },
+                    // The explanation of its shard says more.
+                    Err(error) => format!("the campaign can't be read now: {error}"),
+                };
+                let checklist = self.management.diagnoses.checklist_of_leader(name, until).await.ok().flatten();
+                let actor = checklist.and_then(|(checklist, _)| checklist.actor);
+                (
+                    Vec::from_iter([pacing].into_iter().chain(actor.as_ref().map(words::actor))),
+                    self.host.shard_of(campaign_key(name)),
+                )
             }
-            Subject::Shard(shard) => (None, ShardId(*shard)),
-            Subject::NodeId(_) => (None, ShardId(0)),
+            Subject::Shard(shard) => (Vec::new(), ShardId(*shard)),
+            Subject::NodeId(_) => (Vec::new(), ShardId(0)),
         };
         self.catch_up(deadline).await;
-        let reports = self.host.reports_without_probes(deadline.min(Instant::now() + NODE_TIMEOUT)).await;
+        let until = deadline.min(Instant::now() + NODE_TIMEOUT);
+        let (reports, busiest) =
+            tokio::join!(self.host.reports_without_probes(until), self.condition.busiest(&self.host, shard, until));
         let directory = self.host.directory().borrow().clone();
         if shard.0 == OperationStep::DIRECTORY {
             return Some(operation::explain_directory(&directory, &reports));
@@ -210,6 +218,6 @@ impl Node {
             return operation::explain_node(*node, &directory, &reports, absence.as_ref(), self.now_ms());
         }
         let reasons = operation::explain_shard(shard, &directory, &reports)?;
-        Some(pacing.into_iter().chain(reasons).collect())
+        Some(pacing.into_iter().chain(reasons).chain(busiest).collect())
     }
 }

@@ -8,67 +8,39 @@ use std::{
 
 use andante_actor::shard::Role;
 use andante_base::{
-    access::Access,
-    clock::NodeClock,
     metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
     rpc::Method,
-    settings::SettingsInForce,
     telemetry,
 };
 use andante_cluster::{
     directory::{Directory, OperationState},
-    env::Blocking,
-    host::{Host, Leadership},
     placement::fitness::Unfit,
     storage::LogStats,
 };
-use andante_router::{Router, topology::Topology};
-use andante_status::{self as status, Condition, Difference, Reports};
+use andante_router::topology::Topology;
+use andante_status::Condition;
 use tokio::{
     task::JoinHandle,
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
 };
 
 use super::{
-    activity::Recorder,
-    backup_schedules::furthest_behind,
-    certificates::CertificateWatch,
-    condition::{OwnCondition, note_differences},
-    status::replication_factor,
-    tables,
+    backup_schedules::furthest_behind, certificates::CertificateWatch, findings::OwnFindings, sampled::Sampled, tables,
+    watch::watch_status,
 };
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Less often, since it takes a call to every node.
-const REPLICAS_EVERY: Duration = Duration::from_secs(10);
 /// Tables fill up slowly, and measuring full ones reads some megabytes.
 const TABLES_EVERY: Duration = Duration::from_secs(10);
-/// Replicas on a node that does not answer within this time count as not working.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A period of the work by campaign lasts this many samples.
+const WORK_SAMPLES: u64 = 30;
 /// A failed operation is counted for this long.
 const FAILED_MS: u64 = 3_600_000;
 /// The rate of scores covers this many samples.
 const RATE_SAMPLES: usize = 10;
 
-/// What is looked at.
-pub(super) struct Sampled {
-    pub(super) host: Arc<Host>,
-    pub(super) topology: Arc<Topology>,
-    pub(super) router: Arc<Router>,
-    pub(super) clock: Arc<NodeClock>,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) condition: OwnCondition,
-    pub(super) recorder: Arc<Recorder>,
-    pub(super) cluster_settings: SettingsInForce,
-    pub(super) blocking: Arc<dyn Blocking>,
-    pub(super) access: Arc<Access>,
-    pub(super) max_campaigns: u64,
-    /// Port on which clients reach the node; 0: not known.
-    pub(super) client_port: u32,
-}
-
 /// Starts the tasks that sample.
-pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 6] {
+pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 5] {
     let sampled = Arc::new(sampled);
     let tasks = sampled.host.tasks();
     [
@@ -76,11 +48,8 @@ pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 6] {
         tasks.vital("sample", sample(sampled.clone())),
         tasks.advisory("store_activity", sampled.clone(), |it| async move { it.recorder.keep_stored().await }),
         tasks.advisory("measure_tables", sampled.clone(), |it| async move { measure_tables(&it).await }),
-        tasks.advisory("count_replicas", sampled.clone(), |it| async move {
-            count_under_replicated(&it.host, &it.metrics).await
-        }),
         tasks.advisory("compute_digests", sampled.clone(), |it| async move { compute_digests(&it).await }),
-        tasks.advisory("compare_digests", sampled.clone(), |it| async move { compare_digests(&it).await }),
+        tasks.advisory("watch_status", sampled.clone(), |it| async move { watch_status(&it).await }),
     ]
 }
 
@@ -93,8 +62,13 @@ async fn sample(sampled: Arc<Sampled>) {
     let mut before = LogStats::default();
     let mut scores = Rate::default();
     let mut watch = CertificateWatch::default();
-    loop {
+    let mut findings = OwnFindings::default();
+    metrics.set_findings(&[]);
+    for sample in 1u64.. {
         times.tick().await;
+        if sample.is_multiple_of(WORK_SAMPLES) {
+            topology.shards.iter().for_each(|shard| shard.work.turn());
+        }
         let now = host.log_stats();
         log(metrics, &before, &now);
         before = now;
@@ -106,6 +80,9 @@ async fn sample(sampled: Arc<Sampled>) {
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
         let scored = metrics.rpc.count(Method::Score) + metrics.rpc.count(Method::BuildSlate);
         condition.set(Condition {
+            findings: findings.sample(&sampled).into_iter().map(Into::into).collect(),
+            has_other_data: host.unfit() == Some(Unfit::OtherData),
+            busiest: Vec::new(),
             authority_revision,
             certificates,
             client_port: *client_port,
@@ -200,28 +177,6 @@ fn backups(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     metrics.backup_interval.set((every_ms / 1_000) as i64);
 }
 
-/// Only the leaders of shards know which replicas work. One node queries them: the directory's leader.
-async fn count_under_replicated(host: &Host, metrics: &Metrics) {
-    let mut before = Reports::new();
-    loop {
-        sleep(REPLICAS_EVERY).await;
-        let mut shards = 0;
-        let mut zones = 0;
-        if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
-            let reports = host.reports_without_probes(Instant::now() + REPORT_TIMEOUT).await;
-            let directory = host.directory().borrow().clone();
-            let stuck = status::stuck(&before, &reports);
-            shards = status::under_replicated(&directory, replication_factor(&directory), &reports, &stuck);
-            zones = status::critical_zones(&directory, &reports, &stuck);
-            before = reports;
-        } else {
-            before.clear();
-        }
-        metrics.under_replicated_shards.set(shards as i64);
-        metrics.critical_zones.set(zones as i64);
-    }
-}
-
 /// Computes the shards' digests one after the other, so that this work never uses more than one core.
 async fn compute_digests(Sampled { topology, blocking, .. }: &Sampled) {
     loop {
@@ -229,27 +184,6 @@ async fn compute_digests(Sampled { topology, blocking, .. }: &Sampled) {
         for shard in topology.shards.iter() {
             shard.digests.compute(blocking).await;
         }
-    }
-}
-
-/// The directory's leader compares the digests of all replicas. So does any node that has found a difference, until it is
-/// gone.
-async fn compare_digests(Sampled { host, metrics, condition, .. }: &Sampled) {
-    let mut before = Vec::new();
-    loop {
-        sleep(REPLICAS_EVERY).await;
-        let leads = matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. });
-        let mut found = Vec::new();
-        if leads || !host.differing().is_empty() {
-            let conditions = condition.and_others(host, Instant::now() + REPORT_TIMEOUT).await;
-            found = note_differences(host, &conditions);
-        }
-        found.retain(|_| leads);
-        for Difference { shard, index, majority, others } in found.iter().filter(|found| !before.contains(*found)) {
-            tracing::error!(shard, index, ?majority, ?others, "the replicas of a shard have different data");
-        }
-        metrics.diverged_shards.set(found.len() as i64);
-        before = found;
     }
 }
 

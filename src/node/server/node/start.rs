@@ -48,8 +48,8 @@ use super::{
     keys::{self, KeyLives},
     market_weeks::{self, WeekRecorder},
     peer_service::{self, Parts},
-    sampler::{self, Sampled},
-    verified_time,
+    sampled::Sampled,
+    sampler, verified_time,
 };
 
 /// The timeout of a start. A single node leads all its shards within moments, unless its disk is slow.
@@ -96,8 +96,9 @@ impl Node {
         let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
         let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
         let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
-        verified_time::load(&topology, &*env.blocking, &config.data_dir).await;
-        let keep_time = verified_time::keep_stored(clock.clone(), env.blocking.clone(), config.data_dir.clone());
+        let time_file = verified_time::TimeFile::new(clock.clone(), env.blocking.clone(), &config.data_dir);
+        verified_time::load(&topology, &time_file).await;
+        condition.attach(&topology);
         recorder.begin(&info).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
@@ -122,10 +123,14 @@ impl Node {
         let mut tasks = start_peer_tasks(&topology, &exchange);
         if host.is_serve_only() {
             tasks.push(host.tasks().vital("forward_counts", router.counters.clone().keep_forwarding(host.clone())));
+        } else {
+            tasks.push(
+                host.tasks().vital("hand_over_counts", router.counters.clone().hand_over_when_leaving(host.clone())),
+            );
         }
         tasks.extend([
             week_follower,
-            host.tasks().vital("store_time", keep_time),
+            host.tasks().vital("store_time", time_file.clone().keep_stored()),
             host.tasks().vital("probe_load", workload.clone().probe(env.clock.clone())),
         ]);
         let mut node = Node {
@@ -145,6 +150,7 @@ impl Node {
             ticker,
             tasks,
             condition,
+            time_file,
             recorder,
             access,
             rng: env.rng,
@@ -179,6 +185,7 @@ impl Node {
             host: self.host.clone(),
             topology: self.topology.clone(),
             router: self.router.clone(),
+            management: self.management.clone(),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
             condition: self.condition.clone(),

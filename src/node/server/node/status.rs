@@ -11,7 +11,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::{Node, condition::note_differences, verified_time};
+use super::{Node, backup_schedules::overdue_backups, condition::note_differences, verified_time};
 
 /// A node that does not answer within this counts as down: a probe takes milliseconds, an election about a second.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -120,7 +120,7 @@ impl Node {
             stuck: &stuck,
             catalogs: &catalogs,
             conditions: &conditions,
-            overdue_backups: &self.overdue_backups(),
+            overdue_backups: &overdue_backups(&directory, self.agreed_ms()),
             now_ms: self.now_ms(),
             unverified_hours: verified_time::unverified_hours(&self.clock),
         });

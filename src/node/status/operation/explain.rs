@@ -254,7 +254,7 @@ pub fn explain_node(
         });
     }
     reasons.extend(network::broken_links(reports, |other| other == node));
-    let open = directory.open_operations().filter(|operation| operation.node_id == node);
+    let open = directory.open_operations().filter(|operation| operation.nodes().contains(&node));
     reasons.extend(open.map(|operation| {
         let waits = execute::waits_for(directory, operation).map_or_else(String::new, |why| format!(": {why}"));
         format!("{} is in progress{waits}", title_of(operation))

@@ -1250,6 +1250,9 @@ pub struct CountRequest {
     /// What has become of bids, by the slot of their surface.
     #[prost(message, repeated, tag = "2")]
     pub fates: ::prost::alloc::vec::Vec<SurfaceFates>,
+    /// A part of all counts of a node that is being decommissioned. Feature level 7.
+    #[prost(message, optional, tag = "3")]
+    pub handed: ::core::option::Option<HandedCounts>,
 }
 /// The answer to a CountRequest.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -1257,6 +1260,9 @@ pub struct CountResponse {
     /// One in this many requests should be sampled from now on.
     #[prost(float, tag = "1")]
     pub thinning: f32,
+    /// Whether the part in `handed` was accepted.
+    #[prost(bool, tag = "2")]
+    pub is_accepted: bool,
 }
 /// A score request that counts for forecasts.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1459,6 +1465,19 @@ pub struct AccountsPart {
     /// The request for the next part, if more may follow.
     #[prost(message, optional, tag = "6")]
     pub next: ::core::option::Option<ReadAccounts>,
+}
+/// A part of a node's counts. The receiver adds them to its own when it has all parts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandedCounts {
+    /// The sender.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// The number of the part, counted from 0.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// The first part is an encoded andante.book.v1.CountedTraffic. The others have rows, and an empty one is the last.
+    #[prost(bytes = "vec", tag = "3")]
+    pub content: ::prost::alloc::vec::Vec<u8>,
 }
 /// The state of a campaign's actor. Despite its name, this has nothing to do with who pays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

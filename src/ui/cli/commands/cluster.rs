@@ -76,7 +76,7 @@ enum Command {
     #[command(after_help = "Examples:
   andante cluster drain 4 --dry-run
   andante cluster drain 4 --reason \"new disks\" --wait")]
-    Drain(operation::OnNode),
+    Drain(operation::Several<operation::OnNode>),
     /// Stop placing new replicas on a node. It keeps the replicas that it has.
     #[command(after_help = "Examples:
   andante cluster cordon 4
@@ -100,8 +100,8 @@ enum Command {
     /// would be left, so try --dry-run first.
     #[command(after_help = "Examples:
   andante cluster decommission 4 --dry-run
-  andante cluster decommission 4 --wait")]
-    Decommission(operation::Remove),
+  andante cluster decommission 4 5 --wait")]
+    Decommission(operation::Several<operation::Remove>),
     /// Rebuild the replicas of a lost node on other nodes, and remove it from the cluster.
     #[command(after_help = "Examples:
   andante cluster replace 3 --dry-run
@@ -187,8 +187,10 @@ impl Args {
             Command::Move(args) => args.how.common.json,
             Command::Transfer(args) => args.how.common.json,
             Command::Cordon(args) => args.how.common.json,
-            Command::Drain(args) | Command::Maintain(args) | Command::Uncordon(args) => args.how.common.json,
-            Command::Decommission(args) | Command::Replace(args) => args.on.how.common.json,
+            Command::Drain(args) => args.first.how.common.json,
+            Command::Maintain(args) | Command::Uncordon(args) => args.how.common.json,
+            Command::Decommission(args) => args.first.on.how.common.json,
+            Command::Replace(args) => args.on.how.common.json,
             Command::Replicate(args) => args.how.common.json,
             Command::CanStop(args) => args.common.json,
             Command::Finalize(args) => args.common.json,
@@ -212,12 +214,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Rebalance(args) => operation::apply(args).await,
         Command::Move(args) => operation::move_replica(args).await,
         Command::Transfer(args) => operation::transfer(args).await,
-        Command::Drain(args) => operation::on_node(OperationKind::Drain, args).await,
+        Command::Drain(args) => operation::on_node(OperationKind::Drain, args.first, args.others).await,
         Command::Cordon(args) => operation::cordon(args).await,
-        Command::Uncordon(args) => operation::on_node(OperationKind::Uncordon, args).await,
-        Command::Decommission(args) => operation::remove(OperationKind::Decommission, args).await,
-        Command::Replace(args) => operation::remove(OperationKind::Replace, args).await,
-        Command::Maintain(args) => operation::on_node(OperationKind::Maintain, args).await,
+        Command::Uncordon(args) => operation::on_node(OperationKind::Uncordon, args, Vec::new()).await,
+        Command::Decommission(args) => operation::remove(OperationKind::Decommission, args.first, args.others).await,
+        Command::Replace(args) => operation::remove(OperationKind::Replace, args, Vec::new()).await,
+        Command::Maintain(args) => operation::on_node(OperationKind::Maintain, args, Vec::new()).await,
         Command::Replicate(args) => operation::replicate(args).await,
         Command::CanStop(args) => upgrade::can_stop(args).await,
         Command::Finalize(args) => upgrade::finalize(args).await,

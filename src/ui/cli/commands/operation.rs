@@ -11,6 +11,7 @@ use std::{
 
 use andante_api::v1::{self, OperationKind, OperationState};
 use andante_client::{CallError, Client};
+use andante_cluster::directory::SEVERAL_NODES;
 use andante_files::value;
 use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
@@ -19,7 +20,8 @@ use andante_ui_shared::{
     input::read_bounded,
     operation::{
         get, list, loads, make_plan,
-        plan::{PlanView, PlannedStep},
+        plan::PlanView,
+        risk::{self, Risk},
         shard_or_directory, spec,
         view::{Event, OperationView, describe_list},
     },
@@ -74,6 +76,16 @@ pub(super) struct OnNode {
     node: u64,
     #[command(flatten)]
     pub(super) how: How,
+}
+
+/// The arguments of a command that can empty several nodes.
+#[derive(Debug, clap::Args)]
+pub(super) struct Several<First: clap::Args> {
+    #[command(flatten)]
+    pub(super) first: First,
+    /// Further nodes to empty in the same plan, so that no replica moves twice. Default: none.
+    #[arg(value_name = "MORE", value_parser = typed::id::<u64>)]
+    pub(super) others: Vec<u64>,
 }
 
 /// The removal of a node.
@@ -266,8 +278,8 @@ impl Ops {
     }
 }
 
-pub(super) async fn on_node(kind: OperationKind, args: OnNode) -> anyhow::Result<ExitCode> {
-    start(spec(kind, args.node), None, args.how).await
+pub(super) async fn on_node(kind: OperationKind, args: OnNode, other_node_ids: Vec<u64>) -> anyhow::Result<ExitCode> {
+    start(v1::OperationSpec { other_node_ids, ..spec(kind, args.node) }, None, args.how).await
 }
 
 pub(super) async fn cordon(args: Cordon) -> anyhow::Result<ExitCode> {
@@ -282,10 +294,10 @@ pub(super) async fn move_replica(args: Move) -> anyhow::Result<ExitCode> {
 }
 
 /// Removes a node. Going from three nodes to two leaves a single voter, so a person is asked first.
-pub(super) async fn remove(kind: OperationKind, args: Remove) -> anyhow::Result<ExitCode> {
+pub(super) async fn remove(kind: OperationKind, args: Remove, others: Vec<u64>) -> anyhow::Result<ExitCode> {
     let Remove { on, yes } = args;
     let output = Output::new(on.how.common.json);
-    if !yes && !on.how.dry_run && output.can_ask() {
+    if others.is_empty() && !yes && !on.how.dry_run && output.can_ask() {
         let mut nodes = on.how.common.client()?.cluster_status().await?.nodes;
         nodes.retain(|node| !node.serve_only);
         if nodes.len() == 3 && nodes.iter().any(|node| node.node_id == on.node) {
@@ -299,7 +311,7 @@ pub(super) async fn remove(kind: OperationKind, args: Remove) -> anyhow::Result<
             }
         }
     }
-    on_node(kind, on).await
+    on_node(kind, on, others).await
 }
 
 pub(super) async fn replicate(args: Replicate) -> anyhow::Result<ExitCode> {
@@ -321,21 +333,23 @@ pub(super) async fn plan(args: Plan) -> anyhow::Result<ExitCode> {
         std::fs::write(file, text)
             .map_err(|e| Failure::other(format!("--out: cannot write {}: {e}", file.display())))?;
     }
-    let loads = explain(&client, output, OperationKind::Rebalance, &planned.steps).await;
-    output.result(&planned, |planned| planned.describe() + &loads)?;
+    show(&client, output, &spec(OperationKind::Rebalance, 0), planned).await?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The lines that follow a plan with these steps. They are left out if the cluster gives no status.
-async fn explain(client: &Client, output: Output, kind: OperationKind, steps: &[PlannedStep]) -> String {
-    if output.is_json() || steps.is_empty() && kind != OperationKind::Rebalance {
-        return String::new();
+/// Prints a plan with its effects on load and safety. These are left out if the cluster gives no status.
+async fn show(client: &Client, output: Output, spec: &v1::OperationSpec, mut planned: PlanView) -> anyhow::Result<()> {
+    let mut lines = vec![planned.describe()];
+    if let Ok(status) = client.cluster_status().await {
+        let then = risk::after(&status, spec, &planned.steps);
+        let safety = planned.safety.insert(Risk::between(&status, &then));
+        if then != status {
+            lines.extend([loads::changes(&status, &then), safety.describe()]);
+        } else if spec.kind() == OperationKind::Rebalance {
+            lines.push(loads::thresholds(&status));
+        }
     }
-    match client.cluster_status().await {
-        Ok(status) if steps.is_empty() => format!("\n{}", loads::thresholds(&status)),
-        Ok(status) => format!("\n{}", loads::changes(&status, steps)),
-        Err(_) => String::new(),
-    }
+    output.result(&planned, |_| lines.join("\n"))
 }
 
 pub(super) async fn apply(args: Apply) -> anyhow::Result<ExitCode> {
@@ -361,26 +375,38 @@ async fn start(spec: v1::OperationSpec, plan: Option<v1::OperationPlan>, how: Ho
         ..spec
     };
     let kind = spec.kind();
+    // An older node would ignore all nodes but the first.
+    if !spec.other_node_ids.is_empty() && client.cluster_status().await?.feature_level < SEVERAL_NODES {
+        let why = format!("several nodes in one plan need feature level {SEVERAL_NODES}. Finish the upgrade first");
+        return Err(Failure::new(REFUSED, why).into());
+    }
     if how.dry_run {
-        let planned = make_plan(&client, spec, plan).await?;
-        let loads = explain(&client, output, kind, &planned.steps).await;
-        output.result(&planned, |planned| planned.describe() + &loads)?;
+        show(&client, output, &spec, make_plan(&client, spec.clone(), plan).await?).await?;
         return Ok(ExitCode::SUCCESS);
     }
+    use OperationKind::{Decommission, Drain, Move, Rebalance};
+    let may_warn = matches!(kind, Decommission | Drain | Move | Rebalance) && !output.is_json();
+    let status = if may_warn { client.cluster_status().await.ok() } else { None };
     let request_id = how.request_id.unwrap_or_else(new_request_id);
-    let request = v1::StartOperationRequest { request_id: request_id.clone(), spec: Some(spec), plan };
+    let request = v1::StartOperationRequest { request_id: request_id.clone(), spec: Some(spec.clone()), plan };
     let begun = client.start_operation(request).await.inspect_err(|error| {
         if matches!(error, CallError::Unknown { .. }) {
             output.note(format_args!("to repeat this command safely, add --request-id {request_id}"));
         }
     });
     let Some(operation) = begun?.operation else {
-        let why = explain(&client, output, kind, &[]).await;
+        let why = status
+            .filter(|_| kind == Rebalance)
+            .map(|now| format!("\n{}", loads::thresholds(&now)))
+            .unwrap_or_default();
         output.result(&serde_json::json!({ "operation": null }), |_| {
             format!("nothing to do: the cluster is already in the requested state{why}")
         })?;
         return Ok(ExitCode::SUCCESS);
     };
+    let targets = Vec::from_iter(operation.steps.iter().map(|step| (step.shard, &step.to_node_ids[..])));
+    let risk = status.map(|now| Risk::between(&now, &andante_status::preview::after(&now, &spec, &targets)));
+    risk.iter().filter(|risk| risk.is_lower).for_each(|risk| output.note(risk.describe()));
     let shown = OperationView::from(operation);
     if how.wait && shown.is_open() {
         return follow(&client, output, shown).await;

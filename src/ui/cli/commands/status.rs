@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
+use andante_base::finding::Kind;
 use andante_client::{CallError, Client};
 use andante_machine::sort::SharedSort as _;
 use andante_status::RECOVER;
@@ -115,7 +116,7 @@ fn merged(statuses: Vec<GetClusterStatusResponse>) -> Option<GetClusterStatusRes
         let text =
             "most nodes are running, but they cannot reach each other. Repair the network between them".to_owned();
         for trouble in best.troubles.iter_mut().filter(|trouble| trouble.command == RECOVER) {
-            *trouble = Remark { text: text.clone(), command: String::new() };
+            *trouble = Kind::LinkBroken.remark(text.clone(), "");
         }
     }
     Some(best)
@@ -158,7 +159,7 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     };
     let verdict =
         format!("{nodes}\n{links}{shards}\n{costs}{unspent}{setup}{}: {}", json::name(status.health()), status.verdict);
-    status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command }| {
+    status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command, .. }| {
         let next = if command.is_empty() { String::new() } else { format!("\nnext: {command}") };
         format!("{said}\n{text}{next}")
     })
@@ -291,7 +292,8 @@ mod tests {
             ..Default::default()
         };
         let full = NodeStatus { node_id: 2, flaws: vec!["disk nearly full".into()], ..Default::default() };
-        let remark = |text: &str, command: &str| Remark { text: text.into(), command: command.into() };
+        let remark =
+            |text: &str, command: &str| Remark { text: text.into(), command: command.into(), kind: String::new() };
         GetClusterStatusResponse {
             health: ClusterHealth::Degraded.into(),
             verdict: "every shard answers, but node 3 does not answer; survives no further failure".into(),
@@ -352,7 +354,7 @@ mod tests {
         let alone = |own: u64| {
             let error = |node_id| if node_id == own { String::new() } else { "no link".to_owned() };
             let node = |node_id| NodeStatus { node_id, error: error(node_id), ..Default::default() };
-            let troubles = vec![Remark { text: "recover".into(), command: RECOVER.into() }];
+            let troubles = vec![Kind::MajorityLost.remark("recover", RECOVER)];
             GetClusterStatusResponse { nodes: (1..=3).map(node).collect(), troubles, ..Default::default() }
         };
         let command = |statuses| merged(statuses).expect("a status").troubles.remove(0).command;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Remark};
+use andante_api::v1::{ClusterHealth, GetClusterStatusResponse};
+use andante_base::finding::Kind;
 use andante_client::Client;
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -41,7 +42,9 @@ impl Clusters {
         if 2 * silent > addresses.len() && status.nodes.len() < addresses.len() && self.home().is_some() {
             let text = "most addresses do not answer, and this cluster has fewer nodes than there are addresses. Check that it \
                         is the cluster that you mean";
-            status.notes.push(Remark { text: text.to_owned(), command: "andante server info".to_owned() });
+            status.notes.push(Kind::OtherCluster.remark(text, "andante server info"));
+            status.verdict = format!("most addresses do not answer. In the cluster that does, {}", status.verdict);
+            status.set_health(ClusterHealth::Unavailable);
         }
         let strangers = (0..self.0.len()).filter(|position| self.is_stranger(*position));
         let strangers: Vec<&str> = strangers.map(|position| addresses[position].as_str()).collect();
@@ -51,7 +54,9 @@ impl Clusters {
              data directory and let it join. Otherwise correct the addresses",
             strangers.join(" and ")
         );
-        status.troubles.insert(0, Remark { text, command: format!("andante server info --addr {}", strangers[0]) });
+        status
+            .troubles
+            .insert(0, Kind::OtherCluster.remark(text, format!("andante server info --addr {}", strangers[0])));
         status.verdict = format!("the addresses belong to different clusters. In this one, {}", status.verdict);
         if status.health() == ClusterHealth::Healthy {
             status.set_health(ClusterHealth::Degraded);

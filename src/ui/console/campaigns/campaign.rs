@@ -98,6 +98,8 @@ struct Page<'a> {
     other_settings: Vec<(&'static str, String)>,
     changes: Option<Log>,
     checklist: Option<Checklist>,
+    /// A sentence about the campaign's actor. A label gets none.
+    actor: Option<String>,
     lift: Option<lift::Account>,
     trial_link: Option<String>,
     /// What each command does, and its line.
@@ -183,6 +185,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         settings,
         other_settings,
         changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
+        actor: explain.and_then(|it| it.actor.as_ref()).map(|actor| text::sentence(&andante_base::words::actor(actor))),
         checklist: explain.map(Checklist::new),
         lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),

@@ -14,7 +14,11 @@ use askama::Template;
 use axum::http::StatusCode;
 use futures::future::join_all;
 
-use super::{Badge, QUICK_CALL_MAX, directory_outage, node_list, recent_status};
+use super::{
+    Badge, QUICK_CALL_MAX, directory_outage, node_list,
+    picture::{self, NodeShards},
+    recent_status,
+};
 use crate::{
     missing::{Missing, unless_down, within},
     problem::Problem,
@@ -76,6 +80,8 @@ async fn listed(visit: &Visit) -> Result<Vec<OperationView>, Problem> {
 #[derive(Template)]
 #[template(path = "cluster/operation.html")]
 struct OnePage<'a> {
+    /// It is empty if the status could not be read in time.
+    picture: Vec<NodeShards>,
     shown: Shown<'a>,
     steps: Vec<StepRow<'a>>,
     /// When each change was made, and what it was.
@@ -88,7 +94,9 @@ pub(super) async fn one(visit: Visit) -> Answer {
     let id = visit.query.get("id").parse().map_err(no_number)?;
     let operation = unless_down(operation::get(&visit.client, id), directory_outage(&visit)).await?;
     let changes = operation.changes.iter();
+    let status = within(QUICK_CALL_MAX, recent_status(&visit)).await;
     let page = OnePage {
+        picture: status.as_ref().map(picture::present).unwrap_or_default(),
         shown: Shown::new(&operation),
         steps: operation.steps.iter().map(StepRow::new).collect(),
         changes: changes

@@ -6,6 +6,7 @@ use andante_api::v1::{
     BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark,
     Role, ShardStatus,
 };
+use andante_base::finding::is_warning;
 use andante_status::REBALANCE;
 use andante_ui_shared::{look::mb, status, time};
 use askama::Template;
@@ -98,7 +99,8 @@ impl<'a> Cluster<'a> {
         let sentences = |remarks: &[Remark]| -> Vec<Remark> {
             remarks.iter().map(|remark| Remark { text: sentence(&remark.text), ..remark.clone() }).collect()
         };
-        let (imbalances, notes) = sentences(&status.notes).into_iter().partition(|note| note.command == REBALANCE);
+        let (warnings, notes): (Vec<_>, Vec<_>) = sentences(&status.notes).into_iter().partition(is_warning);
+        let (imbalances, notes) = notes.into_iter().partition(|note| note.command == REBALANCE);
         let numbered = status.shards.iter().map(|shard| ShardRow::new(shard.shard.to_string(), shard));
         let directory = status.directory.iter().map(|directory| ShardRow::new("Directory".into(), directory));
         Self {
@@ -108,7 +110,7 @@ impl<'a> Cluster<'a> {
                 ClusterHealth::Unavailable | ClusterHealth::Unspecified => Badge::new("bad", "Unavailable"),
             },
             verdict: sentence(&status.verdict),
-            troubles: sentences(&status.troubles),
+            troubles: [sentences(&status.troubles), warnings].concat(),
             imbalances,
             notes,
             nodes_up: status.nodes.iter().filter(|node| node.error.is_empty()).count(),

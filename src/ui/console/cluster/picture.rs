@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus};
+use andante_api::v1::{GetClusterStatusResponse, NodeStatus, OperationKind, ReplicaStatus, ShardStatus};
 use andante_cluster::placement::leaders::SUCCESSOR_LAG;
-use andante_ui_shared::{look::mb, operation::plan::PlannedStep, status::with_shards};
+use andante_ui_shared::{
+    look::mb,
+    operation::{self, plan::PlannedStep},
+    status::with_shards,
+};
 
 use crate::text::count;
 
@@ -101,19 +105,13 @@ pub(super) fn before_and_after(
     steps: &[PlannedStep],
     resting: Option<u64>,
 ) -> Vec<[NodeShards; 2]> {
+    let spec = resting.map(|node| operation::spec(OperationKind::Maintain, node)).unwrap_or_default();
+    let then = operation::risk::after(status, &spec, steps);
     let is_maintained = |node: &&NodeStatus| node.cordon.as_ref().is_some_and(|cordon| cordon.maintenance);
     let resting: Vec<u64> = status.nodes.iter().filter(is_maintained).map(|node| node.node_id).chain(resting).collect();
     let mut shards = BTreeMap::new();
-    for shard in &status.shards {
-        // A shard can have several steps, each of which begins where the one before it ends.
-        let mut own = steps.iter().filter(|step| step.shard == shard.shard);
-        let first = own.next();
-        let last = own.next_back().or(first);
-        let before = Placed { nodes: first.map_or(&shard.target, |step| &step.from), leader: shard.leader };
-        let nodes: &[u64] = last.map_or(&shard.target, |step| &step.to);
-        let mut leaders = last.and_then(|step| step.to.first()).into_iter().chain([&shard.leader]).copied();
-        let leader = leaders.find(|node| nodes.contains(node) && !resting.contains(node)).unwrap_or(0);
-        shards.insert(shard.shard, [before, Placed { nodes, leader }]);
+    for (before, after) in status.shards.iter().zip(&then.shards) {
+        shards.insert(before.shard, [before, after].map(|shard| Placed { nodes: &shard.target, leader: shard.leader }));
     }
     let sides = |node| [false, true].map(|is_after| planned(node, &shards, is_after, &resting));
     with_shards(&status.nodes).map(|node| sides(node.node_id)).collect()

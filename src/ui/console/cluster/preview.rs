@@ -3,7 +3,12 @@
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, OperationKind, OperationSpec};
 use andante_status::operation::title;
 use andante_ui_shared::{
-    operation::{self, plan::PlannedStep, shard_name},
+    operation::{
+        self,
+        plan::PlannedStep,
+        risk::{self, Risk},
+        shard_name,
+    },
     typed,
 };
 use askama::Template;
@@ -68,6 +73,8 @@ struct Page<'a> {
 struct Plan<'a> {
     /// The effect on the node and the cost of the steps. It is empty if there is nothing to do.
     summary: Vec<String>,
+    /// The tone and the text of what the cluster survives before and after it.
+    safety: Option<(&'static str, String)>,
     is_maintenance: bool,
     picture: Vec<[NodeShards; 2]>,
     steps: Vec<StepRow<'a>>,
@@ -95,7 +102,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let plan = unless_down(operation::make_plan(&visit.client, wanted.spec.clone(), None), directory_outage(&visit));
     let (plan, status) = tokio::join!(plan, visit.client.cluster_status());
     let mut missing = Missing::default();
-    let (plan, refusal) = match plan {
+    let (mut plan, refusal) = match plan {
         Err(problem) if visit.query.wants_json() => return Err(problem),
         Err(problem) if problem.status == StatusCode::BAD_REQUEST || problem.needs_upgrade() => {
             (None, Some(problem.text()))
@@ -104,6 +111,9 @@ pub(super) async fn page(visit: Visit) -> Answer {
     };
     let status = missing.note_unless_refused("the current placement of the shards", status.map_err(Problem::from))?;
     let missing = missing.into_messages();
+    if let Some((plan, status)) = plan.as_mut().zip(status.as_ref()) {
+        plan.safety = Some(Risk::between(status, &risk::after(status, &wanted.spec, &plan.steps)));
+    }
     let resting = (wanted.spec.kind() == OperationKind::Maintain).then_some(wanted.spec.node_id);
     let title = format!("Preview: {}", title(&wanted.spec));
     let page = Page {
@@ -120,6 +130,10 @@ pub(super) async fn page(visit: Visit) -> Answer {
                     .filter(|text| !text.is_empty())
                     .map(|text| sentence(text))
                     .collect(),
+                safety: plan
+                    .safety
+                    .as_ref()
+                    .map(|it| (if it.is_lower { "warn" } else { "ok" }, sentence(&it.describe()))),
                 is_maintenance: resting.is_some(),
                 picture: picture.unwrap_or_default(),
                 steps: plan.steps.iter().map(StepRow::new).collect(),

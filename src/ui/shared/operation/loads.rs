@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use andante_api::v1::GetClusterStatusResponse;
 use andante_cluster::placement::{load::bytes_limit, work::Busiest};
 
-use super::plan::PlannedStep;
 use crate::{
-    look::{mb, table},
+    look::{counted, mb, table},
     status::with_shards,
 };
 
@@ -19,16 +18,15 @@ struct NodeLoad {
     bytes: u64,
 }
 
-/// The load of each node once these steps are done. A shard whose load is not known yet counts as empty and idle.
-fn loads(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> BTreeMap<u64, NodeLoad> {
+/// The load of each node. A shard whose load is not known yet counts as empty and idle.
+fn loads(status: &GetClusterStatusResponse) -> BTreeMap<u64, NodeLoad> {
     let mut loads: BTreeMap<u64, NodeLoad> =
         with_shards(&status.nodes).map(|node| (node.node_id, NodeLoad::default())).collect();
     for shard in &status.shards {
-        let nodes = steps.iter().rfind(|step| step.shard == shard.shard).map_or(&shard.target, |step| &step.to);
         let load = shard.load.unwrap_or_default();
-        for (position, node) in nodes.iter().enumerate() {
+        for node in &shard.target {
             let sum = loads.entry(*node).or_default();
-            let leads = u64::from(position == 0);
+            let leads = u64::from(*node == shard.leader);
             sum.leads += leads;
             sum.replicas += 1;
             sum.work_per_s += leads * load.leader_work_per_second;
@@ -38,25 +36,28 @@ fn loads(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> BTreeMap<u
     loads
 }
 
-/// A table with each node's load before and after these steps.
-pub fn changes(status: &GetClusterStatusResponse, steps: &[PlannedStep]) -> String {
-    let before = loads(status, &[]);
-    let after = loads(status, steps);
+/// A table with each node's load before and after a plan.
+pub fn changes(before: &GetClusterStatusResponse, after: &GetClusterStatusResponse) -> String {
+    let undecided = after.shards.iter().filter(|shard| shard.leader == 0).count();
+    let after = loads(after);
     let mut table = table(["node", "leads", "replicas", "leader work/s", "MB"]);
-    for (node, then) in &after {
+    for (node, now) in &loads(before) {
         let figures = |load: &NodeLoad| {
             [load.leads.to_string(), load.replicas.to_string(), load.work_per_s.to_string(), mb(load.bytes)]
         };
-        let pairs = figures(&before.get(node).copied().unwrap_or_default()).into_iter().zip(figures(then));
+        let pairs = figures(now).into_iter().zip(figures(&after.get(node).copied().unwrap_or_default()));
         let cells = pairs.map(|(now, then)| if now == then { now } else { format!("{now} → {then}") });
         table.add_row(std::iter::once(node.to_string()).chain(cells));
     }
-    table.to_string()
+    match undecided {
+        0 => table.to_string(),
+        count => format!("{table}\nthe next leader of {} is not known yet", counted(count as u64, "shard")),
+    }
 }
 
 /// Two sentences that compare the busiest and the largest node with the limits at which a rebalance acts.
 pub fn thresholds(status: &GetClusterStatusResponse) -> String {
-    let loads = loads(status, &[]);
+    let loads = loads(status);
     let busiest = Busiest::among(&loads.iter().map(|(node, load)| (*node, load.work_per_s)).collect());
     let Busiest { node, work, mean } = busiest;
     let sizes = || loads.values().map(|load| load.bytes);
@@ -84,6 +85,7 @@ mod tests {
     fn status(works: [u64; 3]) -> GetClusterStatusResponse {
         let shard = |(shard, work): (u32, u64)| ShardStatus {
             shard,
+            leader: if shard == 2 { 2 } else { 1 },
             target: if shard == 2 { vec![2, 1] } else { vec![1, 2] },
             load: Some(Load { leader_work_per_second: work, bytes: 2_000_000, ..Load::default() }),
             ..ShardStatus::default()
@@ -97,8 +99,11 @@ mod tests {
 
     #[test]
     fn a_plan_shows_each_load_before_and_after() {
-        let step = PlannedStep { shard: 1, from: vec![1, 2], to: vec![3, 2], why: String::new(), copy_bytes: 0 };
-        let text = changes(&status([50, 39, 54]), &[step]);
+        let before = status([50, 39, 54]);
+        let mut after = before.clone();
+        after.shards[1].target = vec![3, 2];
+        after.shards[1].leader = 3;
+        let text = changes(&before, &after);
         let rows: Vec<String> =
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         for row in ["1 2 → 1 3 → 2 89 → 50 6.0 → 4.0", "2 1 3 54 6.0", "3 0 → 1 0 → 1 0 → 39 0.0 → 2.0"]

@@ -3,7 +3,7 @@
 use andante_api::v1;
 use serde::{Deserialize, Serialize};
 
-use super::{shard_name, view::nodes};
+use super::{risk::Risk, shard_name, view::nodes};
 use crate::look::{counted, mb, table};
 
 /// A plan. Not the message itself: files with plans outlive the program that wrote them, and a planned step has fewer
@@ -17,6 +17,9 @@ pub struct PlanView {
     /// The outcome for the operation's node, in words.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub result: String,
+    /// What the cluster survives before and after the plan, if its status was known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub safety: Option<Risk>,
 }
 
 /// The change of one shard's nodes.
@@ -70,7 +73,7 @@ impl From<v1::PlanOperationResponse> for PlanView {
             copy_bytes: step.bytes_total,
         };
         let steps = plan.steps.into_iter().map(step).collect();
-        Self { generation: plan.generation, steps, result: planned.result }
+        Self { generation: plan.generation, steps, result: planned.result, safety: None }
     }
 }
 
@@ -134,7 +137,7 @@ mod tests {
     fn a_plan_comes_back_from_its_file_as_it_was() {
         let why = "nodes lead equally many shards".into();
         let step = PlannedStep { shard: 3, from: vec![1, 2], to: vec![2, 1], why, copy_bytes: 0 };
-        let plan = PlanView { generation: 9, steps: vec![step], result: String::new() };
+        let plan = PlanView { generation: 9, safety: None, steps: vec![step], result: String::new() };
         let back: PlanView = serde_json::from_str(&serde_json::to_string(&plan).expect("writes")).expect("reads");
         assert_eq!(v1::OperationPlan::from(back), v1::OperationPlan::from(plan));
         assert_eq!(PlanView::from(v1::PlanOperationResponse::default()).describe(), "nothing to do");
@@ -150,7 +153,7 @@ mod tests {
             copy_bytes,
         };
         let steps = vec![step(vec![1, 2, 4], 12_300_000), step(vec![2, 1, 3], 0), step(vec![1, 5, 4], 0)];
-        let text = PlanView { generation: 9, steps, result: "node 3 would be removed".into() }.describe();
+        let text = PlanView { generation: 9, safety: None, steps, result: "node 3 would be removed".into() }.describe();
         let lines: Vec<&str> = text.lines().collect();
         let [.., copied, led, unknown, _, sum, result] = lines[..] else { panic!("{text}") };
         assert!(

@@ -163,6 +163,10 @@ impl OperationView {
         let Self { operation, title, state, steps_ended, steps, .. } = self;
         let result = match self.result.as_str() {
             "" if steps.is_empty() => String::new(),
+            "" if *state == OperationState::Cancelling => {
+                let done = steps.iter().filter(|step| step.state() == StepState::Done).count();
+                format!(": {done} of {} steps were done, and stay so. A rebalance evens out the nodes", steps.len())
+            }
             "" => format!(": {steps_ended} of {} steps finished", steps.len()),
             result => format!(": {result}"),
         };

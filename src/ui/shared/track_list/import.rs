@@ -61,6 +61,7 @@ struct Packed {
     id: Box<str>,
     line: u64,
     update: Box<[u8]>,
+    is_takedown: bool,
 }
 
 /// The rows of a file.
@@ -79,12 +80,12 @@ impl Rows {
         let checked = |update: TrackUpdate| {
             let id = update.track_id.as_str().into();
             let encoded = update.encode_to_vec().into();
-            let wrong =
-                register::change(update).err().map(|failure| format!("{}: {}", failure.field, failure.description));
-            wrong.map_or(Ok((id, encoded)), Err)
+            let change =
+                register::change(update).map_err(|failure| format!("{}: {}", failure.field, failure.description))?;
+            Ok(Packed { id, line, update: encoded, is_takedown: change.eligible == Some(false) })
         };
         match row.and_then(checked) {
-            Ok((id, update)) => self.valid.push(Packed { id, line, update }),
+            Ok(packed) => self.valid.push(packed),
             Err(reason) => self.failures.push(BadRow { line, reason: shortened(&reason).into_owned() }),
         }
     }
@@ -102,6 +103,8 @@ impl Rows {
             }
             later.id == first.id
         });
+        // A cluster that is short of memory accepts only these, and an import stops at the first refused call.
+        self.valid.sort_by_key(|row| !row.is_takedown);
     }
 
     /// The number of valid rows.

@@ -537,9 +537,13 @@ pub struct BackupRecords {
     #[prost(bytes = "vec", repeated, tag = "10")]
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
-/// Empty.
+/// What to read beside the condition.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReadConditionRequest {}
+pub struct ReadConditionRequest {
+    /// The shard whose busiest campaigns are wanted.
+    #[prost(uint32, optional, tag = "1")]
+    pub busiest_of_shard: ::core::option::Option<u32>,
+}
 /// The condition of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadConditionResponse {
@@ -606,6 +610,15 @@ pub struct ReadConditionResponse {
     /// True if the node has reached `max_connections`. False before level 7.
     #[prost(bool, tag = "21")]
     pub connections_full: bool,
+    /// What only this node can know of the cluster's job. Empty before level 7.
+    #[prost(message, repeated, tag = "22")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    /// True if one of its replicas is marked as damaged. False before level 7.
+    #[prost(bool, tag = "23")]
+    pub has_other_data: bool,
+    /// Sentences about the busiest campaigns and owners of the requested shard, if the node leads it.
+    #[prost(string, repeated, tag = "24")]
+    pub busiest: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -699,6 +712,16 @@ pub struct ModelCost {
     pub slates: f64,
     #[prost(double, tag = "3")]
     pub cost: f64,
+}
+/// A finding of one node. `andante.v1.Remark` describes the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Finding {
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub command: ::prost::alloc::string::String,
 }
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

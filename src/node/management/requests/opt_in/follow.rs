@@ -6,10 +6,7 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_api::v1::{CampaignSpec, SelectionAction};
-use andante_base::{
-    feature, wire_spec,
-    work::{Job, Tenant},
-};
+use andante_base::{feature, wire_spec, work::Job};
 use andante_campaign::{
     limits::MICROS_MAX,
     proto::{Author, Spec},
@@ -19,17 +16,16 @@ use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCarriers};
 use andante_rules::terms;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     Management, WriteError,
+    chores::{Chore, cause_of},
     requests::{admission, blocked::read_directory, error::ApiError},
     selection::{self, Change, Room, Selection},
 };
 
-/// The pause between two rounds.
-const PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for the writes to one part of a shard.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The owners whose carriers are written at the same time.
@@ -68,32 +64,44 @@ pub(in crate::requests) async fn update_now(
 }
 
 /// Keeps the carriers in the shards that this node leads up to date.
-pub(crate) async fn keep_updated(management: Arc<Management>) {
-    let job = Job::new(management.register.workload.clone(), Tenant::OPERATOR, true);
-    let mut terms_version = 0;
-    let mut terms_hash = 0;
-    // The hash of the terms, the late window and the feature level for which each shard has been checked.
-    let mut checked: BTreeMap<ShardId, (u64, u64, u32)> = BTreeMap::new();
-    loop {
-        sleep(PAUSE).await;
+pub(crate) struct TermsKeeper {
+    management: Arc<Management>,
+    terms_version: u64,
+    terms_hash: u64,
+    /// The hash of the terms, the late window and the feature level for which each shard has been checked.
+    checked: BTreeMap<ShardId, (u64, u64, u32)>,
+}
+
+impl Chore for TermsKeeper {
+    const NAME: &str = "opt_in_terms";
+    const WHAT: &str = "giving opt-ins their new terms";
+
+    fn new(management: Arc<Management>) -> Self {
+        Self { management, terms_version: 0, terms_hash: 0, checked: BTreeMap::new() }
+    }
+
+    async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
+        let management = &*self.management;
         // Before feature level 6, each booking under a limit changes the version too.
-        if terms_version != management.accounts.terms_version() {
-            terms_version = management.accounts.terms_version();
-            terms_hash = hash_of_terms(&management);
+        if self.terms_version != management.accounts.terms_version() {
+            self.terms_version = management.accounts.terms_version();
+            self.terms_hash = hash_of_terms(management);
         }
         let level = management.shards.feature_level();
-        let wanted = (terms_hash, management.cluster_settings().late_window_ms, level);
-        let is_used = level >= feature::OPT_INS;
+        let wanted = (self.terms_hash, management.cluster_settings().late_window_ms, level);
+        let mut result = Ok(());
         for shard in management.topology.shards.iter() {
-            let leads = is_used && shard.role() == Role::Leading && !shard.book().is_restoring();
-            if leads && checked.get(&shard.id) == Some(&wanted) {
-                continue;
-            }
-            checked.remove(&shard.id);
-            if leads && job.run(pin!(update_shard(&management, shard.id))).await {
-                checked.insert(shard.id, wanted);
+            if level < feature::OPT_INS || shard.role() != Role::Leading || shard.book().is_restoring() {
+                self.checked.remove(&shard.id);
+            } else if self.checked.get(&shard.id) != Some(&wanted) {
+                self.checked.remove(&shard.id);
+                match job.run(pin!(update_shard(management, shard.id))).await {
+                    Ok(()) => drop(self.checked.insert(shard.id, wanted)),
+                    Err(cause) => result = Err(cause),
+                }
             }
         }
+        result
     }
 }
 
@@ -113,16 +121,16 @@ async fn catch_up(management: &Management, deadline: Instant) -> Result<(), ApiE
     Ok(Box::pin(management.accounts.catch_up_all(deadline)).await?)
 }
 
-/// Updates the carriers of a shard's local replica. Returns whether all of them are up to date.
-async fn update_shard(management: &Management, shard: ShardId) -> bool {
+/// Updates the carriers of a shard's local replica. An error says why one of them is not up to date.
+async fn update_shard(management: &Management, shard: ShardId) -> Result<(), String> {
     let mut next = Some(ReadCarriers { shard: shard.0, ..ReadCarriers::default() });
-    let mut is_done = true;
+    let mut result = Ok(());
     while let Some(query) = next {
-        let Some(part) = management.carriers.carriers_here(&query).await else { return false };
+        let part = management.carriers.carriers_here(&query).await.ok_or("the shard has left this node")?;
         let deadline = Instant::now() + WAIT_MAX;
         // A node that is behind would bring back old terms.
-        if !part.carriers.is_empty() && catch_up(management, deadline).await.is_err() {
-            return false;
+        if !part.carriers.is_empty() {
+            catch_up(management, deadline).await.map_err(cause_of)?;
         }
         let mut by_owner: BTreeMap<String, Vec<CarrierView>> = BTreeMap::new();
         for view in part.carriers {
@@ -137,13 +145,18 @@ async fn update_shard(management: &Management, shard: ShardId) -> bool {
             {
                 updates.push(update(management, owner, views, deadline));
             }
-            // A refusal would only be repeated.
-            let is_final = |result: Result<bool, WriteError>| matches!(result, Ok(true) | Err(WriteError::Full { .. }));
-            is_done &= join_all(updates).await.into_iter().all(is_final);
+            for updated in join_all(updates).await {
+                match updated {
+                    // A refusal would only be repeated.
+                    Ok(true) | Err(WriteError::Full { .. }) => {}
+                    Ok(false) => result = Err("other changes of an opt-in keep interfering".to_owned()),
+                    Err(error) => result = Err(error.to_string()),
+                }
+            }
         }
         next = part.next;
     }
-    is_done
+    result
 }
 
 /// Updates some carriers of one owner. Returns false if one of them has changed since it was read.

@@ -68,6 +68,7 @@ fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     let amount = |micros| {
         plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
     };
+    lines.extend(explained.actor.as_ref().map(|actor| in_line(&andante_base::words::actor(actor)).to_string()));
     if let Some(factor) = explained.floor_factor {
         lines.push(format!("delivered  {}. An opt-in has no goal and no plan", amount(settled_micros)));
         lines.push(format!("floor      {}", floor(factor)));

@@ -1,0 +1,62 @@
+//! Decides when missing reports are worth an alarm. Pacing reacts to every gap, but a daily log leaves one each day.
+
+use super::{
+    Pacer,
+    silence::{LONG_STALL_MS, MISSING_MAX_MS},
+    watermark::Watermark,
+};
+use crate::{
+    book::{Book, CampaignState},
+    day::HOUR_MS,
+    proto::Cohort,
+};
+
+/// The fewest silent tokens of a stall. A campaign that has never had reports needs twice as many.
+const SILENT_MIN: u64 = 10;
+/// Reports have stopped below this part of their usual share.
+const STOPPED_BELOW: f64 = 0.1;
+/// Some have stopped below this part, if that has lasted longer than any daily rhythm.
+const REDUCED_BELOW: f64 = 0.7;
+const REDUCED_MS: u64 = 30 * HOUR_MS;
+/// A campaign's reports are punctual if it has billed this many plays in time, and as many for each late one.
+const PUNCTUAL_PLAYS: u64 = 10;
+
+/// Placements whose reports are overdue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stall {
+    /// When the first of them was made.
+    pub since_ms: u64,
+    /// Their number.
+    pub placements: u64,
+}
+
+impl Pacer {
+    /// Finds a campaign's overdue reports. Also returns the number of allowances that it had to read.
+    pub fn stall(&self, book: &Book, campaign: &CampaignState, now_ms: u64) -> (Option<Stall>, usize) {
+        let (watermark, read) = self.silence.clone().watermark_at(book, campaign, now_ms);
+        let mut gaps = watermark.gaps.iter().filter(|gap| !watermark.has_passed(gap));
+        let overdue = gaps.clone().any(|gap| is_overdue(gap, &watermark, campaign, now_ms));
+        let placements = gaps.clone().map(|gap| gap.silent).sum();
+        (gaps.next().filter(|_| overdue).map(|first| Stall { since_ms: first.from_ms, placements }), read)
+    }
+}
+
+fn is_overdue(gap: &Cohort, watermark: &Watermark, campaign: &CampaignState, now_ms: u64) -> bool {
+    let CampaignState { spec, counters, .. } = campaign;
+    let silent_min = if watermark.at_ms == 0 { 2 * SILENT_MIN } else { SILENT_MIN };
+    if gap.silent < silent_min || gap.until_ms + MISSING_MAX_MS < now_ms {
+        return false;
+    }
+    let in_time = counters.billed.saturating_sub(counters.billed_late);
+    let is_punctual = spec.late_window_ms == 0 || in_time >= PUNCTUAL_PLAYS * counters.billed_late.max(1);
+    if gap.reported_share() > STOPPED_BELOW * watermark.usual {
+        let has_lasted = gap.until_ms - gap.from_ms >= REDUCED_MS;
+        return is_punctual && has_lasted && gap.reported_share() < REDUCED_BELOW * watermark.usual;
+    }
+    // The watermark moves only a hold time after the reports have resumed.
+    let mut later =
+        campaign.open.values().chain(campaign.closed.values()).filter(|it| it.issue_until_ms > gap.until_ms);
+    let has_resumed = later.any(|allowance| allowance.settled_count > 0);
+    let wait_ms = if is_punctual { spec.hold_ms } else { LONG_STALL_MS };
+    !has_resumed && now_ms >= gap.from_ms + spec.hold_ms + wait_ms.min(spec.late_window_ms)
+}

@@ -1,0 +1,108 @@
+//! The kinds of the status's findings. Their names are labels of a metric, so they never change.
+
+use andante_api::v1::Remark;
+
+use crate::records::Finding;
+
+macro_rules! kinds {
+    ($($kind:ident = $name:literal,)+) => {
+        /// What a finding is about. `deploy/alerts.md` lists the kinds.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Kind {
+            $(#[doc = $name] $kind,)+
+        }
+
+        impl Kind {
+            /// All kinds.
+            pub const ALL: &[Self] = &[$(Self::$kind),+];
+
+            /// Its name in the status and in the metric.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $name,)+
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    CallersRefused = "callers_refused",
+    ReportsStopped = "reports_stopped",
+    SupervisorRestarts = "supervisor_restarts",
+    TokenExpires = "token_expires",
+    MonthOverdue = "month_overdue",
+    ClockUnconfirmed = "clock_unconfirmed",
+    DiskFills = "disk_fills",
+    WorkFails = "work_fails",
+    ReplicasDiffer = "replicas_differ",
+    NodeSilent = "node_silent",
+    MajorityLost = "majority_lost",
+    LinkBroken = "link_broken",
+    ShardUnavailable = "shard_unavailable",
+    ReplicaStuck = "replica_stuck",
+    LinkFails = "link_fails",
+    MemoryLow = "memory_low",
+    DiskFull = "disk_full",
+    DiskLow = "disk_low",
+    DiskSlow = "disk_slow",
+    StateStoreHangs = "state_store_hangs",
+    ClockUntrusted = "clock_untrusted",
+    AddressUnconfirmed = "address_unconfirmed",
+    NodeCopied = "node_copied",
+    UnderReplicated = "under_replicated",
+    ShardMoving = "shard_moving",
+    CatalogBehind = "catalog_behind",
+    StatusOutdated = "status_outdated",
+    Restoring = "restoring",
+    BackupOverdue = "backup_overdue",
+    CertificateExpired = "certificate_expired",
+    OtherCluster = "other_cluster",
+    CertificateExpires = "certificate_expires",
+    AuthorityReplacement = "authority_replacement",
+    TwoNodes = "two_nodes",
+    UpgradeHeld = "upgrade_held",
+    NodeCordoned = "node_cordoned",
+    ConnectionsFull = "connections_full",
+    NoListenerCostLimit = "no_listener_cost_limit",
+    ZoneSurvived = "zone_survived",
+    ZoneCritical = "zone_critical",
+    Uneven = "uneven",
+    BalancerWaits = "balancer_waits",
+}
+
+/// The kinds that need an operator although the cluster itself is healthy.
+pub const WARNINGS: [Kind; 8] = [
+    Kind::CallersRefused,
+    Kind::ReportsStopped,
+    Kind::SupervisorRestarts,
+    Kind::TokenExpires,
+    Kind::MonthOverdue,
+    Kind::ClockUnconfirmed,
+    Kind::DiskFills,
+    Kind::WorkFails,
+];
+
+/// Whether a note of the status has one of those kinds.
+pub fn is_warning(remark: &Remark) -> bool {
+    WARNINGS.iter().any(|kind| kind.name() == remark.kind)
+}
+
+impl Kind {
+    /// A finding of this kind, with the command that comes next. The command may be empty.
+    pub fn remark(self, text: impl Into<String>, command: impl Into<String>) -> Remark {
+        Remark { kind: self.name().to_owned(), text: text.into(), command: command.into() }
+    }
+}
+
+impl From<Remark> for Finding {
+    fn from(Remark { kind, text, command }: Remark) -> Self {
+        Self { kind, text, command }
+    }
+}
+
+impl From<Finding> for Remark {
+    fn from(Finding { kind, text, command }: Finding) -> Self {
+        Self { kind, text, command }
+    }
+}

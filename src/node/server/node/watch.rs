@@ -1,0 +1,69 @@
+//! Judges the cluster at intervals, so that the metrics have the same findings as the status.
+
+use andante_api::v1::GetClusterStatusResponse;
+use andante_cluster::host::Leadership;
+use andante_status::{self as status, Difference, Reports, Seen};
+use tokio::time::{Duration, Instant, sleep};
+
+use super::{
+    backup_schedules::overdue_backups, condition::note_differences, sampled::Sampled, status::replication_factor,
+    verified_time::unverified_hours,
+};
+
+/// Each round calls every node.
+const EVERY: Duration = Duration::from_secs(10);
+/// A node that does not answer within this time counts as down.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The directory's leader does the work, and so does a node that knows of none. While a replica is marked as damaged, every
+/// node compares the digests.
+pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, clock, .. }: &Sampled) {
+    let mut earlier_reports = Reports::new();
+    let mut logged: Vec<Difference> = Vec::new();
+    loop {
+        sleep(EVERY).await;
+        let leadership = *host.directory_leadership().borrow();
+        let leads = matches!(leadership, Leadership::Leader { .. });
+        let is_alone = matches!(leadership, Leadership::Follower { leader: None }) && !host.is_serve_only();
+        let deadline = Instant::now() + NODE_TIMEOUT;
+        let before = std::mem::take(&mut earlier_reports);
+        let mut judged = GetClusterStatusResponse::default();
+        let mut found = Vec::new();
+        if leads || is_alone {
+            let (reports, catalogs, conditions) = tokio::join!(
+                host.reports_without_probes(deadline),
+                topology.catalog_lags(deadline),
+                condition.and_others(host, deadline)
+            );
+            found = note_differences(host, &conditions);
+            let directory = host.directory().borrow().clone();
+            judged = status::judge(&Seen {
+                directory: &directory,
+                is_current: leads,
+                replication_factor: replication_factor(&directory),
+                reports: &reports,
+                stuck: &status::stuck(&before, &reports),
+                catalogs: &catalogs,
+                conditions: &conditions,
+                overdue_backups: &overdue_backups(&directory, clock.agreed_ms()),
+                now_ms: clock.now_ms(),
+                unverified_hours: unverified_hours(clock),
+            });
+            earlier_reports = reports;
+        } else if !host.differing().is_empty() {
+            note_differences(host, &condition.and_others(host, deadline).await);
+        }
+        metrics.set_findings(&[judged.troubles, judged.notes].concat());
+
+        // Only the leader shows the other figures, so that they can be summed over the nodes.
+        found.retain(|_| leads);
+        let lacking = judged.shards.iter().chain(&judged.directory).filter(|group| leads && group.under_replicated);
+        metrics.under_replicated_shards.set(lacking.count() as i64);
+        metrics.critical_zones.set(if leads { status::critical_zones(&judged.zones) as i64 } else { 0 });
+        metrics.diverged_shards.set(found.len() as i64);
+        for Difference { shard, index, majority, others } in found.iter().filter(|found| !logged.contains(found)) {
+            tracing::error!(shard, index, ?majority, ?others, "the replicas of a shard have different data");
+        }
+        logged = found;
+    }
+}

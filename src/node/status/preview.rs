@@ -1,0 +1,124 @@
+//! The status that a cluster will have after a plan, as far as its replicas and leaders are concerned.
+
+use andante_api::v1::{GetClusterStatusResponse, NodeStatus, OperationKind, OperationSpec, ReplicaStatus, ShardStatus};
+use andante_cluster::{NodeId, directory::OperationStep};
+
+use super::{is_in_step, operation, safety::voters};
+
+/// `targets` has the shard and the new nodes of each step. A shard's leader is 0 if an election will decide it.
+pub fn after(
+    status: &GetClusterStatusResponse,
+    spec: &OperationSpec,
+    targets: &[(u32, &[NodeId])],
+) -> GetClusterStatusResponse {
+    let mut then = status.clone();
+    let target_of = |shard: u32| targets.iter().rfind(|(of, _)| *of == shard).map(|(_, nodes)| *nodes);
+    let rests = |node: NodeId| {
+        let cordon = node_of(status, node).and_then(|node| node.cordon.as_ref());
+        cordon.is_some_and(|cordon| cordon.maintenance)
+            || spec.kind() == OperationKind::Maintain && spec.node_id == node
+    };
+    for shard in &mut then.shards {
+        let target = target_of(shard.shard);
+        if let Some(nodes) = target {
+            place(status, shard, nodes);
+        }
+        let can_lead = |replica: &ReplicaStatus| is_in_step(replica) && !replica.unfit && !rests(replica.node_id);
+        let preferred = target.and(shard.replicas.first()).filter(|first| can_lead(first)).map(|first| first.node_id);
+        let stays = !rests(shard.leader) && target.is_none_or(|nodes| nodes.contains(&shard.leader));
+        shard.leader = preferred.unwrap_or(if stays { shard.leader } else { 0 });
+    }
+    let removes = matches!(spec.kind(), OperationKind::Decommission | OperationKind::Replace);
+    then.nodes.retain(|node| !(removes && operation::nodes_of(spec).contains(&node.node_id)));
+    let Some(directory) = &mut then.directory else { return then };
+    if let Some(nodes) = target_of(OperationStep::DIRECTORY) {
+        place(status, directory, nodes);
+    } else if removes || spec.kind() == OperationKind::Replicate {
+        let count = voters(directory).count().max(spec.replication_factor as usize);
+        let nodes = next_voters(&then.nodes, directory, count);
+        place(status, directory, &nodes);
+    }
+    then
+}
+
+fn node_of(status: &GetClusterStatusResponse, id: NodeId) -> Option<&NodeStatus> {
+    status.nodes.iter().find(|node| node.node_id == id)
+}
+
+/// Puts a group on these nodes. A new replica is in step if its node answers.
+fn place(status: &GetClusterStatusResponse, group: &mut ShardStatus, nodes: &[NodeId]) {
+    let replica = |&node_id: &NodeId| {
+        let follows = node_of(status, node_id).is_some_and(|node| node.error.is_empty());
+        // Every node has a replica of the directory, which shows its fitness.
+        let unfit =
+            status.directory.iter().flat_map(|all| &all.replicas).any(|one| one.node_id == node_id && one.unfit);
+        let present = voters(group).find(|voter| voter.node_id == node_id).copied();
+        present.unwrap_or(ReplicaStatus { node_id, voter: true, follows, unfit, ..Default::default() })
+    };
+    group.replicas = nodes.iter().map(replica).collect();
+    group.target = nodes.to_vec();
+}
+
+/// The directory keeps its voters, and fills their number with nodes that answer, from the zones with the fewest.
+fn next_voters(nodes: &[NodeStatus], directory: &ShardStatus, count: usize) -> Vec<NodeId> {
+    let votes = |node: &&NodeStatus| voters(directory).any(|voter| voter.node_id == node.node_id);
+    let (mut chosen, mut others): (Vec<_>, Vec<_>) = nodes.iter().filter(|node| !node.serve_only).partition(votes);
+    while chosen.len() < count {
+        let rank =
+            |node: &NodeStatus| (!node.error.is_empty(), chosen.iter().filter(|it| it.zone == node.zone).count());
+        let Some(best) = (0..others.len()).min_by_key(|at| rank(others[*at])) else { break };
+        chosen.push(others.remove(best));
+    }
+    chosen.iter().map(|node| node.node_id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::Link;
+
+    use super::*;
+    use crate::Safety;
+
+    /// The shard and the directory are on nodes 1 to 3. Node 4 is unfit, and node 5 shares the zone of node 1.
+    fn status() -> GetClusterStatusResponse {
+        let node = |(node_id, zone): (u64, &str)| NodeStatus { node_id, zone: zone.into(), ..Default::default() };
+        let replica = |node_id| ReplicaStatus {
+            node_id,
+            voter: node_id < 4,
+            follows: true,
+            unfit: node_id == 4,
+            ..Default::default()
+        };
+        let group = |last| ShardStatus { leader: 1, replicas: (1..=last).map(replica).collect(), ..Default::default() };
+        let nodes = (1..).zip(["a", "b", "c", "c", "a"]).map(node).collect();
+        GetClusterStatusResponse { nodes, shards: vec![group(3)], directory: Some(group(5)), ..Default::default() }
+    }
+
+    #[test]
+    fn a_preview_has_the_safety_and_the_real_leader_after_its_plan() {
+        for (target, failures, zones, leader, is_lower) in [
+            ([5, 2, 3], 1, "abc", 5, false),
+            ([4, 1, 2], 0, "abc", 1, true),
+            ([1, 2, 5], 1, "bc", 1, true),
+            ([4, 2, 3], 0, "ab", 0, true),
+        ] {
+            let then = after(&status(), &OperationSpec::default(), &[(0, &target)]);
+            let safety = Safety::of(&then);
+            assert_eq!(
+                (safety.failures, &*safety.safe_zones().concat(), then.shards[0].leader),
+                (failures, zones, leader)
+            );
+            assert_eq!(safety.is_below(&Safety::of(&status())), is_lower, "{target:?}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_does_not_survive_the_loss_of_its_only_detour() {
+        let mut status = status();
+        status.nodes[0].links.push(Link { node_id: 2, up: true, via_node_id: 3 });
+        status.nodes[1].links.push(Link { node_id: 1, up: true, via_node_id: 3 });
+        assert_eq!(Safety::of(&status).failures, 1);
+        status.nodes.truncate(3);
+        assert_eq!((Safety::of(&status).failures, Safety::of(&status).safe_zones()), (0, vec!["a", "b"]));
+    }
+}
