@@ -865,3 +865,57 @@ tests:
             exp_annotations:
               summary: "Node node-1:7401 drops log lines, because their reader is too slow"
               runbook: deploy/alerts.md#andanteloglinesdropped
+
+  - name: each warning of the status fires until it is gone, and a mere note does not
+    interval: 1m
+    input_series:
+      - { series: 'andante_status_findings{job="andante",kind="callers_refused"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="reports_stopped"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="supervisor_restarts"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="token_expires"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="month_overdue"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="clock_unconfirmed"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="disk_fills"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="work_fails"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="uneven"}', values: '1x10 0x10' }
+    alert_rule_test:
+      - alertname: AndanteBillingStops
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: andante, kind: callers_refused, severity: critical }
+            exp_annotations:
+              summary: "Promotion or billing has stopped: callers_refused"
+              runbook: deploy/alerts.md#andantebillingstops
+          - exp_labels: { job: andante, kind: reports_stopped, severity: critical }
+            exp_annotations:
+              summary: "Promotion or billing has stopped: reports_stopped"
+              runbook: deploy/alerts.md#andantebillingstops
+          - exp_labels: { job: andante, kind: supervisor_restarts, severity: critical }
+            exp_annotations:
+              summary: "Promotion or billing has stopped: supervisor_restarts"
+              runbook: deploy/alerts.md#andantebillingstops
+      - { alertname: AndanteBillingStops, eval_time: 13m, exp_alerts: [] }
+      - alertname: AndanteStatusWarns
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: andante, kind: token_expires, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: token_expires"
+              runbook: deploy/alerts.md#andantestatuswarns
+          - exp_labels: { job: andante, kind: month_overdue, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: month_overdue"
+              runbook: deploy/alerts.md#andantestatuswarns
+          - exp_labels: { job: andante, kind: clock_unconfirmed, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: clock_unconfirmed"
+              runbook: deploy/alerts.md#andantestatuswarns
+          - exp_labels: { job: andante, kind: disk_fills, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: disk_fills"
+              runbook: deploy/alerts.md#andantestatuswarns
+          - exp_labels: { job: andante, kind: work_fails, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: work_fails"
+              runbook: deploy/alerts.md#andantestatuswarns
+      - { alertname: AndanteStatusWarns, eval_time: 13m, exp_alerts: [] }

@@ -353,6 +353,22 @@ groups:
           summary: "The disk of {{ $labels.instance }} is nearly full, so new campaigns are refused"
           runbook: deploy/alerts.md#andantedisklow
 
+      - alert: AndanteBillingStops
+        expr: max by (job, kind) (andante_status_findings{kind=~"callers_refused|reports_stopped|supervisor_restarts"}) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "Promotion or billing has stopped: {{ $labels.kind }}"
+          runbook: deploy/alerts.md#andantebillingstops
+
+      - alert: AndanteStatusWarns
+        expr: max by (job, kind) (andante_status_findings{kind=~"token_expires|month_overdue|clock_unconfirmed|disk_fills|work_fails"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The status has a warning: {{ $labels.kind }}"
+          runbook: deploy/alerts.md#andantestatuswarns
+
       - alert: AndanteTableFills
         expr: max by (job, table) (andante_table_fill_ratio) > 0.8
         for: 10m
