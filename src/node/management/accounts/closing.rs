@@ -48,10 +48,7 @@ pub(crate) struct Closing {
     /// The decimals of invoices and the number of restores that those times rest on.
     basis: (Option<u32>, usize),
     retry_ms: u64,
-    /// When the owners whose last month is not final yet are due.
-    waiting: BTreeMap<String, u64>,
-    /// When each owner has last failed. Such owners come last, so that they stop no other.
-    failed: BTreeMap<String, u64>,
+    owners: Owners,
     /// The result of the latest search.
     result: Result<(), String>,
     /// A day of the oldest month that is not closed for all owners, and when it should be.
@@ -68,8 +65,7 @@ impl Chore for Closing {
             idle_ms: 0..0,
             basis: (None, 0),
             retry_ms: RETRY_MS,
-            waiting: BTreeMap::new(),
-            failed: BTreeMap::new(),
+            owners: Owners::default(),
             result: Ok(()),
             next_month: None,
         }
@@ -137,39 +133,56 @@ impl Closing {
         let finality = statement::finality(last, report.summary.unwrap_or_default().final_from_ms, now_ms);
         self.next_month = Some((last, finality.from_ms));
 
-        self.waiting.retain(|_, due_ms| *due_ms > now_ms);
         let mut owners = by_owner(report.rows.into_iter().map(|row| row.owner));
-        owners.shared_sort_by_key(|spellings| self.failed.get(&spellings[0]).copied());
-        self.close_each(owners, now_ms).await?;
+        owners.retain(|spellings| management.accounts.record(&spellings[0]).closed_until_day < until);
+        let close = |spellings: Vec<String>| async move {
+            Box::pin(management.close_months(&spellings, now_ms, Instant::now() + WAIT_MAX)).await.map_err(cause_of)
+        };
+        self.owners.close_each(owners, now_ms, close).await?;
         match finality.is_final {
             true => self.next_month = Some(self.open_month(now_ms)),
             false => next_ms = next_ms.min(finality.from_ms),
         }
         let first_due_ms =
-            self.waiting.values().min().map_or(u64::MAX, |due_ms| (*due_ms).max(now_ms + SEARCH_EVERY_MS));
+            self.owners.waiting.values().min().map_or(u64::MAX, |due_ms| (*due_ms).max(now_ms + SEARCH_EVERY_MS));
         corrected.map(|()| next_ms.min(first_due_ms))
     }
+}
 
-    async fn close_each(&mut self, owners: Vec<Vec<String>>, now_ms: u64) -> Result<(), String> {
-        let management = &self.management;
-        let until = first_open_day(now_ms);
+/// What earlier searches have learned about single owners.
+#[derive(Default)]
+struct Owners {
+    /// When the owners whose last month is not final yet are due.
+    waiting: BTreeMap<String, u64>,
+    /// When each owner has last failed. Such owners come last, so that they stop no other.
+    failed: BTreeMap<String, u64>,
+}
+
+impl Owners {
+    /// `close` gets the spellings of an owner, and returns when its next month is due.
+    async fn close_each<F: Future<Output = Result<Option<u64>, String>>>(
+        &mut self,
+        mut owners: Vec<Vec<String>>,
+        now_ms: u64,
+        close: impl Fn(Vec<String>) -> F,
+    ) -> Result<(), String> {
+        self.waiting.retain(|_, due_ms| *due_ms > now_ms);
+        owners.retain(|spellings| !self.waiting.contains_key(&spellings[0]));
+        owners.shared_sort_by_key(|spellings| self.failed.get(&spellings[0]).copied());
         let mut result = Ok(());
         let mut failing = Duration::ZERO;
         for spellings in owners {
             checkpoint().await;
             let owner = &spellings[0];
-            if self.waiting.contains_key(owner) || management.accounts.record(owner).closed_until_day >= until {
-                continue;
-            }
             let began = Instant::now();
-            match Box::pin(management.close_months(&spellings, now_ms, began + WAIT_MAX)).await {
+            match close(spellings.clone()).await {
                 Ok(due_ms) => {
                     self.failed.remove(owner);
                     self.waiting.extend(due_ms.map(|due_ms| (owner.clone(), due_ms)));
                 }
-                Err(error) => {
+                Err(cause) => {
                     self.failed.insert(owner.clone(), now_ms);
-                    result = Err(format!("for the owner {owner:?}, {}", cause_of(error)));
+                    result = Err(format!("for the owner {owner:?}, {cause}"));
                     failing += began.elapsed();
                 }
             }
@@ -207,4 +220,33 @@ async fn correct_closed_months(management: &Management) -> Result<(), ApiError> 
         }
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_owner_that_fails_quickly_or_slowly_is_named_and_stops_no_other() {
+        for (fails_after, searches) in [(Duration::ZERO, 1), (FAILING_MAX, 2)] {
+            let closed = &RefCell::new(Vec::new());
+            let close = |spellings: Vec<String>| async move {
+                if spellings[0] == "a" {
+                    tokio::time::sleep(fails_after).await;
+                    return Err("it is full".to_owned());
+                }
+                closed.borrow_mut().extend(spellings);
+                Ok(None)
+            };
+            let mut owners = Owners::default();
+            for now_ms in 0..searches {
+                let result =
+                    owners.close_each(by_owner(["a", "b", "c"].map(String::from).into_iter()), now_ms, close).await;
+                assert_eq!(result, Err("for the owner \"a\", it is full".to_owned()));
+            }
+            assert_eq!(*closed.borrow(), ["b", "c"]);
+        }
+    }
 }
