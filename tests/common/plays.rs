@@ -35,12 +35,15 @@ pub(crate) struct Plays {
 
 impl Plays {
     pub(crate) fn start(nodes: usize, shards: u32) -> Self {
-        let mode = Mode { shards, ..Mode::counted() };
-        let cluster = mode.start(nodes);
-        let runtime = Runtime::new().expect("a runtime");
-        let client = mode.client(&runtime, cluster.addresses(), RETRY_LOST_SCORES);
+        let plays = Self::without_campaigns(Mode { shards, ..Mode::counted() }.start(nodes));
         let spec = |i| v1::CampaignSpec { price_micros: PRICE_MICROS, late_window_ms: Some(3_600_000), ..spec(i) };
-        runtime.block_on(import(&client, (0..CAMPAIGNS).map(spec)));
+        plays.runtime.block_on(import(&plays.client, (0..CAMPAIGNS).map(spec)));
+        plays
+    }
+
+    pub(crate) fn without_campaigns(cluster: Cluster) -> Self {
+        let runtime = Runtime::new().expect("a runtime");
+        let client = Mode::counted().client(&runtime, cluster.addresses(), RETRY_LOST_SCORES);
         Self { cluster, client, runtime, counter: Cell::new(0) }
     }
 
@@ -97,6 +100,8 @@ impl Plays {
             words.split(' ').chain(["--timeout-ms", "60000"].into_iter().filter(|_| !is_offline)).collect();
         let mut command = andante(&self.cluster, &words);
         command.current_dir(self.cluster.dir()).env("ANDANTE_ADDR", self.cluster.addresses().join(","));
+        // A command shares the shifted clock of its node.
+        command.envs(self.cluster.members[0].env.iter().cloned());
         command
     }
 

@@ -100,12 +100,12 @@ impl Member {
 
     /// The node's response to an HTTP GET, including the head.
     pub fn get(&self, path: &str) -> Option<String> {
-        let mut stream = TcpStream::connect_timeout(&self.http, REQUEST_TIMEOUT).ok()?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n").as_bytes()).ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).ok()?;
-        Some(response)
+        get(self.http, path)
+    }
+
+    /// Like [`Member::get`], for a page of the console.
+    pub fn page(&self, path: &str) -> Option<String> {
+        get(self.grpc, path)
     }
 
     /// The value of a metric. `name` includes the labels, if the metric has any.
@@ -399,4 +399,13 @@ pub fn copy_dir(from: &Path, to: &Path) {
     }
     let copied = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.is_ok_and(|status| status.success()), "{} cannot be copied", from.display());
+}
+
+fn get(address: SocketAddr, path: &str) -> Option<String> {
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n").as_bytes()).ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response)
 }

@@ -4,6 +4,7 @@ mod compaction;
 mod duckdb;
 mod export;
 mod faults;
+mod invoices;
 mod plays;
 mod recovery;
 mod storage;

@@ -1,0 +1,213 @@
+//! The API, the console and `invoices.sql` agree with an accountant's own books, also after the manual's steps for a restore.
+
+use std::{collections::BTreeMap, fs, process::Command, time::UNIX_EPOCH};
+
+use andante_api::v1;
+use andante_testkit::{
+    cluster::{Cluster, until},
+    skip::or_skip,
+};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use serde_json::json;
+
+use super::duckdb::{DuckDb, guide_query};
+use crate::common::{Mode, plays::Plays, repository, succeed};
+
+const OWNERS: [&str; 3] = ["0042", "label", "other"];
+const LIMIT_MICROS: i64 = 500_000_000_000_000;
+/// Noon on 10 March 2027.
+const MARCH_10_S: i64 = 1_804_680_000;
+const CENT_MICROS: i64 = 10_000;
+
+/// One owner in the accountant's books. All amounts are micros.
+#[derive(Debug, Default)]
+struct Account {
+    invoices: Vec<i64>,
+    payments: BTreeMap<String, i64>,
+    /// These two belong to the open month.
+    plays: i64,
+    adjusted: i64,
+}
+
+impl Account {
+    fn close_month(&mut self) {
+        let due = std::mem::take(&mut self.plays) + std::mem::take(&mut self.adjusted);
+        self.invoices.push(due.signum() * ((due.abs() + CENT_MICROS / 2) / CENT_MICROS) * CENT_MICROS);
+    }
+
+    fn balance(&self) -> i64 {
+        self.invoices.iter().sum::<i64>() + self.adjusted - self.payments.values().sum::<i64>()
+    }
+}
+
+fn amount(micros: i64) -> String {
+    format!("{}", micros as f64 / 1e6)
+}
+
+struct History {
+    plays: Plays,
+    books: [Account; 3],
+    rng: StdRng,
+}
+
+impl History {
+    /// Restarts the node in the second week of a month of 2027.
+    fn go_to(&mut self, month: u32, faketime: &str) {
+        let now_s = UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs() as i64;
+        let shift = format!("{:+}", MARCH_10_S + i64::from(month - 3) * 31 * 86_400 - now_s);
+        let cluster = &mut self.plays.cluster;
+        if cluster.members[0].pid().is_some() {
+            cluster.terminate(0);
+        }
+        cluster.members[0].env = vec![
+            ("LD_PRELOAD", faketime.into()),
+            ("FAKETIME", shift.into()),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
+        ];
+        cluster.restart(0);
+        self.plays.exits(0, "server confirm-clock");
+    }
+
+    fn run_campaigns(&mut self, month: u32) {
+        for (owner, account) in OWNERS.iter().zip(&mut self.books) {
+            let price = self.rng.random_range(1..900_000);
+            let terms = format!("--budget 100000000 --price {} --end +2d --late-window 7d", amount(price));
+            self.plays.exits(0, &format!("campaign create c-{owner}-{month} --owner {owner} --track load-0 {terms}"));
+            let tokens = self.plays.bill(self.rng.random_range(2..12));
+            let reversed = self.rng.random_range(1..tokens.len());
+            self.plays.reverse(&tokens[..reversed]);
+            account.plays += price * (tokens.len() - reversed) as i64;
+            self.plays.exits(0, &format!("campaign end c-{owner}-{month}"));
+        }
+    }
+
+    /// Books each kind of entry twice, for random owners.
+    fn book_entries(&mut self) {
+        for kind in ["pay", "correct", "pay", "cancel", "charge", "credit"].repeat(2) {
+            let at = self.rng.random_range(0..OWNERS.len());
+            let owner = OWNERS[at];
+            let account = &mut self.books[at];
+            let micros = if kind == "cancel" { 0 } else { self.rng.random_range(1..500) * CENT_MICROS };
+            let id = format!("entry-{}", self.rng.random::<u64>());
+            let earlier = account.payments.keys().nth(self.rng.random_range(0..=account.payments.len())).cloned();
+            let command = match (kind, earlier) {
+                ("pay", _) => {
+                    account.payments.insert(id.clone(), micros);
+                    format!("owner pay {owner} {} --reference {id}", amount(micros))
+                }
+                ("charge" | "credit", _) => {
+                    account.adjusted += if kind == "charge" { micros } else { -micros };
+                    format!("adjust {id} --owner {owner} --{kind} {} --reason agreed", amount(micros))
+                }
+                (_, Some(id)) => {
+                    account.payments.insert(id.clone(), micros);
+                    format!("owner pay {owner} {} --reference {id} --correct", amount(micros))
+                }
+                (_, None) => continue,
+            };
+            self.plays.exits(0, &command);
+        }
+    }
+
+    fn audit(&self, duckdb: &DuckDb) {
+        let Plays { cluster, client, runtime, .. } = &self.plays;
+        for (owner, account) in OWNERS.iter().zip(&self.books) {
+            let request = v1::GetOwnerRequest { owner: (*owner).into(), with_usage: true };
+            let usage = until("the months to close and the ended campaigns to return their credit", || {
+                let reply = runtime.block_on(client.get_owner(request.clone())).expect("reads");
+                let is_closed = reply.owner?.last_closed_day == "2027-04-30";
+                reply.usage.filter(|usage| is_closed && usage.open_budgets_micros == 0)
+            });
+            let expected = [account.balance(), account.plays, LIMIT_MICROS - account.balance() - account.plays];
+            assert_eq!([usage.balance_micros(), usage.uninvoiced_micros, usage.free_credit_micros()], expected);
+            let balance = format!("{:.2}\u{a0}EUR", account.balance() as f64 / 1e6);
+            for (path, before) in [("/owner/account?name", "Balance</dt><dd>"), ("/owners?search", "\"Balance\">")] {
+                let page = cluster.members[0].page(&format!("{path}={owner}")).expect("a page");
+                assert!(page.contains(&format!("{before}{balance}")), "{balance} is not in {page}");
+            }
+        }
+        self.plays.exits(0, "feed run export --once");
+        let invoices = "SELECT owner, list(invoiced_micros ORDER BY month) AS invoices FROM months WHERE month < '2027-05' GROUP BY ALL";
+        let (views, balances) = guide_query("Invoices, payments and balances.").rsplit_once(';').expect("has views");
+        let sql = format!(
+            "{views}; SELECT invoices, paid_micros, balance_micros FROM ({balances}) JOIN ({invoices}) USING (owner) ORDER BY owner"
+        );
+        let row = |it: &Account| json!({"invoices": it.invoices, "paid_micros": it.payments.values().sum::<i64>(), "balance_micros": it.balance()});
+        assert_eq!(duckdb.query(cluster.dir(), &sql), self.books.each_ref().map(row));
+    }
+
+    /// Follows "Repeat what was lost", with the commands of its table.
+    fn repeat_what_was_lost(&self, lost: &Plays, duckdb: &DuckDb) {
+        let manual = fs::read_to_string(repository("deploy/backup.md")).expect("reads");
+        fs::write(lost.path("missing.json"), self.plays.exits(0, "owner journal --default --json").0).expect("writes");
+        let sql =
+            ["Invoices, payments and balances.", "Payments and adjustments to repeat."].map(guide_query).join(";");
+        let rows = duckdb.query(lost.cluster.dir(), &sql);
+        // The operator goes through the list twice.
+        for row in rows.iter().chain(&rows) {
+            let cell = |column: &str| row[column].as_str().unwrap_or_default();
+            let (_, rest) =
+                manual.split_once(&format!("| {} | `andante ", cell("event"))).expect("the table has the event");
+            let mut command = rest.split('`').next().expect("a command").to_owned();
+            for column in ["owner", "amount", "entry_id", "reason"] {
+                command = command.replace(&column.to_uppercase(), cell(column));
+            }
+            self.plays.exits(0, &command);
+        }
+    }
+}
+
+fn play(seed: u64) {
+    let test = "invoices";
+    let Some(duckdb) = DuckDb::install(test) else { return };
+    let found = succeed(Command::new("sh").args(["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"]));
+    let Some(faketime) = or_skip(test, found) else { return };
+    let setup = Mode { shards: 2, ..Mode::counted() }.setup(1).with_args(&["--set", "settings.close_grace_ms=0"]);
+    let node = || Plays::without_campaigns(Cluster::stopped(setup.clone()));
+    let mut history = History { plays: node(), books: Default::default(), rng: StdRng::seed_from_u64(seed) };
+    let first_exported = history.rng.random_range(3..=5);
+    for month in 3..=5 {
+        history.go_to(month, faketime.trim());
+        if month == 3 {
+            history.plays.exits(0, "cluster settings --set currency=EUR");
+            history.plays.exits(0, &format!("owner set-terms --default --set credit-limit={}", amount(LIMIT_MICROS)));
+        } else {
+            history.books.iter_mut().for_each(Account::close_month);
+        }
+        if month >= first_exported {
+            history.plays.exits(0, "feed run export --once");
+        }
+        history.run_campaigns(month);
+        history.book_entries();
+    }
+    history.audit(&duckdb);
+    history.plays.exits(0, "backup create saved");
+    history.book_entries();
+    history.plays.exits(0, "feed run export --once");
+
+    let lost = std::mem::replace(&mut history.plays, node());
+    history.plays.cluster.members[0].env.clone_from(&lost.cluster.members[0].env);
+    history.plays.cluster.restart(0);
+    if history.rng.random() {
+        history.plays.exits(0, "feed run export --once");
+    }
+    history.plays.exits(0, &format!("backup restore {}", lost.path("saved").display()));
+    history.repeat_what_was_lost(&lost, &duckdb);
+    history.audit(&duckdb);
+}
+
+#[test]
+fn a_history_with_a_restore_equals_the_books() {
+    play(0);
+}
+
+#[test]
+#[ignore = "repeats the test above with other seeds"]
+fn a_hundred_histories_equal_the_books() {
+    std::thread::scope(|scope| {
+        for first in 1..=4 {
+            scope.spawn(move || (first..=100).step_by(4).inspect(|seed| println!("seed {seed}")).for_each(play));
+        }
+    });
+}
