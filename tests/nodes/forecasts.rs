@@ -113,6 +113,31 @@ async fn all_nodes_count_keep_their_counts_across_a_restart_and_are_named_if_the
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_that_leave_together_pass_their_counts_on() {
+    let mut trio = Trio::start(2).await;
+    trio.add().await;
+    trio.add().await;
+    let api = trio.serve(0).await;
+    let client = client(api.addr, None);
+    for node in trio.running() {
+        trio.until("the node is ready", |trio| trio.node(node).ready().is_ok()).await;
+        send_traffic(trio.node(node)).await;
+    }
+    sleep(TIMEOUT).await;
+    let basis = async || forecast(&client, &[planned("a", "near")]).await.basis.expect("is set");
+    let before = basis().await.sampled_requests;
+    assert_eq!(before.div_ceil(REQUESTS), 5);
+
+    let [node_id, other] = [1, 2].map(|i| trio.node(i).info().node_id);
+    let kind = v1::OperationKind::Decommission.into();
+    let spec = Some(v1::OperationSpec { kind, node_id, other_node_ids: vec![other], ..Default::default() });
+    client.start_operation(v1::StartOperationRequest { spec, ..Default::default() }).await.expect("starts");
+    trio.until("both have left", |trio| trio.node(0).host().directory().borrow().nodes.len() == 3).await;
+    let after = basis().await;
+    assert_eq!((after.sampled_requests, after.missing_nodes), (before, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn nodes_of_an_earlier_release_are_named_as_missing() {
     let trio = Trio::of_level(4, 1, Settings::default()).await;
     let api = trio.serve(0).await;

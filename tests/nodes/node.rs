@@ -1,6 +1,7 @@
 //! Nodes in one process on in-memory stores: requests and outcomes, with crashes and restarts in between.
 
 mod clocks;
+mod findings;
 mod fixture;
 mod market_weeks;
 mod tasks;

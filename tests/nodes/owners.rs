@@ -472,3 +472,26 @@ async fn only_operators_see_the_backups_in_a_shared_status() {
     }
     served.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_operator_sees_the_failures_of_an_actor_and_its_label_does_not() {
+    let served = terms::guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    label.create(spec("a")).await;
+    let actor = async |caller: &Caller<'_>| {
+        let request = v1::ExplainCampaignRequest { name: "a".into() };
+        caller.call::<_, v1::ExplainCampaignResponse>(Method::ExplainCampaign, request).await.expect("explains").actor
+    };
+    let send_traffic = async || {
+        operator.call::<_, ()>(Method::Score, score_request("track-a", 1)).await.expect("scores");
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    };
+    send_traffic().await;
+    served.node.crash_actor("a").await.expect("its actor runs");
+    send_traffic().await;
+    let seen = actor(&operator).await.expect("is shown");
+    assert_eq!((seen.node_id, &*seen.state, seen.restarts), (1, "running", 1));
+    assert!(!seen.last_failure.is_empty() && seen.last_failure_ms > 0);
+    assert_eq!(actor(&label).await, None);
+}

@@ -12,8 +12,9 @@ use andante_campaign::{
 use andante_cluster::{Machine as _, ShardId, host::Leadership, placement::fitness::Unfit};
 use andante_status::why_not_stop;
 use andante_testkit::{
+    campaign,
     served::{Served, score_request},
-    trio::{PATIENCE, Trio},
+    trio::{PATIENCE, Trio, streamed},
 };
 use andante_virtual_time::wait_a_moment;
 use prost::Message as _;
@@ -78,7 +79,7 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_does_not_lead() {
-    let trio = Trio::start(1).await;
+    let mut trio = Trio::start(1).await;
     let mut other = Book::new();
     let odd = trio.node(2);
     let limit = FeedCommand { action: Some(Action::LimitBytes(1 << 20)), ..FeedCommand::default() };
@@ -120,4 +121,24 @@ async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_doe
     assert!(refused.to_string().contains("because its data differs"), "{refused}");
     let status = status(&served.channel, 0).await;
     assert!(status.survives == 0 && why_not_stop(&status, Some(trio.node(0).info().node_id)).is_some(), "{status:?}");
+
+    trio.crash(2).await;
+    trio.run(2).await;
+    trio.until("the node knows it again after a restart", is_known).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_names_the_busiest_campaigns_of_a_shard() {
+    let trio = Trio::start(1).await;
+    for (name, plays) in [("calm", 1), ("hit", 300)] {
+        trio.node(0).campaigns().create(name, campaign::spec(name), trio.deadline()).await.expect("creates");
+        for _ in 0..plays {
+            trio.node(0).router().report(&streamed(&trio.place(0, name).await.token), trio.deadline()).await;
+        }
+    }
+    for node in 0..3 {
+        let said = trio.node(node).explain(&v1::explain_request::Subject::Shard(0), trio.deadline()).await;
+        let said = said.expect("the shard exists").join("\n");
+        assert!(said.contains("steps, are \"hit\" (") && said.contains("owners are \"label\" (100 %)"), "{said}");
+    }
 }

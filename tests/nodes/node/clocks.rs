@@ -43,4 +43,5 @@ async fn the_status_asks_to_confirm_the_time_after_an_outage_of_the_whole_cluste
 
     fixture.node.confirm_clock(fixture.node.wall_ms()).await.expect("confirms");
     assert!(notes(&fixture).await.is_empty());
+    assert!(notes(&fixture.crash().await).await.is_empty(), "the confirmation outlasts a crash");
 }

@@ -71,7 +71,7 @@ impl Clock for MovedClock {
 pub(crate) struct Fixture {
     pub(crate) node: Node,
     pub(crate) clock: Arc<MovedClock>,
-    stores: Arc<MemoryStores>,
+    pub(crate) stores: Arc<MemoryStores>,
     dir: tempfile::TempDir,
 }
 

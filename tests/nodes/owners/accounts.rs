@@ -5,12 +5,13 @@ use andante_base::{owners::has_accounts, rpc::Method};
 use andante_client::{Client, ClientConfig};
 use andante_testkit::{
     served::{Served, spec},
-    trio::Trio,
+    trio::{Trio, streamed},
 };
 use andante_virtual_time::caller_env;
 use futures::future::join_all;
+use tokio::time::{Duration, sleep};
 
-use super::{Caller, terms::guarded};
+use super::{Caller, opt_ins::change, terms::guarded};
 
 fn connect(address: impl ToString) -> Client {
     Client::connect(caller_env(), ClientConfig::new([address.to_string()])).expect("a client")
@@ -165,4 +166,70 @@ async fn a_checklist_shows_a_label_the_traffic_of_its_own_tracks_only() {
         }
     }
     served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ended_campaign_holds_credit_only_for_its_unreported_placements() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    client.set_terms(limit("label", 0)).await.expect("sets");
+    client
+        .record_payment(v1::RecordPaymentRequest { amount_micros: 1_000_000_000, ..payment("label", 1) })
+        .await
+        .expect("pays");
+    let late_window_ms = Some(7 * 86_400_000);
+    served
+        .create(CampaignSpec { budget_micros: 1_000_000_000, price_micros: 20_000, late_window_ms, ..spec("a") })
+        .await;
+    let placements = join_all((0..4).map(|_| served.place("track-a"))).await;
+    for placement in &placements[..3] {
+        client.report(streamed(&placement.token).events).await.expect("reports");
+    }
+    let sum = async || {
+        sleep(Duration::from_secs(30)).await;
+        let owner = client.get_owner(v1::GetOwnerRequest { owner: "label".into(), with_usage: true }).await;
+        let usage = owner.expect("reads").usage.expect("is set");
+        (usage.uninvoiced_micros, usage.open_budgets_micros, usage.free_credit_micros())
+    };
+    assert_eq!(sum().await, (60_000, 999_940_000, 0));
+    client.end_campaign(v1::EndCampaignRequest { name: "a".into(), ..Default::default() }).await.expect("ends");
+    assert_eq!(sum().await, (60_000, 20_000, 999_920_000));
+    client.report(andante_testkit::trio::not_used(&placements[3].token).events).await.expect("reports");
+    assert_eq!(sum().await, (60_000, 0, 999_940_000));
+    served.create(CampaignSpec { budget_micros: 999_940_000, ..spec("b") }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_that_leave_a_campaign_uncovered_warn_and_a_repeat_says_what_stands() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    served.create(spec("a")).await;
+    assert!(client.record_payment(payment("label", 1)).await.expect("pays").warnings.is_empty());
+    assert_eq!(client.set_terms(limit("", 0)).await.expect("sets").warnings.len(), 1);
+    assert!(client.set_terms(limit("label", 99_999_990)).await.expect("sets").warnings.is_empty());
+    let cancellation = v1::RecordPaymentRequest { amount_micros: 0, corrects: true, ..payment("label", 1) };
+    assert_eq!(client.record_payment(cancellation).await.expect("cancels").warnings.len(), 1);
+    let repeated = client.record_payment(payment("label", 1)).await.expect("is a repeat").warnings;
+    assert!(repeated.concat().contains("cancelled"), "{repeated:?}");
+    let charge =
+        v1::BookAdjustmentRequest { id: "a".into(), owner: "label".into(), amount_micros: 4, reason: "r".into() };
+    assert_eq!(client.book_adjustment(charge).await.expect("books").warnings.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    operator.limit_listener_cost().await;
+    operator.create(spec("a")).await;
+    operator.select(&change(v1::SelectionAction::Add, "label"), "song/x").await.expect("selects");
+    for (owner, dry_run, expected) in
+        [("label", true, ""), ("Label Ltd", true, ":song a:track-a"), ("Label Ltd", false, ":song a:track-a")]
+    {
+        let track = |id: &str| v1::TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..Default::default() };
+        let request = v1::PutTracksRequest { tracks: ["song", "track-a", "other"].map(track).into(), dry_run };
+        let put: v1::PutTracksResponse = operator.call(Method::PutTracks, request).await.expect("puts");
+        let stopped = put.stopped.iter().map(|it| format!("{}:{}", it.campaign, it.examples.concat()));
+        assert_eq!(Vec::from_iter(stopped).join(" "), expected);
+    }
 }

@@ -1,0 +1,200 @@
+//! Whatever stops promotion or billing is in the status and in the gauge of the alerts, until its remedy.
+
+use std::sync::Arc;
+
+use andante_api::v1::{self, ClusterHealth};
+use andante_base::{
+    access::OPERATOR_TOKEN_FILE,
+    finding::{WARNINGS, is_warning},
+};
+use andante_campaign::day::{DAY_MS, HOUR_MS};
+use andante_client::{Client, ClientConfig};
+use andante_server::node::Node;
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, score_request, spec},
+    trio::streamed,
+};
+use andante_virtual_time::caller_env;
+use tokio::time::{Duration, Instant, sleep};
+
+use super::fixture::{self, Fixture, MovedClock};
+
+/// In this time, a node has been through all its chores.
+const ROUND: Duration = Duration::from_secs(15);
+
+async fn warnings(node: &Node) -> Vec<v1::Remark> {
+    node.cluster_status(Instant::now() + TIMEOUT).await.notes.into_iter().filter(is_warning).collect()
+}
+
+/// Waits until the status and the gauge have exactly these kinds of warnings. Returns their texts.
+async fn until_warns(node: &Node, kinds: &[&str]) -> String {
+    for _ in 0..20 {
+        let said = warnings(node).await;
+        let metrics = node.metrics().encode();
+        let agrees = |kind: &str| {
+            let count = said.iter().filter(|warning| warning.kind == kind).count();
+            let line = format!("andante_status_findings{{kind=\"{kind}\"}} {count}\n");
+            (count > 0) == kinds.contains(&kind) && metrics.contains(&line)
+        };
+        if WARNINGS.iter().all(|kind| agrees(kind.name())) {
+            return said.into_iter().map(|warning| warning.text).collect();
+        }
+        sleep(ROUND).await;
+    }
+    panic!("waited for {kinds:?}, but the status has {:?}", warnings(node).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_in_use_is_named_before_it_expires_and_its_caller_afterwards() {
+    let clock = Arc::new(MovedClock::default());
+    let served = Served::start_as(Setup { auth: true, clock: clock.clone(), ..Setup::default() }).await;
+    let connect = |token: &str| {
+        let config = ClientConfig { token: Some(token.trim().into()), ..ClientConfig::new([served.grpc.to_string()]) };
+        Client::connect(caller_env(), config).expect("a client")
+    };
+    let operator = connect(&std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there"));
+    let create = async |name: &str| {
+        let roles = vec![v1::Role::Score.into()];
+        let request = v1::CreateTokenRequest { name: name.into(), roles, owners: vec![], ttl_ms: 20 * DAY_MS };
+        operator.create_token(request).await.expect("creates")
+    };
+    let scores = async |token: &str| connect(token).score(score_request("track", 1)).await.is_ok();
+    let replaced = create("replaced").await;
+    let forgotten = create("forgotten").await;
+    assert!(scores(&replaced.token).await);
+    sleep(ROUND).await;
+    assert_eq!(warnings(&served.node).await, []);
+
+    clock.pass(7 * DAY_MS);
+    assert!(scores(&replaced.token).await);
+    let said = until_warns(&served.node, &["token_expires"]).await;
+    assert!(said.contains("replaced") && !said.contains("forgotten"), "{said}");
+    let id = replaced.access_token.expect("is set").id;
+    operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
+    until_warns(&served.node, &[]).await;
+
+    clock.pass(14 * DAY_MS);
+    assert!(!scores(&forgotten.token).await);
+    assert!(until_warns(&served.node, &["callers_refused"]).await.contains("forgotten"));
+    assert_eq!(served.node.cluster_status(Instant::now() + TIMEOUT).await.health(), ClusterHealth::Healthy);
+    until_warns(&served.node, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_month_that_cannot_close_is_named_with_its_cause() {
+    let fixture = Fixture::start().await;
+    fixture.create(fixture::spec("a")).await;
+    let placement = fixture.place(&fixture::request("track-a", 1)).await;
+    fixture.report(&placement.token, v1::OutcomeKind::Stream, 60_000).await;
+    fixture.clock.step(40 * DAY_MS);
+    let fixture = fixture.restart().await;
+    let said = until_warns(&fixture.node, &["month_overdue", "clock_unconfirmed"]).await;
+    assert!(said.contains("is overdue: the clock is not confirmed"), "{said}");
+
+    fixture.stores.set_free_bytes(0);
+    sleep(ROUND).await;
+    fixture.node.confirm_clock(fixture.node.wall_ms()).await.expect("confirms");
+    let said = until_warns(&fixture.node, &["month_overdue", "work_fails"]).await;
+    assert!(said.contains("closing months keeps failing on node 1") && said.contains("disk"), "{said}");
+    fixture.stores.set_free_bytes(1 << 40);
+    until_warns(&fixture.node, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_fills_is_named_before_it_is_full() {
+    let fixture = Fixture::start().await;
+    let fill = async {
+        for free in (0..1_000).rev() {
+            fixture.stores.set_free_bytes(free << 27);
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        said = until_warns(&fixture.node, &["disk_fills"]) => assert!(said.contains("in about 16 minutes"), "{said}"),
+        () = fill => panic!("the disk is full"),
+    }
+    until_warns(&fixture.node, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_and_supervisors_are_named_only_while_they_keep_restarting() {
+    let served = Served::start().await;
+    for _ in 0..3 {
+        assert_eq!(warnings(&served.node).await, []);
+        served.node.host().tasks().crash("bars");
+        served.node.shards().next().expect("a shard").failures.supervisor.lock().add("it panicked");
+        sleep(ROUND).await;
+    }
+    let said = until_warns(&served.node, &["supervisor_restarts", "work_fails"]).await;
+    assert!(said.contains("the task \"bars\"") && said.contains("it panicked"), "{said}");
+    until_warns(&served.node, &[]).await;
+}
+
+/// A service with one long campaign and the recommended late window.
+struct Service {
+    served: Served,
+    clock: Arc<MovedClock>,
+    unreported: Vec<v1::Placement>,
+}
+
+impl Service {
+    async fn start() -> Self {
+        let clock = Arc::new(MovedClock::default());
+        let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+        let end_ms = served.node.now_ms() + 60 * DAY_MS;
+        let late_window_ms = Some(7 * DAY_MS);
+        served.create(v1::CampaignSpec { end_ms, late_window_ms, budget_micros: 1 << 44, ..spec("a") }).await;
+        Self { served, clock, unreported: Vec::new() }
+    }
+
+    async fn place(&mut self) {
+        for _ in 0..25 {
+            self.unreported.push(self.served.place("track-a").await);
+        }
+    }
+
+    async fn report(&mut self) {
+        let events = self.unreported.drain(..).flat_map(|placement| streamed(&placement.token).events).collect();
+        let reply = self.served.outcome().report(v1::ReportRequest { events, ..Default::default() }).await;
+        assert!(reply.expect("reports").into_inner().results.iter().all(|it| it.status() == v1::OutcomeStatus::Billed));
+    }
+
+    async fn pass(&self, hours: u64) {
+        sleep(Duration::from_secs(1)).await;
+        self.clock.pass(hours * HOUR_MS);
+        sleep(ROUND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn punctual_reports_are_missed_within_two_hours() {
+    let mut service = Service::start().await;
+    for hour in 0..6 {
+        service.place().await;
+        if hour < 4 {
+            service.report().await;
+            assert_eq!(warnings(&service.served.node).await, []);
+        }
+        service.pass(1).await;
+    }
+    assert!(until_warns(&service.served.node, &["reports_stopped"]).await.contains("of the campaign \"a\""));
+    service.report().await;
+    until_warns(&service.served.node, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_month_of_nightly_batches_and_daily_logs_raises_no_alarm_until_the_log_stops() {
+    let mut service = Service::start().await;
+    for day in 0..44 {
+        service.place().await;
+        service.pass(23).await;
+        if day < 40 {
+            assert_eq!(warnings(&service.served.node).await, [], "day {day}");
+            service.report().await;
+        }
+        service.pass(1).await;
+    }
+    until_warns(&service.served.node, &["reports_stopped"]).await;
+    service.report().await;
+    until_warns(&service.served.node, &[]).await;
+}
