@@ -14,6 +14,7 @@ mod peers;
 mod placement;
 mod raft_cluster;
 mod raft_storage;
+mod safe_plans;
 mod serve_only;
 mod snapshot_room;
 mod toy;
