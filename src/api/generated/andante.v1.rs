@@ -2082,6 +2082,9 @@ pub struct Attention {
     /// One or two full sentences for people, without field names or commands.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// What the owner can do about that reason. It may be empty, as it always is before version 0.7.
+    #[prost(string, tag = "3")]
+    pub advice: ::prost::alloc::string::String,
 }
 /// A track of a campaign that its owner's terms forbid.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -28,6 +28,7 @@ use andante_campaign::{
 };
 use andante_cluster::ShardId;
 use andante_files::value::percent;
+use andante_rules::advice;
 use parking_lot::RwLock;
 use tokio::time::{Duration, Instant};
 
@@ -190,9 +191,15 @@ impl Campaigns {
             self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
         let whole = whole(campaign);
         let share = percent::<0>;
-        let cause = || {
-            let reason = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
-            reason.map_or_else(String::new, |reason| format!(" The main cause is {}.", describe(reason).1))
+        let hindrance =
+            main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms)).map(describe);
+        let cause = || hindrance.map_or_else(String::new, |(_, cause)| format!(" The main cause is {cause}."));
+        let advice = match trouble {
+            Trouble::Blocked(_) | Trouble::Quarantined => "",
+            Trouble::LowCap(_) => advice::CAP_WAS_TOO_LOW,
+            Trouble::Behind(_) | Trouble::Short(..) => {
+                hindrance.map_or(advice::WIDEN, |(condition, _)| advice::of(condition).remedy)
+            }
         };
         let reason = match trouble {
             Trouble::Blocked(why) => format!("It cannot deliver, because {why}."),
@@ -208,7 +215,7 @@ impl Campaigns {
                 format!("It is expected to deliver {} of its {whole}.{cause}", share(part))
             }
         };
-        Some(Attention { kind: trouble.kind().into(), reason })
+        Some(Attention { kind: trouble.kind().into(), reason, advice: advice.to_owned() })
     }
 }
 

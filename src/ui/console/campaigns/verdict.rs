@@ -76,8 +76,9 @@ fn of_open(
     let obstacle = condition.map(advice::of);
     let lacks_listeners = condition == Some(DeliveryCondition::TracksRequested);
     if let Some(attention) = &campaign.attention {
-        let general = if attention.kind() == AttentionKind::Blocked { "" } else { WIDEN };
-        let remedy = obstacle.map_or(general, |advice| advice.remedy);
+        // A block holds now, as the checklist's obstacle does. Any other reason covers the whole flight.
+        let block = obstacle.filter(|_| attention.kind() == AttentionKind::Blocked);
+        let remedy = block.map_or(attention.advice.as_str(), |advice| advice.remedy);
         return told("warn", "The campaign needs attention.", &format!("{} {remedy}", attention.reason));
     }
     let explained = explained?;
