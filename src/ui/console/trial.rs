@@ -11,6 +11,7 @@ use andante_ui_shared::{
     failure::Failure,
     look::counted,
     score::{self, omitted_decisions, why_missing},
+    typed,
     wording::{Wording, field_of},
 };
 use askama::Template;
@@ -31,11 +32,17 @@ use super::{
 };
 
 /// Each input with its field in the API, its label and its hint. Its name is its option of `andante score`.
-const INPUTS: [(&str, &str, &str, &str); 5] = [
+const INPUTS: [(&str, &str, &str, &str); 6] = [
     ("listener", "listener_id", "Listener", "Any id will do. A real one also shows frequency caps."),
     ("market", "market", "Market", "The listener's country, such as SE."),
     ("surface", "surface", "Surface", "Such as radio, autoplay or mix."),
     ("model", "model", "Model", "Only if your ranker names one."),
+    (
+        "slate-length",
+        "slate_length",
+        "Slate length",
+        "How many of the candidates your ranker plays. Write 0 if it does not say.",
+    ),
     (
         "candidate",
         "candidates",
@@ -93,11 +100,15 @@ pub(super) fn routes() -> Routes {
 
 /// A link to the form, filled in with a request that this campaign targets.
 pub(super) fn link_for(spec: &CampaignSpec) -> String {
-    let candidates: Vec<String> = spec.track_ids.iter().take(LINKED_TRACKS_MAX).map(|id| format!("{id}:0.9")).collect();
+    let own = spec.track_ids.iter().take(LINKED_TRACKS_MAX).map(|id| format!("{id}:0.9"));
+    let candidates: Vec<String> = own.chain(["another-track:1".to_owned()]).collect();
     let market = spec.markets.first().map_or("US", String::as_str);
     let surface = spec.surfaces.first();
     let surface = surface.map_or("", String::as_str);
-    link("/try", &[("market", market), ("surface", surface), ("candidate", &candidates.join("\n"))])
+    link(
+        "/try",
+        &[("market", market), ("surface", surface), ("slate-length", "1"), ("candidate", &candidates.join("\n"))],
+    )
 }
 
 async fn ask(visit: Visit) -> Answer {
@@ -132,11 +143,17 @@ async fn try_request(visit: Visit, form: Fields) -> Answer {
 }
 
 fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
-    let candidates = score::candidates(form.get("candidate")).map_err(|why| {
+    let wrong = |name: &'static str, text: String| {
         let mut errors = Errors::default();
-        errors.add("candidate", &format!("Candidates: {why}"));
+        errors.add(name, &text);
         errors
-    })?;
+    };
+    let candidates =
+        score::candidates(form.get("candidate")).map_err(|why| wrong("candidate", format!("Candidates: {why}")))?;
+    let slate_length = match form.get("slate-length").trim() {
+        "" => 0,
+        text => typed::count(text).map_err(|why| wrong("slate-length", format!("Slate length: {why}")))?,
+    };
     let [listener_id, market, surface, model] =
         ["listener", "market", "surface", "model"].map(|name| value::clean(form.get(name)));
     Ok(score::completed(ScoreRequest {
@@ -145,6 +162,7 @@ fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
         surface,
         model,
         candidates: candidates.0,
+        slate_length,
         explain: true,
         dry_run: true,
         ..ScoreRequest::default()
@@ -182,7 +200,9 @@ fn page(form: &Fields, errors: Errors, result: Option<Scored>) -> Page {
 fn arguments(request: &ScoreRequest) -> Vec<String> {
     let candidates: Vec<String> =
         request.candidates.iter().map(|one| format!("{}:{}", one.track_id, one.relevance)).collect();
-    let values = [&request.listener_id, &request.market, &request.surface, &request.model, &candidates.join(",")];
+    let length = if request.slate_length > 0 { request.slate_length.to_string() } else { String::new() };
+    let values =
+        [&request.listener_id, &request.market, &request.surface, &request.model, &length, &candidates.join(",")];
     let filled = INPUTS.iter().zip(values).filter(|(_, value)| !value.is_empty());
     let options = filled.flat_map(|((name, ..), value)| option(name, value));
     ["score".to_owned()].into_iter().chain(options).chain(["--explain".to_owned(), "--dry-run".to_owned()]).collect()
@@ -211,8 +231,11 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
             id: candidate.track_id.clone(),
             relevance: same.map(|(other, _)| other.relevance).fold(f64::MIN, f64::max),
             score: best.score,
-            offer: offer(&decisions),
-            rows: decisions[..listed].iter().map(|decision| row(decision, currency, has_links)).collect(),
+            offer: if request.slate_length > 0 { winner(&decisions) } else { offer(&decisions) },
+            rows: decisions[..listed]
+                .iter()
+                .map(|decision| row(decision, request.slate_length > 0, currency, has_links))
+                .collect(),
             unlisted: decisions.len() - listed,
         });
     }
@@ -231,7 +254,13 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
     }
 }
 
-/// A preview names the highest score, but the price decides which campaign makes an offer.
+/// With a slate length, a preview holds the same contest as a real request.
+fn winner(decisions: &[&CampaignDecision]) -> String {
+    let won = decisions.iter().find(|decision| decision.reason() == DecisionReason::Promoted);
+    won.map_or_else(String::new, |won| format!("The campaign {} would make the offer.", won.campaign))
+}
+
+/// Without a slate length, a preview names the highest score, but the price decides which campaign makes an offer.
 fn offer(decisions: &[&CampaignDecision]) -> String {
     let winner = |chance: fn(u64) -> u64| {
         let bid = |(decision, campaign): (&&CampaignDecision, u64)| {
@@ -254,7 +283,7 @@ fn offer(decisions: &[&CampaignDecision]) -> String {
     }
 }
 
-fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
+fn row(decision: &CampaignDecision, has_length: bool, currency: &str, has_links: bool) -> Row {
     use DecisionReason::{Outbid, Pacing, Promoted, RelevanceFloor};
     let reason = decision.reason();
     let needed = decision.relevance_needed;
@@ -270,8 +299,8 @@ fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
         },
         needed: if has_threshold { format!("{needed:.3}") } else { "–".to_owned() },
         why: match reason {
-            Promoted => "It gives the highest score.".to_owned(),
-            Outbid => "Its score is not the highest.".to_owned(),
+            Promoted if !has_length => "It gives the highest score.".to_owned(),
+            Outbid if !has_length => "Its score is not the highest.".to_owned(),
             _ => text::sentence(&decision.detail),
         },
     }
@@ -283,7 +312,8 @@ mod tests {
     use super::*;
 
     fn request(candidates: &str) -> ScoreRequest {
-        let form = Fields::parse(b"listener=-anna+b&market=se&surface=&model=m%271").with("candidate", candidates);
+        let form = Fields::parse(b"listener=-anna+b&market=se&surface=&model=m%271&slate-length=2")
+            .with("candidate", candidates);
         request_of(&form).unwrap()
     }
 
@@ -294,6 +324,7 @@ mod tests {
     #[test]
     fn the_command_sends_the_same_dry_run() {
         let request = request("-t1:0.9\r\nspotify:track:x : 1.125\r\nt3:1e-7");
+        assert_eq!(request.slate_length, 2);
         assert!(request.dry_run && request.explain && !request.offers && request.slots == 0);
         let parsed =
             andante_cli::score_request(["andante".to_owned()].into_iter().chain(arguments(&request)).map(Into::into))

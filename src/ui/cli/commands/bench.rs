@@ -170,6 +170,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         anyhow::ensure!(chosen.is_none(), "{why}. Finish the upgrade, or use --flow slots");
         output.note(format!("The benchmark uses slots, because {why}."));
         options = args.options(Flow::Slots)?;
+    } else if chosen.is_none() {
+        output
+            .note("note: these requests take offers and claim them. Add --flow slate to measure the recommended call");
     }
     let bar = bar(args.json, None, "{spinner} {msg} {elapsed}");
     bar.set_message("creating the campaigns");

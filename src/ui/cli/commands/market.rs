@@ -185,6 +185,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.live && args.report_after.is_some_and(|delay_ms| delay_ms > DAY_MS / 6) {
         return Err(Failure::usage("--report-after must be at most 4h with --live").into());
     }
+    let output = Output::new(args.common.json);
     let recording = args.replay.as_deref().map(|path| recording(path, &args)).transpose()?;
     let options = Options {
         campaigns: args.campaigns as usize,
@@ -220,7 +221,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ..Options::default()
     };
     let report = if args.live {
-        Output::new(args.common.json).note(format_args!(
+        output.note(format_args!(
             "the flight lasts {}, and then the command waits for the last outcomes",
             time::length(options.flight_ms)
         ));
@@ -232,6 +233,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         writeln!(stdout(), "{}", serde_json::to_string(&report)?)?;
     } else {
         print(&report, &args)?;
+    }
+    if args.slate_length.is_none() {
+        output.note(
+            "note: these callers also pay for tracks that they play anyway. Add --slate-length to ask as a ranker does",
+        );
     }
     Ok(if report.overspend_micros == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -106,6 +106,11 @@ pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
     let wording = if args.candidates.is_empty() { wording } else { wording.with_file(&packed) };
     let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
     output.result(&answer, |answer| view::describe(&request, answer))?;
+    if request.slate_length == 0 && request.cutoff == 0.0 {
+        output.note(
+            "note: add --slate-length to ask as a ranker does. Without it, tracks that you play anyway get offers too",
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 
