@@ -1,19 +1,29 @@
 //! The first page. For a visitor with a single owner, it is that owner's page.
 
-use andante_api::v1::{CampaignOrder, CampaignPhase, ListCampaignsRequest, Role, SetupItem};
+use andante_api::v1::{
+    CampaignOrder, CampaignPhase, GetReportRequest, ListCampaignsRequest, ReportDimension, Role, SetupItem,
+};
+use andante_ui_shared::report::{Report, due_micros};
 use askama::Template;
+use axum::http::StatusCode;
 use serde::Serialize;
 
 use super::{
-    PART_MAX,
+    PART_MAX, dates,
     figures::Figure,
     listed::{Attention, Listed, Table},
     owner,
+    period::{self, PeriodForm},
+    read_report,
+    spend::{self, Panel},
+    statement,
 };
 use crate::{
+    chart::Unit,
     fields::link,
     missing::{Missing, within},
     setup,
+    text::count,
     visit::{Answer, Section, Visit},
 };
 
@@ -27,6 +37,8 @@ struct Data {
     missing: Vec<String>,
     /// The open items of `andante cluster setup`.
     setup: Vec<SetupItem>,
+    /// The JSON of `andante report --by day`.
+    days: Option<Report>,
 }
 
 #[derive(Template)]
@@ -40,6 +52,10 @@ struct Page<'a> {
     attention: Option<Attention>,
     /// The owners to which the visitor's token is bound, each with its link.
     owners: Vec<(String, String)>,
+    form: PeriodForm,
+    period: String,
+    results: Vec<Figure>,
+    panels: Vec<Panel>,
     figures: Vec<Figure>,
     running: Option<Table>,
 }
@@ -56,7 +72,9 @@ pub(super) async fn show(visit: Visit) -> Answer {
         with_totals: true,
         ..Default::default()
     };
-    let (setup, attention, running) = tokio::join!(
+    let of_period = GetReportRequest { period: period::chosen(&visit.query), ..Default::default() };
+    let (days, setup, attention, running) = tokio::join!(
+        within(PART_MAX, read_report(&visit, vec![ReportDimension::Day], of_period)),
         Box::pin(setup::open_items(&visit)),
         within(PART_MAX, Listed::read_attention(&visit, "")),
         within(PART_MAX, Listed::read(&visit, request)),
@@ -64,11 +82,21 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let mut missing = Missing::of(&visit);
     let running = missing.note_unless_refused("the running campaigns", running)?;
     let attention = missing.note("the campaigns that need attention", attention);
+    let (days, refusal) = match days {
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
+        days => (missing.note("the results", days), None),
+    };
     let mut missing = missing.into_messages();
     missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
-    let data = Data { attention, running, missing, setup };
+    let data = Data { attention, running, missing, setup, days };
     let currency = &visit.info.currency;
+    let panels =
+        |days: &Report| [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Not billed")];
     let page = Page {
+        form: PeriodForm::new("/overview", &visit, refusal.as_ref()),
+        period: data.days.as_ref().map(|days| dates::of_report(&days.summary)).unwrap_or_default(),
+        results: data.days.iter().flat_map(results).collect(),
+        panels: data.days.iter().flat_map(panels).flatten().collect(),
         may_edit: visit.may(Role::Campaign),
         setup: data.setup.iter().map(|item| (setup::title(item), item.risk.clone())).collect(),
         has_campaigns: data.running.as_ref().is_none_or(|listed| listed.total() != Some(0)),
@@ -78,5 +106,18 @@ pub(super) async fn show(visit: Visit) -> Answer {
         figures: data.running.as_ref().map(|listed| listed.figures("Running campaigns", currency)).unwrap_or_default(),
         running: data.running.as_ref().map(|listed| listed.table(&visit, "")),
     };
-    Ok(visit.show(Section::Overview, "Overview", &page, &data))
+    Ok(page.form.finish(visit.show(Section::Overview, "Overview", &page, &data)))
+}
+
+fn results(days: &Report) -> [Figure; 3] {
+    let total = days.summary.total.unwrap_or_default();
+    [
+        (
+            "Billed to owners",
+            statement::amounts(days).show(due_micros(&total)),
+            "after credits and adjustments".to_owned(),
+        ),
+        ("Promoted streams", count(total.streams), String::new()),
+        ("Saves", count(total.saves), String::new()),
+    ]
 }
