@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use andante_base::pages::Pages;
+use andante_base::{pages::Pages, settings::Settings};
 use andante_cluster::{
     ShardId,
     env::Env,
@@ -20,7 +20,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use andante_api::v1::{NodeStatus, ShardStatus};
+use andante_api::v1::{NodeStatus, OperationSpec, ShardStatus, StartOperationRequest};
 use andante_server::{
     handlers::{self, Listeners, ServeConfig},
     node::{Node, NodeConfig, PeerConfig},
@@ -43,8 +43,9 @@ const READY_INTERVAL: Duration = Duration::from_millis(10);
 pub type MakePages = fn(&Env) -> anyhow::Result<Pages>;
 
 /// What differs from a plain node.
-#[derive(Debug, Clone, Copy)]
+#[derive(Default)]
 pub(super) struct Extras {
+    pub(super) settings: Settings,
     pub(super) shards: Option<u32>,
     pub(super) pages: Option<MakePages>,
 }
@@ -96,12 +97,22 @@ impl LocalCluster {
         self.members.iter().map(|member| member.grpc.to_string()).collect()
     }
 
-    async fn run(&mut self, i: usize) -> anyhow::Result<()> {
+    /// The nodes' addresses for other nodes.
+    pub(super) fn peer_addresses(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.peer.to_string()).collect()
+    }
+
+    /// Starts a node, and waits until it is ready.
+    pub(super) async fn run(&mut self, i: usize) -> anyhow::Result<()> {
+        ensure!(self.members[i].running.is_none(), "node {} is already running", i + 1);
         let seed = self.members.iter().find(|member| member.running.is_some()).map(|member| member.peer);
         let join = seed.map(|seed| Join { addresses: vec![seed.to_string()], token: String::new() });
         let member = &mut self.members[i];
-        let peers = PeerConfig { addr: member.peer, join, plaintext: true, ..PeerConfig::default() };
-        let config = NodeConfig { peers, shards: self.extras.shards, ..NodeConfig::new(member.data_dir.clone()) };
+        let zone = format!("zone-{}", i + 1);
+        let settings = self.extras.settings.clone();
+        let peers = PeerConfig { addr: member.peer, zone, join, plaintext: true, ..PeerConfig::default() };
+        let config =
+            NodeConfig { peers, settings, shards: self.extras.shards, ..NodeConfig::new(member.data_dir.clone()) };
         let node = Arc::new(Node::start(member.env.clone(), config).await?);
         member.peer = node.peer_addr();
         // A node that has not caught up answers scores without the shards that its catalog lacks. In production a
@@ -165,6 +176,28 @@ impl LocalCluster {
         }
         self.run(0).await?;
         Ok(stopped.elapsed())
+    }
+
+    /// The number of nodes that do not run.
+    pub(super) fn stopped(&self) -> usize {
+        self.members.iter().filter(|member| member.running.is_none()).count()
+    }
+
+    /// Runs an operation to its end. The cluster refuses it at first if it is still busy with one of its own.
+    pub(super) async fn operate(&self, spec: OperationSpec) -> anyhow::Result<()> {
+        let Running { node, .. } =
+            self.members.iter().find_map(|member| member.running.as_ref()).context("no node runs")?;
+        let request = StartOperationRequest { request_id: node.new_request_id(), spec: Some(spec), plan: None };
+        let deadline = Instant::now() + HEALTHY_TIMEOUT;
+        while let Err(error) = node.start_operation(request.clone(), "the demo".into(), deadline).await {
+            ensure!(Instant::now() < deadline, "an operation was refused: {error}");
+            sleep(STATUS_INTERVAL).await;
+        }
+        while !node.operations(true, deadline).await.is_ok_and(|open| open.is_empty()) {
+            ensure!(Instant::now() < deadline, "an operation did not end");
+            sleep(STATUS_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// The node that leads most shards, and their number.

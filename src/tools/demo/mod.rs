@@ -9,7 +9,7 @@
 //! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node
 //! return their unissued tokens at once. Only the unissued tokens of a crashed node stay reserved until after the day.
 //!
-//! `showcase` runs the same kind of cluster without faults, for as long as somebody wants to look at it.
+//! `showcase` runs the same kind of cluster for as long as somebody wants to try things on it.
 
 mod capacity;
 mod cluster;
@@ -154,7 +154,7 @@ pub async fn run(
 ) -> anyhow::Result<Outcome> {
     let nodes = options.nodes;
     progress.enter(if nodes == 1 { "starting the node" } else { "forming the cluster" });
-    let extras = Extras { shards: IS_UNOPTIMISED.then_some(UNOPTIMISED_SHARDS), pages: None };
+    let extras = Extras { shards: IS_UNOPTIMISED.then_some(UNOPTIMISED_SHARDS), ..Extras::default() };
     let mut cluster = LocalCluster::start(env, dir, nodes, extras).await?;
     let mut client = MeteredClient::new(ClientConfig::new(cluster.addresses()), Timeouts::default())?;
     let plan = plan(&options, &mut client, &progress).await?;

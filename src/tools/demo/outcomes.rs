@@ -26,8 +26,14 @@ pub(super) struct Step {
 
 /// The events of one placement, in the order in which they are reported. One of them settles or releases the token.
 pub(super) fn of_placement(rng: &mut impl Rng) -> Vec<Step> {
+    let is_played = rng.random::<f64>() >= SHARE_NOT_USED;
+    of_track(is_played, rng)
+}
+
+/// Like [`of_placement`], if the caller knows whether the listener gets to the track.
+pub(super) fn of_track(is_played: bool, rng: &mut impl Rng) -> Vec<Step> {
     let step = |after_ms, event| Step { after_ms, event };
-    if rng.random::<f64>() < SHARE_NOT_USED {
+    if !is_played {
         return vec![step(rng.random_range(100..500), Event::of(OutcomeKind::NotUsed))];
     }
     let mut steps = vec![step(rng.random_range(START_MS.0..START_MS.1), Event::of(OutcomeKind::Impression))];

@@ -1,19 +1,16 @@
 //! The ranker and the listeners of the showcase.
 
-use std::{ops::Range, time::Duration};
+use std::ops::Range;
 
-use andante_api::v1::{OutcomeEvent, Placement};
-use andante_client::{Client, HoldOut, RankRequest, event};
+use andante_api::v1::OutcomeEvent;
+use andante_client::{Client, HoldOut, RankRequest};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
 use super::{
     catalogue::ACTS,
     roster::{RELEASES, Twist, slug},
 };
-use crate::{
-    demo::{profile, traffic},
-    verify::Event,
-};
+use crate::demo::{outcomes, profile, traffic};
 
 const LISTENERS: u32 = 20_000;
 /// The numbers of candidates in each request that are opted in, and that nobody promotes.
@@ -26,7 +23,6 @@ const HOLD_OUT_SHARE: f64 = 0.2;
 const STAY_CHANCE: f64 = 0.99;
 /// The chance that a listener finds a track with a relevance of 1 without the slate, for example through a search.
 const FIND_CHANCE: f64 = 0.1;
-const SAVE_CHANCE: f64 = 0.04;
 
 /// The campaigns that have a track among the candidates of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,11 +54,10 @@ impl Audience {
         for placement in slate.placements().chain(&slate.held_out) {
             let candidate = request.candidates.iter().find(|(track, _)| *track == placement.track_id);
             let is_found = rng.random_bool(FIND_CHANCE * candidate.map_or(0.0, |(_, relevance)| *relevance));
-            if is_found || heard.iter().any(|track| track.track_id == placement.track_id) {
-                events.extend(play(placement, &mut rng));
-            } else {
-                events.push(event::not_used(&placement.token));
-            }
+            let is_played = is_found || heard.iter().any(|track| track.track_id == placement.track_id);
+            events.extend(
+                outcomes::of_track(is_played, &mut rng).iter().map(|step| step.event.for_token(&placement.token)),
+            );
         }
         events
     }
@@ -80,17 +75,4 @@ impl Audience {
         let candidates = tracks.into_iter().map(|track| (track, rng.random_range(RELEVANCES)));
         RankRequest::new(listener, surface, market, candidates)
     }
-}
-
-fn play(placement: &Placement, rng: &mut StdRng) -> Vec<OutcomeEvent> {
-    let token = &placement.token;
-    let played_ms = profile::played_ms(rng);
-    let mut events = vec![event::impression(token)];
-    if Event::end_of_play(played_ms).ends_unbilled() {
-        events.push(event::skipped(token, Duration::from_millis(played_ms)));
-    } else {
-        events.extend(rng.random_bool(SAVE_CHANCE).then(|| event::saved(token)));
-        events.push(event::played(token, Duration::from_millis(played_ms)));
-    }
-    events
 }

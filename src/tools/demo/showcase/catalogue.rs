@@ -19,8 +19,8 @@ pub(super) const ACTS: [(&str, &[&str]); 6] = [
 /// This track is in the register, but cannot be opted in.
 const INELIGIBLE: (&str, &str) = ("Pumice", "a sample is not cleared");
 
-/// Fills the register, and opts in the catalogue.
-pub(super) async fn set_up(client: &Client) -> anyhow::Result<()> {
+/// Fills the register.
+pub(super) async fn register(client: &Client) -> anyhow::Result<()> {
     let releases = RELEASES.iter().map(|release| (release.owner, release.act, release.titles));
     let acts = releases.chain(ACTS.map(|(act, titles)| (OWNER, act, titles)));
     let all = acts.flat_map(|(owner, act, titles)| titles.iter().map(move |title| (owner, act, *title)));
@@ -37,7 +37,11 @@ pub(super) async fn set_up(client: &Client) -> anyhow::Result<()> {
     let tracks = all.enumerate().map(track).collect();
     let put = client.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await?;
     ensure!(put.failures.is_empty(), "the cluster refused tracks of the demo: {:?}", put.failures.first());
+    Ok(())
+}
 
+/// Opts in the catalogue.
+pub(super) async fn opt_in(client: &Client) -> anyhow::Result<()> {
     for (acts, from_next_month) in [(&ACTS[..ACTS.len() - 1], false), (&ACTS[..], true)] {
         let change = v1::SelectionChange {
             owner: OWNER.into(),

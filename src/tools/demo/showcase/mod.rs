@@ -6,11 +6,19 @@
 mod audience;
 mod catalogue;
 mod clock;
+mod control;
 mod roster;
 
-use std::{convert::Infallible, ops::Range, path::Path, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use andante_api::v1;
+use andante_base::settings::Settings;
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::{Clock as _, Env};
 use andante_macros::boxed;
@@ -24,7 +32,7 @@ use self::{
     roster::{RELEASES, Release, Twist},
 };
 use super::{
-    LISTENER_COST_LIMIT, Progress,
+    Progress,
     cluster::{Extras, LocalCluster, MakePages},
 };
 
@@ -35,13 +43,17 @@ const SHARDS: u32 = 6;
 /// The rounds of traffic in one hour of the history. With longer jumps between them, the campaigns would overestimate
 /// their traffic and lag.
 const ROUNDS_PER_HOUR: u64 = 4;
-/// A round of the history sends this many requests after this pause.
-const PAST: (u64, Duration) = (18, Duration::from_millis(25));
+/// The requests of one round, and those that are sent at once. No allowance outlasts a jump, and a campaign that waits for the
+/// next one makes no further offer. If all requests came at once, each campaign would get only one placement in a round.
+const ROUND_REQUESTS: u64 = 18;
+const REQUESTS_AT_ONCE: u64 = 3;
+/// A short tick shortens those waits.
+const TICK_MS: u64 = 20;
 /// In the present, this many requests are sent at this interval.
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 /// The campaigns with a history are in a live request at this interval, which is as often as before. It is less than a
 /// minute, so that they never count as being without traffic. The other live requests are for the release of the day.
-const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR * PAST.0));
+const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR * ROUND_REQUESTS));
 /// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// Nothing here is urgent, so a slow machine gets time.
@@ -65,8 +77,14 @@ pub struct ShowcaseOptions {
 /// A running cluster with its traffic.
 pub struct Showcase {
     cluster: LocalCluster,
+    dir: PathBuf,
+    traffic: Traffic,
     client: Client,
     clock: Arc<LaggingClock>,
+}
+
+struct Traffic {
+    client: Client,
     audience: Audience,
     requests: u64,
     /// When the next live request for all campaigns is due.
@@ -74,6 +92,9 @@ pub struct Showcase {
 }
 
 impl Showcase {
+    /// A label whose page is worth a look.
+    pub const LABEL: &str = RELEASES[0].owner;
+
     /// Starts the nodes with their data in `dir`. Their clock is in the past until [`Showcase::fill`] has finished.
     ///
     /// # Errors
@@ -82,12 +103,14 @@ impl Showcase {
     pub async fn start(options: ShowcaseOptions, env: &(dyn Fn() -> Env + Sync), dir: &Path) -> anyhow::Result<Self> {
         let clock = Arc::new(LaggingClock::new(env().clock, options.days * DAY_MS));
         let env = || Env { clock: clock.clone(), ..env() };
-        let extras = Extras { shards: Some(SHARDS), pages: Some(options.pages) };
+        let settings = Settings { tick_ms: TICK_MS, ..Settings::default() };
+        let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages) };
         let cluster = LocalCluster::start(&env, dir, options.nodes, extras).await?;
         let client =
             Client::production(ClientConfig::new(cluster.addresses()))?.with_deadlines(Deadlines::each(CALL_MAX));
         let audience = Audience::new(client.clone(), options.seed)?;
-        Ok(Self { cluster, client, clock, audience, requests: 0, next_regular: None })
+        let traffic = Traffic { client: client.clone(), audience, requests: 0, next_regular: None };
+        Ok(Self { cluster, dir: dir.to_owned(), traffic, client, clock })
     }
 
     /// The nodes' addresses for clients and browsers.
@@ -101,16 +124,10 @@ impl Showcase {
     /// The cluster refuses a campaign or a setting.
     #[boxed]
     pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        let settings = v1::ClusterSettings {
-            currency: "EUR".into(),
-            listener_cost_limit: LISTENER_COST_LIMIT,
-            ..Default::default()
-        };
-        let mut update = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
-        update.update_mask.get_or_insert_default().paths = vec!["currency".into(), "listener_cost_limit".into()];
-        self.client.update_cluster_settings(update).await?;
         roster::set_terms(&self.client).await?;
-        catalogue::set_up(&self.client).await?;
+        catalogue::register(&self.client).await?;
+        self.set_up().await?;
+        catalogue::opt_in(&self.client).await?;
         let first_ms = self.clock.now_ms();
         let lag_ms = self.clock.lag_ms();
         let specs = RELEASES.iter().map(|release| release.spec(first_ms, first_ms + lag_ms)).collect();
@@ -123,7 +140,31 @@ impl Showcase {
         }
         self.play_until(0, progress).await;
         progress.enter("starting the live traffic");
-        let _always_elapses = timeout(WARM_UP, self.play()).await;
+        self.unbalance().await?;
+        let _always_elapses = timeout(WARM_UP, self.traffic.play()).await;
+        Ok(())
+    }
+
+    /// Does what `andante cluster setup` does. The data is deleted at the end, so backups are declined.
+    async fn set_up(&self) -> Result<(), CallError> {
+        let recommended = self.client.get_setup(v1::GetSetupRequest { currency: "EUR".into() }).await?;
+        let mut settings = recommended.settings_change.unwrap_or_default();
+        settings.settings.get_or_insert_default().declined_setup.push("backup".into());
+        settings.update_mask.get_or_insert_default().paths.push("declined_setup".into());
+        self.client.update_cluster_settings(settings).await?;
+        self.client.set_terms(recommended.terms_change.unwrap_or_default()).await.map(drop)
+    }
+
+    /// Lets the first node lead all its shards, so that a rebalance has something to do.
+    async fn unbalance(&self) -> anyhow::Result<()> {
+        let kind = v1::OperationKind::Transfer.into();
+        for status in self.client.cluster_status().await?.shards {
+            if status.target.iter().skip(1).any(|node| *node == 1) {
+                self.cluster
+                    .operate(v1::OperationSpec { kind, shard: status.shard, node_id: 1, ..Default::default() })
+                    .await?;
+            }
+        }
         Ok(())
     }
 
@@ -156,14 +197,38 @@ impl Showcase {
         while self.clock.lag_ms() > lag_ms {
             progress.enter(format!("playing the history, {} hours remain", self.clock.lag_ms() / HOUR_MS));
             self.clock.jump(HOUR_MS / ROUNDS_PER_HOUR);
-            sleep(PAST.1).await;
-            self.send(PAST.0, Demand::Regular).await;
+            sleep(Duration::from_millis(TICK_MS)).await;
+            self.traffic.send(ROUND_REQUESTS, Demand::Regular).await;
         }
     }
 
-    /// Sends light traffic until the future is dropped.
+    /// Things to try, each with its command for a shell. `program` is the path of this program.
+    pub fn things_to_try(&self, program: &str) -> Vec<(&'static str, String)> {
+        control::things_to_try(&self.cluster, &self.dir, program)
+    }
+
+    /// Sends light traffic and obeys the visitor's commands until the future is dropped. `tell` gets their results.
     #[boxed]
-    pub async fn play(&mut self) -> Infallible {
+    pub async fn play(&mut self, tell: &(dyn Fn(String) + Sync)) -> Infallible {
+        tokio::select! {
+            never = self.traffic.play() => never,
+            never = control::obey(&mut self.cluster, &self.dir, tell) => never,
+        }
+    }
+
+    /// Ends all nodes.
+    ///
+    /// # Errors
+    /// A node does not stop.
+    #[boxed]
+    pub async fn end(mut self) -> anyhow::Result<()> {
+        self.cluster.end().await
+    }
+}
+
+impl Traffic {
+    /// Sends light traffic until the future is dropped.
+    async fn play(&mut self) -> Infallible {
         let mut ticks = interval(LIVE.1);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -185,21 +250,15 @@ impl Showcase {
     }
 
     async fn try_to_send(&self, numbers: Range<u64>, demand: Demand) -> Result<(), CallError> {
-        let listening: Vec<_> = numbers.map(|number| self.audience.listen(number, demand)).collect();
-        let outcomes = join_all(listening).await;
-        let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().collect();
+        let mut events = Vec::new();
+        for first in numbers.clone().step_by(REQUESTS_AT_ONCE as usize) {
+            let at_once = first..numbers.end.min(first + REQUESTS_AT_ONCE);
+            let listening: Vec<_> = at_once.map(|number| self.audience.listen(number, demand)).collect();
+            events.extend(join_all(listening).await.into_iter().flatten());
+        }
         for batch in events.chunks(andante_api::EVENTS_MAX) {
             self.client.report(batch.to_vec()).await?;
         }
         Ok(())
-    }
-
-    /// Ends all nodes.
-    ///
-    /// # Errors
-    /// A node does not stop.
-    #[boxed]
-    pub async fn end(mut self) -> anyhow::Result<()> {
-        self.cluster.end().await
     }
 }

@@ -9,8 +9,6 @@ use super::{DAY_MS, HOUR_MS};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Twist {
     None,
-    /// Its daily cap is too low for its budget.
-    LowDailyCap,
     /// It falls behind, because an edit raises its relevance floor above every candidate.
     HighFloor,
     /// It falls behind, because its tracks get blocked.
@@ -23,7 +21,7 @@ pub(super) enum Twist {
     Paused,
     /// It starts in two days.
     Upcoming,
-    /// It starts at the present, with a short flight and a large budget.
+    /// It starts at the present, with a short flight.
     ReleaseDay,
 }
 
@@ -58,27 +56,27 @@ pub(super) const RELEASES: [Release; 14] = [
     release(
         (KETTLE, "The Tidal Librarians"),
         &["Overdue", "Salt in the Index", "Quiet Please", "Low Water Mark"],
-        (12, 230, 4),
+        (12, 115, 4),
         Twist::None,
     ),
     release(
         (KETTLE, "Marmalade Observatory"),
         &["Small Comets", "Toast at Dawn", "Parallax"],
-        (10, 160, 7),
+        (10, 80, 7),
         Twist::None,
     ),
-    release((KETTLE, "Velvet Forklift"), &["Heavy Lifting", "Aisle Nine"], (8, 180, 5), Twist::LowDailyCap),
-    release((KETTLE, "Ferry to Tuesday"), &["Return Ticket", "Upper Deck"], (10, 90, 11), Twist::Paused),
-    release((TRAM, "Neon Allotment"), &["Night Harvest", "Glasshouse", "Seed Money"], (14, 200, 3), Twist::None),
-    release((TRAM, "Polite Avalanche"), &["After You", "Soft Landing", "Snow Line"], (8, 140, 6), Twist::HighFloor),
-    release((TRAM, "Umbrella Parliament"), &["Motion Carried", "Drizzle"], (12, 30, 9), Twist::Narrow),
-    release((TRAM, "The Spare Lighthouses"), &["Second Beam", "Fog Signal"], (10, 130, 14), Twist::Upcoming),
-    release((TRAM, "Cassette Orchard"), &["Side B Blossom", "Windfall", "Rewind"], (3, 9_000, 1), Twist::ReleaseDay),
-    release((MOSS, "Porcelain Tractor"), &["Handle with Care", "Furrow"], (10, 120, 4), Twist::None),
-    release((MOSS, "Accordion Weather"), &["Squeeze of Sun", "Isobars", "Cold Front"], (8, 150, 8), Twist::None),
-    release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 80, 2), Twist::None),
-    release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 100, 12), Twist::Blocked),
-    release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 110, 5), Twist::Goal),
+    release((KETTLE, "Velvet Forklift"), &["Heavy Lifting", "Aisle Nine"], (8, 90, 5), Twist::None),
+    release((KETTLE, "Ferry to Tuesday"), &["Return Ticket", "Upper Deck"], (10, 45, 11), Twist::Paused),
+    release((TRAM, "Neon Allotment"), &["Night Harvest", "Glasshouse", "Seed Money"], (14, 100, 3), Twist::None),
+    release((TRAM, "Polite Avalanche"), &["After You", "Soft Landing", "Snow Line"], (8, 70, 6), Twist::HighFloor),
+    release((TRAM, "Umbrella Parliament"), &["Motion Carried", "Drizzle"], (12, 8, 9), Twist::Narrow),
+    release((TRAM, "The Spare Lighthouses"), &["Second Beam", "Fog Signal"], (10, 65, 14), Twist::Upcoming),
+    release((TRAM, "Cassette Orchard"), &["Side B Blossom", "Windfall", "Rewind"], (3, 400, 1), Twist::ReleaseDay),
+    release((MOSS, "Porcelain Tractor"), &["Handle with Care", "Furrow"], (10, 60, 4), Twist::None),
+    release((MOSS, "Accordion Weather"), &["Squeeze of Sun", "Isobars", "Cold Front"], (8, 75, 8), Twist::None),
+    release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 40, 2), Twist::None),
+    release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 50, 12), Twist::Blocked),
+    release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 55, 5), Twist::Goal),
 ];
 
 /// Sets default terms that allow opt-ins, and gives each paying label a credit limit.
@@ -124,11 +122,12 @@ impl Release {
             end_ms,
             budget_micros: plays * price_micros,
             price_micros,
-            expected_billable_share: 0.6,
+            expected_billable_share: 0.5,
+            frequency_cap: 3,
+            frequency_window_ms: DAY_MS,
             ..CampaignSpec::default()
         };
         match self.twist {
-            Twist::LowDailyCap => spec.daily_cap_micros = self.plays_per_day / 2 * price_micros,
             Twist::Narrow => {
                 spec.surfaces = vec!["radio".into()];
                 spec.markets = ["GB", "DE", "NO", "FI", "SE", "NL", "PL"].map(String::from).into();

@@ -2,6 +2,7 @@
 //! `--keep` it runs a cluster to look at instead.
 
 use std::{
+    collections::BTreeMap,
     future::pending,
     path::{Path, PathBuf},
     pin::pin,
@@ -114,16 +115,24 @@ async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
     }
     let addresses = showcase.addresses();
     let console = format!("http://{}/", addresses[0]);
-    let server = addresses.join(",");
+    let label = format!("{console}owner?name={}", Showcase::LABEL);
+    let things = showcase.things_to_try(&std::env::current_exe()?.to_string_lossy());
     if json {
-        Output::line(&serde_json::json!({"console": console, "addresses": addresses}).to_string())?;
+        let commands = BTreeMap::from_iter(things);
+        Output::line(
+            &serde_json::json!({"console": console, "addresses": addresses, "label": label, "try": commands})
+                .to_string(),
+        )?;
     } else {
+        let server = addresses.join(",");
+        let things = Vec::from_iter(things.iter().map(|(what, command)| format!("  {what:<16}{command}"))).join("\n");
         Output::line(&format!(
-            "The console is at {console}\nCommands reach the cluster with --addr {server}\n\
+            "The console is at {console}\nA label's first page is at {label}\nCommands reach the cluster with --addr {server}\n\n\
+             Try these in another terminal, and watch the console:\n{things}\n\n\
              Press Ctrl-C to stop the cluster and delete its data."
         ))?;
     }
-    match showcase.play().await {}
+    match showcase.play(&|result| Output::new(false).note(result)).await {}
 }
 
 async fn draw(bar: ProgressBar, progress: Arc<Progress>, json: bool) {
