@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use andante_api::v1::{NodeStatus, OperationSpec, ShardStatus, StartOperationRequest};
 use andante_server::{
-    handlers::{self, Listeners, ServeConfig},
+    handlers::{self, Listeners, ServeConfig, Witness},
     node::{Node, NodeConfig, PeerConfig},
 };
 
@@ -48,6 +48,8 @@ pub(super) struct Extras {
     pub(super) settings: Settings,
     pub(super) shards: Option<u32>,
     pub(super) pages: Option<MakePages>,
+    /// One for each node, or none.
+    pub(super) witnesses: Vec<Arc<dyn Witness>>,
 }
 
 /// Nodes with their gRPC APIs.
@@ -132,7 +134,8 @@ impl LocalCluster {
             let node = node.clone();
             let env = member.env.clone();
             let stop = stop.clone();
-            let config = ServeConfig { pages, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
+            let witness = self.extras.witnesses.get(i).cloned();
+            let config = ServeConfig { pages, witness, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             async move { handlers::serve(node, &env, listeners, config, Box::pin(stop.cancelled_owned())).await }
         });
         member.running = Some(Running { node, stop, serving });

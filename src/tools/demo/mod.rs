@@ -9,9 +9,11 @@
 //! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node
 //! return their unissued tokens at once. Only the unissued tokens of a crashed node stay reserved until after the day.
 //!
-//! `showcase` runs the same kind of cluster for as long as somebody wants to try things on it.
+//! `showcase` runs the same kind of cluster for as long as somebody wants to try things on it. `check` puts a team's own
+//! ranker in the place of `load`.
 
 mod capacity;
+pub mod check;
 mod cluster;
 mod faults;
 mod judge;

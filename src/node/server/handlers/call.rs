@@ -29,6 +29,7 @@ use tokio::{
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
+use super::witness::Witness;
 use crate::node::Node;
 
 /// The deadline of a BuildSlate or Claim whose caller sets none. The call may wait some ticks for an allowance.
@@ -57,6 +58,7 @@ pub(crate) struct Api {
     clock: Arc<dyn Clock>,
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
+    pub(crate) witness: Option<Arc<dyn Witness>>,
 }
 
 /// Admitted outcome events; they count as in flight until this is dropped.
@@ -87,7 +89,7 @@ impl Api {
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
-        Self { node: Opaque::new(node), clock, draining }
+        Self { node: Opaque::new(node), clock, draining, witness: None }
     }
 
     /// Admits `count` outcome events or refuses them at once.

@@ -44,7 +44,9 @@ mod server;
 mod track;
 mod validate_scores;
 mod watch;
+mod witness;
 
 pub mod http;
 
 pub use serve::{Listeners, ServeConfig, serve};
+pub use witness::Witness;

@@ -23,7 +23,11 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
             // Limits come first: a request with too many events could never be admitted.
             validate_scores::report(request).map_err(ApiError::Invalid)?;
             let _admitted = api.admit_events(request.events.len())?;
-            Ok(v1::ReportResponse { results: api.node.router().report(request, deadline).await })
+            let mut results = api.node.router().report(request, deadline).await;
+            if let Some(witness) = &api.witness {
+                witness.reported(&request.events, &mut results);
+            }
+            Ok(v1::ReportResponse { results })
         })
         .await
     }

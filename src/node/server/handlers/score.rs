@@ -127,7 +127,12 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
             let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
             return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
         }
-        Ok(api.node.router().build_slate(call, place, deadline).await)
+        let reply = api.node.router().build_slate(call, place, deadline).await;
+        if let Some(witness) = &api.witness {
+            witness.asked(&call.score.fields);
+            witness.placed(&mut reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out));
+        }
+        Ok(reply)
     })
     .await
 }
@@ -141,7 +146,12 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
         if call.fields.offers {
             require_offers(api)?;
         }
-        Ok(api.node.router().score_call(call, deadline).await)
+        let reply = api.node.router().score_call(call, deadline).await;
+        if let Some(witness) = &api.witness {
+            witness.asked(&call.fields);
+            witness.placed(&mut reply.placements.iter());
+        }
+        Ok(reply)
     })
     .await
 }
@@ -152,7 +162,11 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
         let _place = api.node.workload().admit_counted(Pool::Claims, 1)?;
         validate_scores::claim(claim).map_err(ApiError::Invalid)?;
         require_offers(api)?;
-        Ok(v1::ClaimResponse { results: api.node.router().claim(claim, deadline).await })
+        let results = api.node.router().claim(claim, deadline).await;
+        if let Some(witness) = &api.witness {
+            witness.placed(&mut results.iter().flat_map(|result| &result.placement));
+        }
+        Ok(v1::ClaimResponse { results })
     })
     .await
 }

@@ -47,6 +47,7 @@ use super::{
     score::ScoreLayer,
     server::ServerHandler,
     track::TrackHandler,
+    witness::Witness,
 };
 use crate::node::Node;
 
@@ -81,12 +82,22 @@ pub struct ServeConfig {
     pub connection_age: Duration,
     /// The web pages on the gRPC port, if it has any.
     pub pages: Option<Pages>,
+    /// Who else sees the calls of rankers.
+    pub witness: Option<Arc<dyn Witness>>,
 }
 
 impl ServeConfig {
     /// Without TLS and authentication: for loopback addresses and trusted networks.
     pub fn plain(max_connections: u32, drain: Duration) -> Self {
-        Self { max_connections, drain, tls: None, auth: false, connection_age: Duration::ZERO, pages: None }
+        Self {
+            max_connections,
+            drain,
+            tls: None,
+            auth: false,
+            connection_age: Duration::ZERO,
+            pages: None,
+            witness: None,
+        }
     }
 }
 
@@ -146,7 +157,9 @@ pub async fn serve<'a>(
     shutdown: BoxFuture<'a, ()>,
 ) -> anyhow::Result<()> {
     let (drain, draining) = watch::channel(false);
-    let api = Arc::new(Api::new(Arc::clone(&node), Arc::clone(&env.clock), draining.clone()));
+    let mut api = Api::new(Arc::clone(&node), Arc::clone(&env.clock), draining.clone());
+    api.witness = config.witness;
+    let api = Arc::new(api);
     let (health, serves) = watch::channel(node.has_been_in_sync());
     let health_server = HealthHandler { node: Arc::clone(&node), serves, draining: draining.clone() };
     let reflection = || {

@@ -104,7 +104,7 @@ impl Showcase {
         let clock = Arc::new(LaggingClock::new(env().clock, options.days * DAY_MS));
         let env = || Env { clock: clock.clone(), ..env() };
         let settings = Settings { tick_ms: TICK_MS, ..Settings::default() };
-        let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages) };
+        let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages), witnesses: Vec::new() };
         let cluster = LocalCluster::start(&env, dir, options.nodes, extras).await?;
         let client =
             Client::production(ClientConfig::new(cluster.addresses()))?.with_deadlines(Deadlines::each(CALL_MAX));

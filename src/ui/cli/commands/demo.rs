@@ -1,8 +1,9 @@
 //! `andante demo` plays a simulated day on a cluster in this process, with crashes, and gives a verdict. With
-//! `--keep` it runs a cluster to look at instead.
+//! `--keep` it runs a cluster to look at instead, and with a command it checks that command under faults.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
     future::pending,
     path::{Path, PathBuf},
     pin::pin,
@@ -11,10 +12,15 @@ use std::{
     time::Duration,
 };
 
+use andante_campaign::limits::TRACK_BYTES_MAX;
 use andante_cluster::env::Env;
 use andante_console::{self as console, Protection};
-use andante_tools::demo::{self, Options, Progress, Showcase, ShowcaseOptions};
-use andante_ui_shared::{look::bar, output::Output};
+use andante_files::value;
+use andante_tools::demo::{
+    self, Options, Progress, Showcase, ShowcaseOptions,
+    check::{self, CHECKED_TRACKS_MAX},
+};
+use andante_ui_shared::{failure::Failure, look::bar, output::Output};
 use anyhow::Context;
 use futures::FutureExt as _;
 use indicatif::ProgressBar;
@@ -27,6 +33,7 @@ const REDRAW: Duration = Duration::from_millis(100);
 const EXAMPLES: &str = "Examples:
   andante demo
   andante demo --keep
+  andante demo --track nl-01,nl-02 -- python ranker_test.py
   andante demo --seconds 60 --requests-per-s 1000 --report day.html";
 
 /// Options of `andante demo`.
@@ -56,6 +63,13 @@ pub(crate) struct Args {
     /// With --keep, the days of history that are played first, from 0 to 14. Each takes several seconds.
     #[arg(long, default_value_t = 3, requires = "keep", value_parser = clap::value_parser!(u64).range(0..=14))]
     days: u64,
+    /// With a command, the tracks that get campaigns. Your ranker must send some of them as candidates.
+    #[arg(long, value_name = "ID,...", requires = "command")]
+    track: Vec<String>,
+    /// Instead of the simulated day, check your own ranker. This command is run again and again for at least --seconds,
+    /// while nodes and actors crash and shards move. It finds the nodes in ANDANTE_ADDR, and must end by itself.
+    #[arg(last = true, requires = "track", conflicts_with_all = ["keep", "requests_per_s", "report", "nodes"])]
+    command: Vec<OsString>,
     /// Print the verdict, or the addresses of --keep, as JSON.
     #[arg(long)]
     pub(crate) json: bool,
@@ -66,6 +80,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = tempfile::tempdir().context("cannot create a temporary directory for the nodes' data")?;
     if args.keep {
         return keep(&args, dir.path()).await.map(|()| ExitCode::SUCCESS);
+    }
+    if !args.command.is_empty() {
+        return check_command(args, dir.path()).await;
     }
     let progress = Arc::new(Progress::default());
     let bar = bar(args.json, Some(1), "{bar:40} {pos}/{len} requests  {msg}");
@@ -84,6 +101,25 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     } else {
         Output::line(&format!("{verdict}\nreport      {}", args.report.display()))?;
     }
+    Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Fails with exit code 1 if the command makes a mistake.
+async fn check_command(Args { command, track, seconds, seed, json, .. }: Args, dir: &Path) -> anyhow::Result<ExitCode> {
+    let tracks = Vec::from_iter(BTreeSet::from_iter(value::list(&track.join(","))));
+    if !(1..=CHECKED_TRACKS_MAX).contains(&tracks.len()) || tracks.iter().any(|id| id.len() > TRACK_BYTES_MAX) {
+        let rule =
+            format!("--track must name 1 to {CHECKED_TRACKS_MAX} tracks of at most {TRACK_BYTES_MAX} bytes each");
+        return Err(Failure::usage(rule).into());
+    }
+    let options = check::Options { command, tracks, seconds, seed };
+    let progress = Progress::default();
+    let verdict = tokio::select! {
+        verdict = check::run(&options, dir, &progress) => verdict?,
+        never = write_lines(&progress).then(|()| pending()), if !json => never,
+        _ = stop_signal() => anyhow::bail!("the check was stopped, so it has no verdict"),
+    };
+    Output::new(json).result(&verdict, ToString::to_string)?;
     Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

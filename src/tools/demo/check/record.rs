@@ -1,0 +1,146 @@
+//! What the nodes have seen of a ranker.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
+use andante_server::handlers::Witness;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// One placement in this many gets UNKNOWN for its last report at first. Crashes alone would test retries only by chance.
+const UNKNOWN_ONE_IN: usize = 10;
+/// A crash may lose the replies of this time before it.
+const IN_TRANSIT: Duration = Duration::from_secs(1);
+/// Further placements are not followed.
+const PLACEMENTS_MAX: usize = 2_000_000;
+
+/// How far the reports of a placement have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Silent,
+    /// It has reports, but no last one.
+    Begun,
+    /// The answer to its last report has asked for a repeat.
+    Unanswered,
+    Finished,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Placement {
+    pub(super) id: String,
+    pub(super) stage: Stage,
+    /// The numbers of its reply and of the command's run.
+    pub(super) reply: usize,
+    pub(super) run: usize,
+    pub(super) node: usize,
+    /// When it was made, or last reported.
+    pub(super) at: Instant,
+    /// Whether its node has crashed while the reply was on its way.
+    pub(super) is_cut_off: bool,
+    pub(super) is_released: bool,
+    pub(super) is_played_after_release: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    pub(super) placements: Vec<Placement>,
+    positions: HashMap<Vec<u8>, usize>,
+    /// The replies that had placements.
+    pub(super) replies: usize,
+    pub(super) requests_by_node: BTreeMap<usize, u64>,
+    pub(super) requests_without_length: usize,
+    pub(super) invalid_events: usize,
+    pub(super) run_ends: Vec<Instant>,
+    pub(super) failed_runs: usize,
+    pub(super) node_crashes: usize,
+    pub(super) actor_crashes: usize,
+    pub(super) moves: usize,
+    pub(super) is_over: bool,
+}
+
+impl Record {
+    pub(super) fn requests(&self) -> u64 {
+        self.requests_by_node.values().sum()
+    }
+
+    pub(super) fn end_run(&mut self, has_succeeded: bool) {
+        self.run_ends.push(Instant::now());
+        self.failed_runs += usize::from(!has_succeeded);
+    }
+
+    /// Notes that a node has just crashed. Returns the requests so far.
+    pub(super) fn crash(&mut self, node: usize) -> u64 {
+        self.node_crashes += 1;
+        let now = Instant::now();
+        for placement in &mut self.placements {
+            placement.is_cut_off |= placement.node == node && now < placement.at + IN_TRANSIT;
+        }
+        self.requests()
+    }
+}
+
+pub(super) struct NodeWitness {
+    pub(super) node: usize,
+    pub(super) record: Arc<Mutex<Record>>,
+}
+
+impl Witness for NodeWitness {
+    fn asked(&self, request: &v1::ScoreRequest) {
+        let mut record = self.record.lock();
+        *record.requests_by_node.entry(self.node).or_default() += 1;
+        let can_bill = request.offers || request.slots > 0;
+        record.requests_without_length += usize::from(can_bill && request.slate_length == 0 && request.cutoff == 0.0);
+    }
+
+    fn placed(&self, placements: &mut dyn Iterator<Item = &v1::Placement>) {
+        let record = &mut *self.record.lock();
+        let reply = record.replies;
+        for placement in placements.take(PLACEMENTS_MAX - record.placements.len()) {
+            record.replies = reply + 1;
+            record.positions.insert(placement.token.clone(), record.placements.len());
+            record.placements.push(Placement {
+                id: placement.placement_id.clone(),
+                stage: Stage::Silent,
+                reply,
+                run: record.run_ends.len(),
+                node: self.node,
+                at: Instant::now(),
+                is_cut_off: false,
+                is_released: false,
+                is_played_after_release: false,
+            });
+        }
+    }
+
+    fn reported(&self, events: &[v1::OutcomeEvent], results: &mut [v1::OutcomeResult]) {
+        let record = &mut *self.record.lock();
+        for (event, result) in events.iter().zip(results) {
+            if matches!(result.status(), OutcomeStatus::InvalidToken | OutcomeStatus::InvalidEvent) {
+                record.invalid_events += 1;
+                continue;
+            }
+            let Some(&position) = record.positions.get(&event.token) else { continue };
+            let placement = &mut record.placements[position];
+            let is_unused = event.kind() == OutcomeKind::NotUsed;
+            let is_last = event.last || is_unused;
+            let is_play = !is_unused && event.stream_ms > 0;
+            placement.is_played_after_release |=
+                placement.is_released && is_play && result.status() == OutcomeStatus::Released;
+            placement.is_released |= is_unused && placement.stage < Stage::Unanswered;
+            if is_last && placement.stage < Stage::Unanswered && position.is_multiple_of(UNKNOWN_ONE_IN) {
+                let detail = "the check has withheld the result. Report the event again".to_owned();
+                *result = v1::OutcomeResult { status: OutcomeStatus::Unknown.into(), detail, ..Default::default() };
+            }
+            placement.at = Instant::now();
+            placement.stage = placement.stage.max(match result.status() {
+                _ if !is_last => Stage::Begun,
+                OutcomeStatus::Unavailable | OutcomeStatus::Unknown => Stage::Unanswered,
+                _ => Stage::Finished,
+            });
+        }
+    }
+}
