@@ -54,7 +54,7 @@ impl<'a> FrequencyCap<'a> {
 
     /// Takes over the book's counts, and keeps the tokens of open allowances. An allowance that the book does not
     /// contain yet counts as open, because a holder may receive it before its own replica has applied the grant.
-    pub(crate) fn follow_book(self, campaign: &CampaignState) {
+    pub fn follow_book(self, campaign: &CampaignState) {
         let limit = FrequencyLimit::from(&*campaign.spec);
         let is_open = |number: u32| campaign.open.contains_key(&number) || number >= campaign.next_allowance;
         if limit.is_set() || self.0.frequency.get().is_some() {
@@ -63,12 +63,12 @@ impl<'a> FrequencyCap<'a> {
     }
 
     /// Records a token's first outcome. From now on the book counts it. `heard` has the page that changed.
-    pub(crate) fn reported(self, token: (u32, u32), heard: Option<(&Heard, u16)>) {
+    pub fn reported(self, token: (u32, u32), heard: Option<(&Heard, u16)>) {
         self.filter().reported(token, heard);
     }
 
     /// Stops counting the tokens of a closed allowance that never got an outcome.
-    pub(crate) fn allowance_closed(self, number: u32) {
+    pub fn allowance_closed(self, number: u32) {
         if let Some(filter) = self.0.frequency.get() {
             filter.lock().closed(number);
         }

@@ -85,6 +85,7 @@ pub(super) struct Placed {
     pub(super) track: u64,
     pub(super) surface: u32,
     pub(super) issued_ms: u64,
+    pub(super) listener: u64,
 }
 
 /// An outcome that a caller will report.
@@ -98,6 +99,7 @@ struct PendingOutcome {
     surface: u32,
     fate: Fate,
     issued_ms: u64,
+    listener: u64,
 }
 
 impl Cluster {
@@ -269,7 +271,7 @@ impl Cluster {
 
     /// Has a caller report the outcome of a placement at `due_ms`.
     pub(super) fn report_at(&mut self, due_ms: u64, placed: Placed, fate: Fate) {
-        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface, issued_ms } = placed;
+        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface, issued_ms, listener } = placed;
         self.outcomes.push(Reverse(PendingOutcome {
             due_ms,
             campaign,
@@ -279,6 +281,7 @@ impl Cluster {
             surface,
             fate,
             issued_ms,
+            listener,
         }));
     }
 
@@ -324,6 +327,7 @@ impl Cluster {
     /// Does the work of the shard's supervisor at one tick.
     fn tick(&mut self) {
         let now_ms = self.now_ms;
+        self.share_issued_tokens();
         self.settle();
         if self.closing_due_ms() <= now_ms {
             let Settings { skew_margin_ms, retry_window_ms, purge_after_ms, .. } = self.settings;
@@ -363,12 +367,52 @@ impl Cluster {
         }
     }
 
+    /// Lets every node count the tokens of the others for the frequency caps.
+    fn share_issued_tokens(&self) {
+        for (issuer, node) in self.nodes.iter().enumerate() {
+            for token in node.shard.take_issued() {
+                for other in (0..self.nodes.len()).filter(|other| *other != issuer) {
+                    let cap = self.cell(other, self.positions[&token.campaign]).frequency_cap();
+                    cap.issued_elsewhere(token.listener, (token.number, token.sequence), token.at_ms);
+                }
+            }
+        }
+    }
+
+    /// Tells the frequency caps what the latest command has changed.
+    fn update_frequency_caps(&self) {
+        let effects = self.book.last_effects();
+        let state = |key: u64| self.book.campaign(key).expect("campaigns stay");
+        for node in &self.nodes {
+            let cap = |key: u64| node.cells[self.positions[&key]].frequency_cap();
+            for it in &effects.reported {
+                cap(it.key).reported((it.number, it.sequence), it.heard.map(|page| (&state(it.key).heard, page)));
+            }
+            for effect in &effects.events {
+                match *effect {
+                    Effect::Closed { key, number, .. } => cap(key).allowance_closed(number),
+                    Effect::ListenersForgotten { key, .. } => cap(key).follow_book(state(key)),
+                    _ => {}
+                }
+            }
+        }
+    }
+
     /// Applies the outcomes that have arrived. They wait for a tick, which delays them by at most 100 ms.
     fn settle(&mut self) {
         let mut outcomes = Vec::new();
         while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
-            && let Some(Reverse(PendingOutcome { campaign, number, sequence, track, surface, fate, issued_ms, .. })) =
-                self.outcomes.pop()
+            && let Some(Reverse(PendingOutcome {
+                campaign,
+                number,
+                sequence,
+                track,
+                surface,
+                fate,
+                issued_ms,
+                listener,
+                ..
+            })) = self.outcomes.pop()
         {
             let Cell { key, incarnation, .. } = **self.cell(LEADER, campaign);
             outcomes.push(Outcome {
@@ -381,6 +425,7 @@ impl Cluster {
                 last: fate.last,
                 track: track & TRACK_MASK,
                 surface,
+                listener: if self.state(campaign).spec.frequency_cap > 0 { listener } else { 0 },
                 // Only the late window needs the exact time.
                 issued_s: if self.state(campaign).spec.late_window_ms > 0 { (issued_ms / 1_000) as u32 } else { 0 },
                 ..Outcome::default()
@@ -480,6 +525,7 @@ impl Cluster {
 
     fn apply(&mut self, kind: command::Kind) {
         self.book.apply(&Command { kind: Some(kind) });
+        self.update_frequency_caps();
         let effects = self.book.last_effects();
         let changed = effects.events.iter().filter_map(|effect| match effect {
             Effect::Granted { key, .. } | Effect::Shrunk { key, .. } | Effect::Closed { key, .. } => Some(*key),

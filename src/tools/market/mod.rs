@@ -111,6 +111,8 @@ pub struct Options {
     pub demand: f64,
     /// Each campaign's daily cap, as a multiple of its budget for an average day.
     pub daily_cap: Option<f64>,
+    /// The daily frequency cap of the campaigns that have none of their own, or 0.
+    pub frequency_cap: u32,
     /// The share of the plays that are reported late, after two days on average. If it is above 0, the campaigns have the
     /// longest late window.
     pub late: f64,
@@ -166,6 +168,7 @@ impl Default for Options {
             shocks: None,
             demand: 1.0,
             daily_cap: None,
+            frequency_cap: 0,
             late: 0.0,
             report_after_ms: None,
             listener_scale: 1.0,

@@ -38,6 +38,8 @@ const CLAIM_RETRY_MS: u64 = 20;
 
 /// The salt of the chance that picks a request's node.
 const NODE: u64 = 0x0de;
+/// The salt of a listener's hash.
+const LISTENER: u64 = 0x115;
 
 /// Plays a market. The same options always give the same report.
 ///
@@ -219,11 +221,10 @@ impl<'a> Market<'a> {
         let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
         let source = [node, request.surface, self.world.model(request)];
         let scale = &mut self.sources.entry(source).or_default().scale;
-        // The campaigns have no frequency cap, so cells ignore the listener.
         let query = ScoreQuery {
             now_ms: request.now_ms,
             monotonic_ms: request.now_ms,
-            listener: 0,
+            listener: chance(request.listener as u64, LISTENER),
             surface: surface_hash(&self.world.surfaces[request.surface]),
             market: request.market,
             intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
@@ -407,7 +408,8 @@ impl<'a> Market<'a> {
             if let Some(fate) = fate.filter(|fate| fate.delay_ms != Fate::LOST_MS) {
                 let track = self.world.track_keys[candidate.track as usize];
                 let surface = request.surface as u32;
-                let placed = Placed { campaign, token, track, surface, issued_ms: at_ms };
+                let placed =
+                    Placed { campaign, token, track, surface, issued_ms: at_ms, listener: draft.query.listener };
                 self.cluster.report_at(at_ms + fate.delay_ms, placed, fate);
             }
         }

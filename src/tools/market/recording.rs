@@ -201,19 +201,15 @@ impl Recording {
                 + (u128::from(ms - first_ms) * u128::from(end_ms - start_ms) / u128::from(last_ms - first_ms)) as u64
         };
         let has_markets = self.requests.iter().any(|request| request.market != NO_MARKET);
-        let mut capped = 0;
         let mut targeted = 0;
         let mut absent = 0;
         for spec in &mut self.campaigns {
             spec.start_ms = stretched(spec.start_ms);
             spec.end_ms = stretched(spec.end_ms).max(spec.start_ms + FLIGHT_MIN_MS);
-            capped += usize::from(spec.frequency_cap > 0);
-            (spec.frequency_cap, spec.frequency_window_ms) = (0, 0);
             targeted += usize::from(!has_markets && !std::mem::take(&mut spec.markets).is_empty());
             absent += usize::from(!spec.tracks.iter().any(|track| self.tracks.numbers.contains_key(track)));
         }
         let notes = [
-            (capped, "campaigns whose frequency caps are not simulated"),
             (targeted, "campaigns that run in all markets, because no request names its market"),
             (absent, "campaigns whose tracks are in no request"),
         ];

@@ -369,6 +369,10 @@ impl World {
         let times =
             |micros: u64, factor: f64| ((micros as f64 * factor).round() as u64).clamp(price_micros, MICROS_MAX);
         spec.hold_ms = (spec.hold_ms / speed).max(HOLD_MIN_MS);
+        if spec.frequency_cap == 0 && self.options.frequency_cap > 0 {
+            spec.frequency_cap = self.options.frequency_cap;
+            spec.frequency_window_ms = DAY_MS;
+        }
         if demand != 1.0 {
             spec.budget_micros = times(spec.budget_micros, demand) / price_micros * price_micros;
         }

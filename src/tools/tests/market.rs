@@ -106,7 +106,7 @@ fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_
     let radio =
         CampaignSpec { surfaces: vec!["radio".into()], frequency_cap: 1, ..campaign("c", vec!["c".into()], 60, month) };
     let notes = recording.add_campaigns(vec![(2, radio), (3, campaign("b", vec!["b".into()], 5, month))], START_MS);
-    assert_eq!(notes.unwrap(), ["campaigns whose frequency caps are not simulated: 1"]);
+    assert_eq!(notes, Ok(vec![]));
     let recording = Some(Arc::new(recording));
     let options = Options { recording, slate_length: Some(2), report_after_ms: Some(2_000), ..Options::default() };
 
@@ -149,5 +149,33 @@ fn a_wrong_recording_or_sheet_is_refused_with_line_and_field() {
     ] {
         let error = decision_log().add_campaigns(vec![(2, first.clone()), (3, second)], START_MS).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+/// Two hours in which five listeners take turns. Each row has a request's time and its listener.
+fn few_listeners(row: impl Fn(u64, u64) -> String) -> String {
+    (0..120).map(|minute| row(START_MS + minute * 60_000, minute % 5)).collect()
+}
+
+fn few_listeners_as_json() -> Recording {
+    let lists = r#""track_ids": ["a", "b"], "relevances": [1, 0.9]"#;
+    Recording::read(&few_listeners(|at_ms, listener| {
+        format!(r#"{{"at_ms": {at_ms}, "listener": {listener}, {lists}}}"#)
+    }))
+    .unwrap()
+}
+
+fn with_one_campaign(mut recording: Recording) -> Options {
+    recording
+        .add_campaigns(vec![(2, campaign("b", vec!["b".into()], 500, [START_MS, START_MS + DAY_MS]))], START_MS)
+        .unwrap();
+    Options { recording: Some(Arc::new(recording)), slate_length: Some(1), ..Options::default() }
+}
+
+#[test]
+fn a_replay_keeps_frequency_caps_across_nodes() {
+    for (frequency_cap, nodes, placements) in [(0, 1, 120), (3, 1, 15), (3, 3, 15)] {
+        let options = Options { frequency_cap, nodes, ..with_one_campaign(few_listeners_as_json()) };
+        assert_eq!(run(&options).unwrap().placements, placements);
     }
 }
