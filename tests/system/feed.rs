@@ -7,4 +7,5 @@ mod faults;
 mod invoices;
 mod plays;
 mod recovery;
+mod replay;
 mod storage;

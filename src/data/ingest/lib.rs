@@ -31,6 +31,7 @@ pub use error::IngestError;
 pub use mapping::{Mapping, MappingOptions, names_milliseconds};
 pub use metrics::METRICS;
 pub use monitor::{Counts, FileCounts, Monitor, Notice, Tally, Words};
+pub use read::parquet_table::ParquetTable;
 pub use run::{IngestOptions, Source, ingest};
 pub use scan::ScanOptions;
 pub use whole::{WholeFileError, read_outcomes, read_reversals};

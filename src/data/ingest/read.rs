@@ -8,6 +8,7 @@ mod lines;
 mod object;
 mod pages;
 mod parquet;
+pub(crate) mod parquet_table;
 mod table;
 #[cfg(test)]
 mod tests;

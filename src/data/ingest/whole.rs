@@ -1,6 +1,6 @@
 //! Reads a file that is accepted or refused as a whole, for `andante outcome --file` and `andante reverse --file`.
 
-use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
+use std::path::Path;
 
 use andante_api::v1::OutcomeEvent;
 use andante_files::{FileError, text};
@@ -8,7 +8,7 @@ use andante_files::{FileError, text};
 use crate::{
     entry::{Bad, Entry, Play},
     mapping::{Mapping, MappingOptions},
-    read::{self, PARQUET, Position, Sink, Start, Unfinished, content::Content},
+    read::{self, Position, Sink, Start, Unfinished, parquet_table::parquet},
 };
 
 /// The most text of a file. It holds some 700,000 tokens.
@@ -77,14 +77,6 @@ fn read(path: &Path, options: &MappingOptions) -> Result<Vec<(u64, Entry)>, Whol
         return Ok(all.rows);
     }
     Err(WholeFileError::Content(format!("{}: {}", path.display(), all.mistakes.join("\n  "))))
-}
-
-/// A named pipe must not be opened twice, so only a regular file is looked at.
-fn parquet(path: &Path) -> Option<Content> {
-    let size = path.metadata().ok().filter(|file| file.is_file() && path.as_os_str() != "-")?.len();
-    let file = File::open(path).ok()?;
-    let mut head = [0; PARQUET.len()];
-    (file.read_exact_at(&mut head, 0).is_ok() && head == PARQUET).then(|| Content::of_file(file, path, size))
 }
 
 #[derive(Default)]

@@ -15,7 +15,7 @@ use crate::demo::{
 const LOWEST: usize = 10;
 
 #[derive(Template)]
-#[template(path = "report.html", config = "demo/askama.toml")]
+#[template(path = "demo/report.html")]
 struct Page<'a> {
     verdict: &'a Verdict,
     seconds: u64,

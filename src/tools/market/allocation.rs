@@ -97,6 +97,8 @@ pub struct CampaignResult {
     pub delivered: f64,
     /// Its billed plays.
     pub billed: u64,
+    /// What it has paid for them. A goal in plays pays nothing.
+    pub revenue_micros: u64,
     /// Those of them that were reported in the late window. A live market has none.
     pub billed_late: u64,
     /// The late plays for which no money was left.
@@ -239,6 +241,7 @@ impl<'a> Hearing<'a> {
                 plays: plan.plays(),
                 delivered: balance.billed_share(),
                 billed: balance.billed,
+                revenue_micros: plan.spec.money(balance.settled_micros),
                 billed_late: balance.billed_late,
                 unfunded: balance.unfunded,
                 net_gain: self.gains[at],

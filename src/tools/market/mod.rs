@@ -11,7 +11,7 @@
 //! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
 //! - `live` plays the same on a real cluster.
 //! - `record` holds what the callers saw, and `report` sums it up. `allocation` compares the slates with those without
-//!   promotion, and with the `optimum`.
+//!   promotion, and with the `optimum`. `sweep` compares several limits on listener cost.
 
 mod allocation;
 mod cluster;
@@ -26,10 +26,11 @@ mod resilience;
 mod shocks;
 mod situation;
 mod survey;
+mod sweep;
 mod visit;
 mod world;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use andante_campaign::{listener_cost::DISPLACED_SHARE_DEFAULT, traffic::HOUR_MS};
 
@@ -37,12 +38,13 @@ use crate::backtest::KnownWeek;
 pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass, SurfaceResult};
 pub use live::run_live;
 pub use offline::run;
-pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
+pub use recording::{RECORDING_BYTES_MAX, Recording, RequestTable, SHEET_CAMPAIGNS_MAX};
 pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
 pub use resilience::Resilience;
 pub use shocks::{Batches, ReportOrder, Shocks, Stall};
 pub use situation::Situation;
 pub use survey::Popularity;
+pub use sweep::Sweep;
 
 /// The start of an offline market: a Monday, 00:00 UTC.
 pub const START_MS: u64 = 1_704_067_200_000;
@@ -125,6 +127,8 @@ pub struct Options {
     pub optimum_slates: u64,
     /// Real requests to play instead of generated ones. They decide the flight and the number of requests.
     pub recording: Option<Arc<Recording>>,
+    /// Counts the requests that an offline market has played.
+    pub played: Arc<AtomicU64>,
     /// Seed of everything.
     pub seed: u64,
 }
@@ -174,6 +178,7 @@ impl Default for Options {
             listener_scale: 1.0,
             optimum_slates: 20_000,
             recording: None,
+            played: Arc::default(),
             seed: 1,
         }
     }

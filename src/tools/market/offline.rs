@@ -1,6 +1,9 @@
 //! Plays a market in simulated time. The campaigns run on a node's own book, cells and controller.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
 use andante_actor::{
     auction::{Auction, Awarded, Lot},
@@ -217,6 +220,7 @@ impl<'a> Market<'a> {
     fn serve(&mut self, visit: Visit) -> Draft {
         let request = &visit.request;
         self.record.request(request.now_ms);
+        self.options.played.fetch_add(1, Ordering::Relaxed);
         let seed = chance(request.number ^ ((visit.slates_before + visit.slates_done) as u64) << 48, self.options.seed);
         let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
         let source = [node, request.surface, self.world.model(request)];

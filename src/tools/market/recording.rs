@@ -1,5 +1,7 @@
 //! Reads a file of ranked requests, and fits the campaigns of a sheet to its time.
 
+mod table;
+
 use std::collections::{HashMap, HashSet};
 
 use andante_api::v1::CampaignSpec;
@@ -15,6 +17,7 @@ use andante_files::{
 };
 use andante_rules::review::stored_settings;
 
+pub use self::table::RequestTable;
 use super::{
     DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, START_MS,
     survey::Popularity,
@@ -34,6 +37,8 @@ const AT_MAX_MS: u64 = 7_258_118_400_000;
 const STREAM_CHANCE_DEFAULT: f64 = 0.65;
 /// The market of a request that names none. ISO 3166 leaves this code unassigned.
 const NO_MARKET: [u8; 2] = *b"ZZ";
+const ONLY_LISTENS: &str = "A replay needs all candidates of each request, with their relevances. A file of listens cannot be \
+                            replayed, because it lacks the tracks that were not played";
 const WEEK_MS: u64 = 7 * DAY_MS;
 /// A longer pause between a listener's requests ends a visit.
 const PAUSE_MAX_MS: u64 = HOUR_MS / 2;
@@ -50,6 +55,9 @@ pub struct Recording {
     pub(super) listeners: Names,
     /// The campaigns of a sheet. If there are none, the market draws its own.
     pub(super) campaigns: Vec<Spec>,
+    has_chances: bool,
+    /// Whether some times had no zone.
+    assumes_utc: bool,
 }
 
 /// Numbers names in the order in which they first come.
@@ -78,7 +86,12 @@ impl Recording {
         let document = Document::new(text);
         let mut recording = Self::default();
         document.values()?.into_iter().try_for_each(|record| recording.add(record))?;
-        let requests = &mut recording.requests;
+        recording.finished()
+    }
+
+    /// Orders the requests, and checks them as a whole.
+    fn finished(mut self) -> Result<Self, String> {
+        let requests = &mut self.requests;
         requests.sort_by_key(|request| request.now_ms);
         let (first, last) = requests.first().zip(requests.last()).ok_or("the file has no request with candidates")?;
         let first_ms = first.now_ms;
@@ -90,8 +103,8 @@ impl Recording {
         // Times may count from 0. Whole weeks keep the hour and the weekday.
         let shift_ms = START_MS.saturating_sub(first_ms).next_multiple_of(WEEK_MS);
         requests.iter_mut().for_each(|request| request.now_ms += shift_ms);
-        recording.join_visits();
-        Ok(recording)
+        self.join_visits();
+        Ok(self)
     }
 
     /// Gives each request the number of its visit. A request continues the previous one of its listener and surface if it
@@ -132,6 +145,10 @@ impl Recording {
             return Ok(());
         }
         let missing = |field: &str| record.wrong(field, "it is missing");
+        if tracks.is_none() && relevances.is_none() {
+            return Err(record.wrong("track_ids", format!("it is missing. {ONLY_LISTENS}")));
+        }
+        self.has_chances |= chances.is_some();
         let at_ms = at_ms.ok_or_else(|| missing("at_ms"))?;
         let now_ms = at_ms.whole().filter(|ms| *ms < AT_MAX_MS);
         let now_ms = now_ms.ok_or_else(|| at_ms.unexpected("at_ms", "a time in milliseconds like 1805011200000"))?;
@@ -216,6 +233,35 @@ impl Recording {
         Ok(notes.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what}: {count}")).collect())
     }
 
+    /// The number of requests.
+    pub fn requests(&self) -> u64 {
+        self.requests.len() as u64
+    }
+
+    /// What a replay must assume, because the files do not say it.
+    pub fn assumptions(&self) -> Vec<String> {
+        let chance = value::percent::<0>(STREAM_CHANCE_DEFAULT);
+        let all = [
+            (self.assumes_utc, "Times without a zone are in UTC."),
+            (
+                !self.has_chances,
+                &format!(
+                    "Each track of a slate is streamed with a chance of {chance}. The file gives no stream chances."
+                ),
+            ),
+            (
+                self.campaigns.is_empty(),
+                "The campaigns are invented for tracks near the slates, and pay 0.001 to 0.004 for a stream. Give your own with \
+                 --campaign-file.",
+            ),
+            (
+                !self.campaigns.is_empty(),
+                "The campaigns' dates are stretched over the time of the requests, with their whole budgets.",
+            ),
+        ];
+        all.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned()).collect()
+    }
+
     /// The time of the first request, and the moment after the last one.
     pub(super) fn span_ms(&self) -> [u64; 2] {
         [self.requests[0].now_ms, self.requests[self.requests.len() - 1].now_ms + 1]
@@ -269,10 +315,14 @@ fn track_id(node: Node, at: usize) -> Result<String, JsonError> {
 }
 
 fn market_code(node: Node) -> Result<[u8; 2], JsonError> {
-    match *id(node, "market")?.to_ascii_uppercase().as_bytes() {
-        [] => Ok(NO_MARKET),
-        [first @ b'A'..=b'Z', second @ b'A'..=b'Z'] => Ok([first, second]),
-        _ => Err(node.unexpected("market", "two letters like \"SE\"")),
+    market_of(&id(node, "market")?).ok_or_else(|| node.unexpected("market", "two letters like \"SE\""))
+}
+
+fn market_of(text: &str) -> Option<[u8; 2]> {
+    match *text.to_ascii_uppercase().as_bytes() {
+        [] => Some(NO_MARKET),
+        [first @ b'A'..=b'Z', second @ b'A'..=b'Z'] => Some([first, second]),
+        _ => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, sync::Arc};
 
 use andante_api::v1::CampaignSpec;
-use andante_tools::market::{DAY_MS, Options, Recording, Report, Reports, START_MS, run};
+use andante_tools::market::{DAY_MS, Options, Recording, Report, Reports, RequestTable, START_MS, run};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -177,5 +177,41 @@ fn a_replay_keeps_frequency_caps_across_nodes() {
     for (frequency_cap, nodes, placements) in [(0, 1, 120), (3, 1, 15), (3, 3, 15)] {
         let options = Options { frequency_cap, nodes, ..with_one_campaign(few_listeners_as_json()) };
         assert_eq!(run(&options).unwrap().placements, placements);
+    }
+}
+
+fn table(text: String) -> Result<Recording, String> {
+    RequestTable::read(Box::new(std::io::Cursor::new(text)), |text| text.parse().map_err(|_| "no time".to_owned()))
+}
+
+#[test]
+fn tables_in_any_layout_give_the_same_replay_as_json() {
+    let result = |recording| format!("{:?}", run(&with_one_campaign(recording)).unwrap());
+    let expected = result(few_listeners_as_json());
+    for (header, row) in [
+        ("at_ms,listener,track_id,relevance", "T,L,a,1\nT,L,b,0.9"),
+        ("Relevance;Track ID;Timestamp;Listener ID;Note", "1,000;a;T;L;\n0,900;b;T;L;x\n5;b;T;L;again"),
+        ("at_ms\tlistener\ttrack_ids\trelevances", "T\tL\t['a', 'b']\t[1, 0.9]\nT\tL\t[]\t[]"),
+        ("request_id,at_ms,listener,track_ids,relevances", "T,T,L,a,1\nT,5,L,b;a,9e-1;1"),
+    ] {
+        let rows = few_listeners(|at_ms, listener| {
+            row.replace('T', &at_ms.to_string()).replace('L', &listener.to_string()) + "\n"
+        });
+        assert_eq!(result(table(format!("{header}\n{rows}")).unwrap()), expected, "{header}");
+    }
+}
+
+#[test]
+fn a_wrong_table_is_refused_with_its_cause() {
+    for (text, expected) in [
+        ("time,user,track\n1,u,a", "A file of listens cannot be replayed"),
+        ("time,listener,track_id,relevance\n1,u,a,1\n99999,u,b,1", "A file of listens cannot be replayed"),
+        ("time,user,track_id,relevance\n1,u,a,1", "no column listener or listener_id, only time, user"),
+        ("time,at_ms,listener,track_id,relevance", "time and at_ms mean the same"),
+        ("time,listener,track_id,relevance\n1,u,a,-2", "line 2, relevance: expected a number from 0 to"),
+        ("time,listener,track_ids,relevances\n1,u,a;b,1", "line 2, relevances: it has 1 entries, but track_ids has 2"),
+    ] {
+        let why = table(text.to_owned()).unwrap_err();
+        assert!(why.contains(expected), "{why}");
     }
 }

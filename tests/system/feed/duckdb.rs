@@ -48,8 +48,14 @@ impl DuckDb {
     /// The rows of a query, which can use the guide's view of `export` in this folder.
     #[track_caller]
     pub(super) fn query(&self, dir: &Path, sql: &str) -> Vec<Value> {
+        self.run(dir, &format!("{};\n{sql}", guide_query("The feed.")))
+    }
+
+    /// The rows of the last statement.
+    #[track_caller]
+    pub(super) fn run(&self, dir: &Path, sql: &str) -> Vec<Value> {
         let mut command = Command::new(&self.python);
-        command.arg(repository("tests/feed/query.py")).arg(format!("{};\n{sql}", guide_query("The feed.")));
+        command.arg(repository("tests/feed/query.py")).arg(sql);
         let printed = succeed(command.current_dir(dir)).unwrap_or_else(|why| panic!("{why}"));
         serde_json::from_str(&printed).expect("JSON")
     }

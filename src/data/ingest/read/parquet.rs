@@ -7,7 +7,7 @@ use parquet::{
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
     data_type::{ByteArray, DataType},
     errors::{ParquetError, Result},
-    file::metadata::{FileMetaData, ParquetMetaDataReader, RowGroupMetaData},
+    file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaDataReader, RowGroupMetaData},
     schema::types::{ColumnDescPtr, ColumnDescriptor},
 };
 use serde_json::{Map, Value};
@@ -19,7 +19,7 @@ use crate::{
 };
 
 const DAY_MS: u64 = 86_400_000;
-const ROWS_AT_ONCE: usize = 1_024;
+pub(super) const ROWS_AT_ONCE: usize = 1_024;
 
 /// Reads the rows after the first `skipped` ones.
 pub(super) fn read(content: &Content, skipped: u64, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
@@ -87,14 +87,7 @@ impl Reader<'_> {
         }
         let mut chunks = Vec::new();
         for (part, chunk) in self.columns.iter().map(|column| (column.part, group.column(column.index))) {
-            if !pages::is_supported(chunk.compression()) {
-                let name = format!("{:?}", chunk.compression_codec());
-                let why = format!("its columns are compressed with {name}. Write it with Snappy, gzip or Zstandard");
-                return Err(Unfinished::Unreadable(why));
-            }
-            let reader = get_column_reader(chunk.column_descr_ptr(), pages::open(self.content, chunk, rows)?);
-            let exponent = self.exponent.filter(|_| part == Part::Length);
-            chunks.push(Chunk { column: chunk.column_descr_ptr(), exponent, reader });
+            chunks.push(Chunk::open(self.content, chunk, rows, self.exponent.filter(|_| part == Part::Length))?);
         }
         while self.passed < end {
             let count = ROWS_AT_ONCE.min((end - self.passed) as usize);
@@ -131,17 +124,18 @@ impl Reader<'_> {
 }
 
 /// A value of a column.
-enum Stored {
+pub(super) enum Stored {
     Null,
     Flag(bool),
     Number(String),
     Bytes(ByteArray),
+    List(Vec<Stored>),
 }
 
 impl Stored {
-    fn cell(&self) -> Cell<'_> {
+    pub(super) fn cell(&self) -> Cell<'_> {
         match self {
-            Self::Null => Cell::Null,
+            Self::Null | Self::List(_) => Cell::Null,
             Self::Flag(flag) => Cell::Flag(*flag),
             Self::Number(number) => Cell::Number(number.into()),
             // Some writers do not mark their strings. A raw token begins with a control character.
@@ -154,14 +148,30 @@ impl Stored {
 }
 
 /// One column of one row group.
-struct Chunk {
+pub(super) struct Chunk {
     column: ColumnDescPtr,
     exponent: Option<i32>,
     reader: ColumnReader,
 }
 
 impl Chunk {
-    fn next(&mut self, count: usize) -> Result<Vec<Stored>> {
+    /// The column's numbers are multiplied by ten to the power of `exponent`.
+    pub(super) fn open(
+        content: &Content,
+        chunk: &ColumnChunkMetaData,
+        rows: usize,
+        exponent: Option<i32>,
+    ) -> Result<Self, Unfinished> {
+        if !pages::is_supported(chunk.compression()) {
+            let name = format!("{:?}", chunk.compression_codec());
+            let why = format!("its columns are compressed with {name}. Write it with Snappy, gzip or Zstandard");
+            return Err(Unfinished::Unreadable(why));
+        }
+        let reader = get_column_reader(chunk.column_descr_ptr(), pages::open(content, chunk, rows)?);
+        Ok(Self { column: chunk.column_descr_ptr(), exponent, reader })
+    }
+
+    pub(super) fn next(&mut self, count: usize) -> Result<Vec<Stored>> {
         let scale = (self.column.converted_type() == ConvertedType::DECIMAL).then(|| self.column.type_scale());
         let whole = |number: i128| match self.exponent.or(scale.map(i32::wrapping_neg)) {
             None | Some(0) => Stored::Number(number.to_string()),
@@ -193,6 +203,9 @@ impl Chunk {
             }
             ColumnReader::ByteArrayColumnReader(reader) => values(reader, count, present, bytes),
             ColumnReader::FixedLenByteArrayColumnReader(reader) => values(reader, count, present, |x| bytes(x.into())),
+            ColumnReader::Int96ColumnReader(reader) if self.exponent.is_some() => {
+                values(reader, count, present, |time| whole(time.to_millis().into()))
+            }
             ColumnReader::Int96ColumnReader(_) => {
                 Err(ParquetError::General(format!("the column {} holds timestamps", self.column.path())))
             }
@@ -208,11 +221,18 @@ fn values<T: DataType>(
     convert: impl Fn(T::T) -> Stored,
 ) -> Result<Vec<Stored>> {
     let mut levels = Vec::new();
+    let mut repetitions = Vec::new();
     let mut values = Vec::new();
-    if reader.read_records(count, Some(&mut levels), None, &mut values)?.0 != count {
+    if reader.read_records(count, Some(&mut levels), Some(&mut repetitions), &mut values)?.0 != count {
         return Err(ParquetError::EOF("a column has fewer rows than its group".to_owned()));
     }
     let mut values = values.into_iter().map(convert);
     let value = |row: usize| if present == 0 || levels[row] == present { values.next() } else { None };
-    Ok((0..count).map(value).map(|value| value.unwrap_or(Stored::Null)).collect())
+    let mut entries = (0..).map(value).map(|value| value.unwrap_or(Stored::Null));
+    if repetitions.is_empty() {
+        return Ok(entries.take(count).collect());
+    }
+    // A repetition level of 0 begins the list of the next row.
+    let lists = repetitions.chunk_by(|_, next| *next > 0);
+    Ok(lists.map(|list| Stored::List(entries.by_ref().take(list.len()).collect())).collect())
 }

@@ -1,40 +1,37 @@
 //! `andante simulate`: many campaigns on the pacing code, offline or on a cluster.
 
+mod replay;
+
 use std::{
     io::{Write, stdout},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::ExitCode,
     sync::Arc,
 };
 
-use andante_files::{text, value};
+use andante_files::value;
 use andante_tools::{
     backtest::KnownWeek,
     market::{
-        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
-        Reports, Resilience, SHEET_CAMPAIGNS_MAX, Shocks, Situation,
+        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, Report, Reports, Resilience, Shocks, Situation,
     },
 };
 use andante_ui_shared::{
-    campaign::{file, sheet::Reading},
+    campaign::sheet::Reading,
     connect::Common,
     failure::Failure,
-    input::unread,
     look::{self, percent},
     output::Output,
     time, typed,
 };
 use comfy_table::CellAlignment;
 
-/// The largest sheet of campaigns.
-const SHEET_BYTES_MAX: u64 = 256 << 20;
-
 /// Options of `andante simulate`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   andante simulate --slate-length 10 --cost-limit 1%
   andante simulate --slate-length 10 --days 7 --nodes 5 --requests 300000
-  andante simulate --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
+  andante simulate --replay requests.csv --campaign-file campaigns.csv --report replay.html
   andante simulate --live --flight 10m --campaigns 50 --requests 6000")]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
@@ -130,9 +127,9 @@ pub(crate) struct Args {
     /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     listener_scale: f64,
-    /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. Each JSON line
-    /// has at_ms, listener, surface, track_ids and relevances. The output of `andante feed decisions` has this form. A
-    /// listener's consecutive requests count as one visit.
+    /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. A table in CSV
+    /// or Parquet has a row for each candidate, with at_ms, listener, track_id and relevance. A JSON line has lists named
+    /// track_ids and relevances, as in the output of `andante feed decisions`.
     #[arg(long, value_name = "FILE", value_parser = typed::path(),
         conflicts_with_all = ["days", "flight", "requests", "rescale", "reports", "disliked", "edits", "odd_input"])]
     replay: Option<PathBuf>,
@@ -140,6 +137,10 @@ pub(crate) struct Args {
     /// the time of the requests. Default: campaigns are drawn from the tracks of the requests.
     #[arg(long, value_name = "FILE", value_parser = typed::path(), requires = "replay", conflicts_with_all = ["campaigns", "plays"])]
     campaign_file: Option<PathBuf>,
+    /// Replay with the recommended set-up at several limits on listener cost, and write the results to this HTML file.
+    /// Slates then have 10 tracks unless you give --slate-length.
+    #[arg(long, value_name = "FILE", requires = "replay", conflicts_with_all = ["withhold_length", "slots"])]
+    report: Option<PathBuf>,
     #[command(flatten)]
     reading: Reading,
     /// Play the market on the cluster at --addr, in real time. The command creates campaigns there and deletes them
@@ -186,7 +187,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(Failure::usage("--report-after must be at most 4h with --live").into());
     }
     let output = Output::new(args.common.json);
-    let recording = args.replay.as_deref().map(|path| recording(path, &args)).transpose()?;
+    let (recording, notes) = args.replay.as_deref().map(|path| replay::read(path, &args)).transpose()?.unzip();
+    let notes = notes.unwrap_or_default();
     let options = Options {
         campaigns: args.campaigns as usize,
         plays: args.plays,
@@ -220,6 +222,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         seed: args.seed,
         ..Options::default()
     };
+    if let Some(path) = &args.report {
+        return replay::report(options, notes, path, output).await;
+    }
+    notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
     let report = if args.live {
         output.note(format_args!(
             "the flight lasts {}, and then the command waits for the last outcomes",
@@ -227,7 +233,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ));
         market::run_live(&options, &args.common.client()?).await?
     } else {
-        tokio::task::spawn_blocking(move || market::run(&options)).await??
+        replay::with_progress(options, 1, output, market::run).await?
     };
     if args.common.json {
         writeln!(stdout(), "{}", serde_json::to_string(&report)?)?;
@@ -240,24 +246,6 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         );
     }
     Ok(if report.overspend_micros == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Reads the requests to replay, and their campaigns.
-fn recording(path: &Path, args: &Args) -> anyhow::Result<Recording> {
-    let wrong = |path: &Path, why: String| Failure::usage(format!("{}: {why}", path.display()));
-    let text = text::read(path, RECORDING_BYTES_MAX).map_err(unread)?;
-    let mut recording = Recording::read(&text).map_err(|why| wrong(path, why))?;
-    if let Some(path) = &args.campaign_file {
-        let mut sheet = Vec::new();
-        let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
-            // One campaign too many is enough for the error.
-            sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
-        })?;
-        let notes = recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?;
-        let output = Output::new(args.common.json);
-        findings.notes().iter().chain(&notes).for_each(|note| output.note(format_args!("note: {note}")));
-    }
-    Ok(recording)
 }
 
 fn print(report: &Report, args: &Args) -> std::io::Result<()> {

@@ -1,0 +1,109 @@
+//! Reads a team's own requests for `andante simulate --replay`, and writes the report about them.
+
+use std::{
+    fs::{self, File},
+    io::Cursor,
+    path::Path,
+    process::ExitCode,
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+use andante_files::text;
+use andante_ingest::ParquetTable;
+use andante_tools::market::{Options, RECORDING_BYTES_MAX, Recording, RequestTable, SHEET_CAMPAIGNS_MAX, Sweep};
+use andante_ui_shared::{campaign::file, failure::Failure, input::unread, look, output::Output, time};
+use anyhow::Context as _;
+use comfy_table::CellAlignment;
+use tokio::time::timeout;
+
+use super::Args;
+
+/// The largest sheet of campaigns.
+const SHEET_BYTES_MAX: u64 = 256 << 20;
+/// The time between two updates of a progress bar, and between two lines where there is no terminal.
+const REDRAW: Duration = Duration::from_millis(200);
+const LINE_EVERY: Duration = Duration::from_secs(5);
+
+/// Reads the requests and their campaigns. Also returns what it had to assume.
+pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<String>)> {
+    let wrong = |path: &Path, why: String| Failure::usage(format!("{}: {why}", path.display()));
+    Output::new(args.common.json).note(format_args!("reading {}", path.display()));
+    let recording = match ParquetTable::open(path).map_err(|why| wrong(path, why))? {
+        Some(file) => read_parquet(&file),
+        None => match text::read(path, RECORDING_BYTES_MAX).map_err(unread)? {
+            text if text.trim_start().starts_with(|first: char| first.is_alphanumeric() || "\",;_".contains(first)) => {
+                RequestTable::read(Box::new(Cursor::new(text)), time::parse)
+            }
+            text => Recording::read(&text),
+        },
+    };
+    let mut recording = recording.map_err(|why| wrong(path, why))?;
+    let mut notes = Vec::new();
+    if let Some(path) = &args.campaign_file {
+        let mut sheet = Vec::new();
+        let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
+            // One campaign too many is enough for the error.
+            sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
+        })?;
+        notes.extend(findings.notes().iter().cloned());
+        notes.extend(recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?);
+    }
+    notes.extend(recording.assumptions());
+    Ok((recording, notes))
+}
+
+fn read_parquet(file: &ParquetTable) -> Result<Recording, String> {
+    let mut table = RequestTable::new(&file.header(), time::parse)?;
+    file.read(&table.wanted(), &mut |row, cells| table.add(cells).map_err(|why| format!("row {row}, {why}")))?;
+    table.finish()
+}
+
+/// Runs `play`, which plays the market this many times, and shows how far it is.
+pub(super) async fn with_progress<T: Send + 'static>(
+    options: Options,
+    times: usize,
+    output: Output,
+    play: fn(&Options) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let total = times as u64 * options.recording.as_ref().map_or(options.requests, |recording| recording.requests());
+    let played = options.played.clone();
+    let bar = look::bar(output.is_json(), Some(total), "{bar:40} {pos}/{len} requests");
+    let mut playing = tokio::task::spawn_blocking(move || play(&options));
+    loop {
+        if let Ok(result) = timeout(if bar.is_hidden() { LINE_EVERY } else { REDRAW }, &mut playing).await {
+            bar.finish_and_clear();
+            return result?;
+        }
+        bar.set_position(played.load(Ordering::Relaxed).min(total));
+        if bar.is_hidden() {
+            output.note(format_args!("{} of {total} requests are played", bar.position()));
+        }
+    }
+}
+
+/// Replays at several limits, prints a table and writes the page.
+pub(super) async fn report(
+    options: Options,
+    notes: Vec<String>,
+    path: &Path,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let unwritable = || format!("cannot write the --report file {}", path.display());
+    if path.extension().is_none_or(|extension| extension != "html" && extension != "htm") {
+        return Err(Failure::usage("the name of the --report file must end in .html").into());
+    }
+    // A mistake in the path must show before the replay, and must leave an earlier report as it is.
+    File::options().create(true).append(true).open(path).with_context(unwritable)?;
+    let times = Sweep::limits(&options).len();
+    let mut sweep = with_progress(options, times, output, Sweep::play).await?;
+    sweep.assumptions.extend(notes);
+    fs::write(path, sweep.html()?).with_context(unwritable)?;
+    output.result(&sweep, |sweep| {
+        let mut table = look::table(Sweep::COLUMNS);
+        table.add_rows(sweep.rows());
+        table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+        format!("{table}\nassumed  {}\nreport   {}", sweep.assumptions.join("\n         "), path.display())
+    })?;
+    Ok(if sweep.is_overspent() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
