@@ -16,7 +16,7 @@ use crate::{
 const SERVICE_CONFIG: &str = "src/client/service-config.json";
 
 /// The interpreter of an environment in which the client is installed.
-fn install() -> Result<PathBuf, String> {
+pub(crate) fn install() -> Result<PathBuf, String> {
     let versions = repository("tests/python/requirements.txt");
     let client = repository("src/client/python");
     let folders = ["src/api/proto/andante/v1", "src/client/python", "src/client/python/andante"];
