@@ -34,16 +34,20 @@ fn some_layout() -> impl Strategy<Value = PlanInput> {
     )
 }
 
-/// Whether a shard survives as many failures and the loss of the same zones after a change.
+/// Whether a shard survives as many failures and the loss of the same zones after a change. Balancing may give up a zone that
+/// another shard needs anyway.
 fn is_as_safe(layout: &PlanInput, before: &[NodeId], after: &[NodeId]) -> bool {
     let majority = before.len() / 2 + 1;
     let count = |nodes: &[NodeId], counts: &dyn Fn(&Place) -> bool| {
         nodes.iter().filter(|it| counts(&layout.nodes[*it])).count()
     };
     let failures = |nodes| count(nodes, &|place| place.unfit.is_none()).saturating_sub(majority);
-    let survives = |nodes, zone: &str| count(nodes, &|place| place.zone != zone) >= majority;
-    failures(after) >= failures(before)
-        && ZONES[1..].iter().all(|zone| survives(after, zone) || !survives(before, zone))
+    let survives = |nodes: &[NodeId], zone: &str| count(nodes, &|place| place.zone != zone) >= majority;
+    let only_balances = layout.nodes.values().all(|place| !place.is_leaving);
+    let is_needed = |zone: &str| {
+        !survives(before, zone) || only_balances && layout.replicas.values().any(|it| !survives(&it.target, zone))
+    };
+    failures(after) >= failures(before) && ZONES[1..].iter().all(|zone| survives(after, zone) || is_needed(zone))
 }
 
 fn has_safe_choice(layout: &PlanInput, before: &[NodeId], kept: &[NodeId]) -> bool {

@@ -22,6 +22,8 @@ use crate::{
 pub(super) struct Draft<'a> {
     pub(super) targets: BTreeMap<ShardId, Vec<NodeId>>,
     pub(super) nodes: &'a BTreeMap<NodeId, Place>,
+    /// The placement before the plan.
+    before: &'a BTreeMap<ShardId, Replicas>,
     /// Shards that can get a new target now.
     settled: BTreeSet<ShardId>,
     /// Shards that can't change: most of their nodes do not answer.
@@ -56,7 +58,17 @@ impl<'a> Draft<'a> {
             targets.insert(*shard, target);
         }
         let replication = observed.replication().min(nodes.len());
-        Self { targets, nodes, settled, stuck, counts, replication, has_standbys: *has_standbys, work: BTreeMap::new() }
+        Self {
+            before: &observed.replicas,
+            targets,
+            nodes,
+            settled,
+            stuck,
+            counts,
+            replication,
+            has_standbys: *has_standbys,
+            work: BTreeMap::new(),
+        }
     }
 
     /// Whether these two nodes have a shard between them of which the newer one is a standby: the older one leads it.
@@ -130,7 +142,7 @@ impl<'a> Draft<'a> {
         let shrinks = shrinks && self.has_standbys && nodes.len() <= REPLICATION;
         for (shard, target) in self.targets.iter_mut().filter(|(_, target)| target.contains(&node)) {
             let was_first = target.first() == Some(&node);
-            let before = target.clone();
+            let before = &self.before[shard].target;
             target.retain(|here| *here != node);
             let kept = Vec::from_iter(target.iter().copied().filter(|here| !nodes[here].is_leaving));
             // The next leader has the data already.
@@ -145,7 +157,7 @@ impl<'a> Draft<'a> {
                 .counts
                 .iter()
                 .filter(|(other, _)| **other != node && !target.contains(other) && nodes[*other].takes);
-            let best = free.min_by_key(|(other, load)| Rank::of_receiver(nodes, &before, &kept, **other, **load));
+            let best = free.min_by_key(|(other, load)| Rank::of_receiver(nodes, before, &kept, **other, **load));
             match best.map(|(other, _)| *other) {
                 Some(successor) => {
                     // The new node leads if no node that has the data can, or if it is fitter or in a better zone.
@@ -224,10 +236,7 @@ impl<'a> Draft<'a> {
                 let movable = self.movable().filter(|(_, target)| target.contains(&from) && !target.contains(to));
                 // If one replica of a shard is unreachable, its working replicas are not moved.
                 let movable = movable.filter(|(_, target)| is_away(&from) || !target.iter().any(is_away));
-                let movable = movable.filter(|(_, target)| {
-                    let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
-                    neighbours(self.nodes, &others, *to) <= neighbours(self.nodes, &others, from)
-                });
+                let movable = movable.filter(|(_, target)| self.may_replace(target, from, *to));
                 // Shards that can move now come first, then those whose preferred leader stays.
                 let best = movable.min_by_key(|(shard, target)| (!self.settled.contains(shard), target[0] == from));
                 if let Some((shard, _)) = best {
@@ -236,6 +245,20 @@ impl<'a> Draft<'a> {
             }
         }
         None
+    }
+
+    /// Whether a node may take a replica over from another one for the sake of balance.
+    pub(super) fn may_replace(&self, target: &[NodeId], from: NodeId, to: NodeId) -> bool {
+        let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
+        let crowd = |node| neighbours(self.nodes, &others, node);
+        let zone = &self.nodes[&to].zone;
+        let needs_zone = |nodes: &Vec<NodeId>| {
+            2 * nodes.iter().filter(|node| self.nodes[*node].zone == *zone).count() >= nodes.len()
+        };
+        // With two zones, the cluster survives the loss of one only while all majorities are in the other.
+        let endangers_zone =
+            || crowd(to) > 0 && 2 * (crowd(to) + 1) >= target.len() && !self.targets.values().any(needs_zone);
+        self.nodes[&to].is_welcome() && !target.contains(&to) && crowd(to) <= crowd(from) && !endangers_zone()
     }
 
     /// Makes another of its nodes the preferred leader of a shard.

@@ -7,8 +7,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use andante_machine::sort::CollectMap as _;
 
+use super::draft::Draft;
 pub use super::observed::{Load, Loads};
-use super::{draft::Draft, ranking::neighbours};
 use crate::{NodeId, ShardId};
 
 /// A difference of fewer bytes is not worth a move.
@@ -77,12 +77,5 @@ impl Draft<'_> {
             }
         }
         best.map(|(_, exchange)| exchange)
-    }
-
-    /// Whether a node may take a shard's replica over from another one.
-    pub(super) fn may_replace(&self, target: &[NodeId], from: NodeId, to: NodeId) -> bool {
-        let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
-        let crowd = |node| neighbours(self.nodes, &others, node);
-        self.nodes[&to].is_welcome() && !target.contains(&to) && crowd(to) <= crowd(from)
     }
 }
