@@ -108,7 +108,20 @@ const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "clu
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "cluster/src",
-        &["fatal", "tasks", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"],
+        &[
+            "fatal",
+            "streak",
+            "tasks",
+            "proto",
+            "report",
+            "env",
+            "directory",
+            "raft",
+            "security",
+            "placement",
+            "peer",
+            "host",
+        ],
     ),
     ("src/ui/cli", &["commands", "help", "units", "examples"]),
     (
@@ -124,6 +137,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "wire_spec",
             "words",
             "records",
+            "finding",
             "directory_setting",
             "listener_keys",
             "surface_list",
@@ -147,7 +161,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("src/actor", &["weeks", "cell", "shard", "*"]),
     ("src/router", &["learner", "listener_cost", "peer", "counters", "decision_log", "topology", "exchange", "*"]),
     ("src/node/management", &["selection", "reports", "*"]),
-    ("src/node/status", &["*", "operation", "activity"]),
+    ("src/node/status", &["*", "operation", "preview", "activity"]),
     ("src/node/server", &["node", "handlers"]),
 ];
 

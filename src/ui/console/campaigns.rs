@@ -10,6 +10,7 @@
 mod blocks;
 mod budget;
 mod campaign;
+pub(crate) mod credit;
 pub(super) mod dates;
 mod export;
 mod figures;

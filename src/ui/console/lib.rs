@@ -18,7 +18,6 @@ mod campaigns;
 mod chart;
 mod cluster;
 mod credential;
-mod credit;
 mod download;
 mod editing;
 mod fields;

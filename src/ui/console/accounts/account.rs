@@ -17,8 +17,7 @@ use super::{
     token,
 };
 use crate::{
-    campaigns::{Figure, dates, named_owner, owner_section},
-    credit,
+    campaigns::{Figure, credit, dates, named_owner, owner_section},
     editing::{
         control::{Control, Errors, Input},
         require,

@@ -5,9 +5,8 @@ use andante_files::value::length_text;
 use andante_ui_shared::terms::{self, TERMS};
 use askama::Template;
 
-use super::{PART_MAX, figures::Figure, named_owner, owner_section};
+use super::{PART_MAX, credit, figures::Figure, named_owner, owner_section};
 use crate::{
-    credit,
     fields::link,
     missing::{Missing, shard_outage, unless_down, within},
     owner_tabs::OwnerTabs,

@@ -2,13 +2,11 @@
 
 use andante_api::v1::{Owner, OwnerUsage};
 
-use crate::{
-    amounts::Amounts,
-    campaigns::{Figure, dates},
-};
+use super::{dates, figures::Figure};
+use crate::amounts::Amounts;
 
 /// The parts of the sum in their order. Without the usage, only the limit is known.
-pub(super) fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figure> {
+pub(crate) fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) -> Vec<Figure> {
     let sum = usage.unwrap_or_default();
     let parts = [owner.limit_micros(), sum.balance_micros(), sum.uninvoiced_micros, sum.free_credit_micros()];
     let amounts = Amounts::new(currency, parts.map(i64::unsigned_abs).into_iter().chain([sum.open_budgets_micros]));
