@@ -56,7 +56,11 @@ fn an_adjustment_is_booked_once_and_a_statement_rounds_the_owners_sum() {
     desk.run("cluster settings --set currency=ERN");
     create(&desk, "c", "");
     desk.bill("c");
-    assert_says(desk.attempt("cluster settings --set currency=EUR"), 4, &["billed in ERN", "--correct-currency"]);
+    assert_says(
+        desk.attempt("cluster settings --set currency=EUR"),
+        4,
+        &["billed or paid in ERN", "--correct-currency"],
+    );
     desk.run("cluster settings --set currency=EUR --correct-currency");
     let adjust = |amount: &str| desk.attempt(&format!("adjust note-1 --owner o {amount} --reason fraud"));
     assert_says(adjust("--credit 0"), 4, &["must not be 0"]);

@@ -227,7 +227,14 @@ fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
 /// Reports, lift, change logs, blocks, journals and access tokens read as they did with the released program.
 fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     for (line, answer) in sample["answers"].as_object().expect("answers by command") {
-        check(cluster, line, answer);
+        let mut answer = answer.clone();
+        if line == "owner journal west" {
+            // The month of 3.002 keeps its amount, and gets a rounding.
+            let rounding = json!({"event": "rounding", "amount_micros": -2_000, "balance_micros": -12_000_000});
+            answer["entries"].as_array_mut().expect("a list").push(rounding);
+            until("the rounding", || cluster.json(0, &["owner", "journal", "west"]).to_string().find("rounding"));
+        }
+        check(cluster, line, &answer);
     }
     let spent = match level {
         4 => 68_000,
@@ -251,6 +258,8 @@ fn check_feed(cluster: &Cluster, level: u32) {
     if level < 6 {
         // After the upgrade, the node adds rows by itself when it creates accounts and closes months. They bill nothing.
         assert!(rows.extract_if(.., |row| row["kind"] == "account").all(|row| row["amount_micros"] == 0));
+    } else {
+        assert_eq!(rows.extract_if(.., |row| row["event"] == "rounding").count(), 1);
     }
     let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
     let counts = match level {

@@ -84,7 +84,7 @@ fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_n
     restored.run("owner pay =o 5.00 --reference first");
     let (code, said) =
         restored.attempt("campaign create new --owner =o --track t --end +1h --budget 6.00 --price 1.00");
-    assert!(code == Some(4) && said.contains("only 5.00 left"), "{said}");
+    assert!(code == Some(4) && said.contains("a free credit of 5.00"), "{said}");
     for line in ["campaign changes gone", "track blocked", "track blocked --with-owners", "owner list"] {
         assert_eq!(restored.json(line), desk.json(line), "{line}");
     }

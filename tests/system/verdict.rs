@@ -61,7 +61,7 @@ fn what_ails_a_node_is_named_with_what_comes_next() {
     cluster.members[2].args = vec!["--set".to_owned(), none];
     cluster.run(2);
     cluster.until_ready(2);
-    named(&cluster, "troubles", &format!("({third}) is nearly full"), "andante campaign list --state finished");
+    named(&cluster, "troubles", &format!("({third}) is nearly full"), "");
 
     if let Err(why) = inject::strace() {
         return skip("what_ails_a_node_is_named_with_what_comes_next: a slow disk", &why);

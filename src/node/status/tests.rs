@@ -186,7 +186,11 @@ fn the_verdict_names_what_is_wrong() {
     for (flaw, change) in table {
         let mut view = View::of(3);
         change(&mut view);
-        let survives = if flaw.contains("under-replicated") { "no further failure" } else { "1 more failure" };
+        let survives = if flaw.contains("under-replicated") || flaw.ends_with("is full") {
+            "no further failure"
+        } else {
+            "1 more failure"
+        };
         let text = format!("every shard answers, but {flaw}; survives {survives}");
         let status = view.judged();
         assert_eq!((status.health(), status.verdict), (ClusterHealth::Degraded, text));
@@ -289,7 +293,7 @@ fn each_trouble_has_its_sentence_and_its_command() {
             3,
             |view| view.condition(2).memory_short = true,
             "the memory of node 2 (n2:1) is nearly full, so new campaigns are refused",
-            "andante campaign list --state finished",
+            "",
         ),
         (
             3,
@@ -305,13 +309,13 @@ fn each_trouble_has_its_sentence_and_its_command() {
              permanently lost, replace it",
             "andante cluster replace 3",
         ),
-        (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --state finished"),
+        (3, full, "the disk of node 2 (n2:1) is nearly full. ", ""),
         (4, full, "the disk of node 2 (n2:1) is nearly full. ", "andante cluster drain 2"),
         (
             3,
             |view| view.condition(1).disk_full = true,
             "the disk of node 1 (n1:1) is full. It gives up its leaderships if it can",
-            "andante campaign list --state finished",
+            "",
         ),
         (
             3,

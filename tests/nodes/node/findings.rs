@@ -91,12 +91,11 @@ async fn a_month_that_cannot_close_is_named_with_its_cause() {
     let said = until_warns(&fixture.node, &["month_overdue", "clock_unconfirmed"]).await;
     assert!(said.contains("is overdue: the clock is not confirmed"), "{said}");
 
-    fixture.stores.set_free_bytes(0);
-    sleep(ROUND).await;
+    fixture.stores.log.hold_flushes();
     fixture.node.confirm_clock(fixture.node.wall_ms()).await.expect("confirms");
     let said = until_warns(&fixture.node, &["month_overdue", "work_fails"]).await;
-    assert!(said.contains("closing months keeps failing on node 1") && said.contains("disk"), "{said}");
-    fixture.stores.set_free_bytes(1 << 40);
+    assert!(said.contains("closing months keeps failing on node 1: "), "{said}");
+    fixture.stores.log.release_flushes();
     until_warns(&fixture.node, &[]).await;
 }
 

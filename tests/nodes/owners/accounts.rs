@@ -226,7 +226,12 @@ async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
     for (owner, dry_run, expected) in
         [("label", true, ""), ("Label Ltd", true, ":song a:track-a"), ("Label Ltd", false, ":song a:track-a")]
     {
-        let track = |id: &str| v1::TrackUpdate { track_id: id.into(), owner: Some(owner.into()), ..Default::default() };
+        let track = |id: &str| v1::TrackUpdate {
+            track_id: id.into(),
+            owner: Some(owner.into()),
+            ineligible_reason: (id == "track-a" && owner != "label").then(|| "disputed".into()),
+            ..Default::default()
+        };
         let request = v1::PutTracksRequest { tracks: ["song", "track-a", "other"].map(track).into(), dry_run };
         let put: v1::PutTracksResponse = operator.call(Method::PutTracks, request).await.expect("puts");
         let stopped = put.stopped.iter().map(|it| format!("{}:{}", it.campaign, it.examples.concat()));

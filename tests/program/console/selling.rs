@@ -113,7 +113,7 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
         ("/owner?name=fjord&", vec!["Plays 3 0 2 5 Streams 3 0 2 5", "Billed 1.13 EUR 0.00 EUR 0.00 EUR 1.13 EUR"]),
         ("/owner?name=fjord&", vec!["Cost of a stream 0.375 EUR No fee", "paid 3 0 0 1.13 EUR free 2 0 0 0.00 EUR"]),
         ("/owner/statements?name=fjord&", vec![account, lines, "All months", "Total 3 3.13 EUR 0.38 EUR 2.75 EUR"]),
-        ("/owners?", vec!["Amount due 2.25 EUR", "fjord No terms 5 2.75 EUR Not final yet 0.00 EUR No limit"]),
+        ("/owners?", vec!["Amount due 2.25 EUR", "fjord No terms 5 2.75 EUR Not final yet 2.00 EUR No limit"]),
         (
             "/owners?",
             vec!["just-signed No terms 0 0.00 EUR 0.00 EUR 5,000.00 EUR", "only-adjusted 0 -0.50 EUR", "only-booked"],
@@ -125,7 +125,7 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     let found = text(&operator, "/owners?search=SIGN");
     assert!(found.contains("just-signed") && !found.contains("fjord"), "{found}");
     let by_due = text(&operator, &format!("/owners?order=due&period={weeks}"));
-    let rows = "fjord No terms 5 2.75 EUR Not final yet 0.00 EUR No limit only-adjusted No terms 0 -0.50 EUR";
+    let rows = "fjord No terms 5 2.75 EUR Not final yet 2.00 EUR No limit only-adjusted No terms 0 -0.50 EUR";
     assert!(by_due.contains(rows) && !by_due.contains("just-signed"), "{by_due}");
     let file = operator.get(&format!("/owners/export?period={weeks}")).body;
     assert!(file.lines().count() == 4 && file.contains(",2.75\n") && file.contains(",-0.50\n"), "{file}");

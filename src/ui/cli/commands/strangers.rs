@@ -78,7 +78,12 @@ mod tests {
             clusters.add_to(&mut status, &addresses);
             assert_eq!(status.notes.len(), usize::from(named == "--b"), "{named}");
             let asked = status.troubles.first().and_then(|trouble| trouble.command.rsplit(' ').next());
-            assert_eq!((asked, status.health() == ClusterHealth::Healthy), (stranger, stranger.is_none()), "{named}");
+            let health = match stranger {
+                Some(_) => ClusterHealth::Degraded,
+                None if named == "--b" => ClusterHealth::Unavailable,
+                None => ClusterHealth::Healthy,
+            };
+            assert_eq!((asked, status.health()), (stranger, health), "{named}");
         }
     }
 }

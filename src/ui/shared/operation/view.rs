@@ -163,7 +163,7 @@ impl OperationView {
         let Self { operation, title, state, steps_ended, steps, .. } = self;
         let result = match self.result.as_str() {
             "" if steps.is_empty() => String::new(),
-            "" if *state == OperationState::Cancelling => {
+            "" if *state == OperationState::Cancelling && *steps_ended > 0 => {
                 let done = steps.iter().filter(|step| step.state() == StepState::Done).count();
                 format!(": {done} of {} steps were done, and stay so. A rebalance evens out the nodes", steps.len())
             }
