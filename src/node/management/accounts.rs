@@ -13,7 +13,7 @@ mod upkeep;
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_base::{owners, records::OwnerRecord, work::checkpoint};
-use andante_campaign::proto::{Account, AccountEntry};
+use andante_campaign::proto::{Account, AccountEntry, Adjustment};
 use andante_cluster::{ShardId, directory::Directory};
 use andante_router::{
     peer::v1::{AccountsPart, ReadAccounts, ReadEntries, ReadJournal, read_accounts::Query},
@@ -31,6 +31,10 @@ pub(crate) use self::{
     upkeep::{Migration, follow_shards},
 };
 use super::{Read, ReadError, SHARDS_AT_ONCE, shard_client::ShardClient};
+
+/// A read of the journal for this name returns only the owners of the adjustments. No owner can have it, so a node before
+/// version 0.7 returns none.
+const EVERY_OWNER: &str = "\0";
 
 /// The accounts, the entries and the parts of statements in one answer. Each kind then stays below a megabyte or two.
 const PART_ACCOUNTS: usize = 500;
@@ -84,6 +88,17 @@ impl Accounts {
     pub(crate) async fn journal(&self, names: Vec<String>, deadline: Instant) -> Result<AccountsPart, ReadError> {
         let shards = (0..self.shards.shard_count()).map(ShardId).collect();
         self.read_shards(shards, Query::Journal(ReadJournal { owners: names }), deadline).await
+    }
+
+    /// The owners that have an adjustment, some of them more than once.
+    pub(crate) async fn adjusted_owners(&self, deadline: Instant) -> Result<Vec<String>, ReadError> {
+        Ok(self
+            .journal(vec![EVERY_OWNER.to_owned()], deadline)
+            .await?
+            .adjustments
+            .into_iter()
+            .map(|one| one.owner)
+            .collect())
     }
 
     async fn read_shards(
@@ -149,6 +164,11 @@ impl Accounts {
                     bytes += lines.len();
                     part.statements.push(lines.to_vec());
                 }
+            }
+            Query::Journal(ReadJournal { owners }) if owners == [EVERY_OWNER] => {
+                let names = BTreeSet::from_iter(book.journal().adjustments.into_iter().map(|one| one.owner));
+                part.adjustments =
+                    names.into_iter().map(|owner| Adjustment { owner, ..Adjustment::default() }).collect();
             }
             Query::Journal(ReadJournal { owners }) => {
                 let journal = book.journal_of(&owners);

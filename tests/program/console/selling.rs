@@ -116,7 +116,11 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
         ("/owners?", vec!["Amount due 2.25 EUR", "fjord No terms 5 2.75 EUR Not final yet 2.00 EUR No limit"]),
         (
             "/owners?",
-            vec!["just-signed No terms 0 0.00 EUR 0.00 EUR 5,000.00 EUR", "only-adjusted 0 -0.50 EUR", "only-booked"],
+            vec![
+                "just-signed No terms 0 0.00 EUR 0.00 EUR 5,000.00 EUR",
+                "only-adjusted No terms 0 -0.50 EUR Not final yet -0.50 EUR",
+                "only-booked",
+            ],
         ),
     ] {
         let shown = text(&operator, &format!("{page}period={weeks}"));

@@ -22,8 +22,8 @@ pub(crate) fn figures(owner: &Owner, usage: Option<OwnerUsage>, currency: &str) 
         None => "all plays so far".to_owned(),
     };
     // These two are rounded up together, and the free credit is rounded down, so that the figures add up.
-    let uninvoiced_units = amounts.units_at_least(sum.uninvoiced_micros);
     let both_units = amounts.units_at_least(sum.uninvoiced_micros.saturating_add_unsigned(sum.open_budgets_micros));
+    let uninvoiced_units = if sum.open_budgets_micros == 0 { both_units } else { amounts.units(sum.uninvoiced_micros) };
     figures.extend([
         ("Balance", amounts.show(sum.balance_micros()), of_balance.to_owned()),
         ("Not yet invoiced", amounts.show_units(uninvoiced_units), of_plays),
@@ -54,7 +54,7 @@ mod tests {
             free_credit_micros: Some(-1_000_000),
             ..Default::default()
         };
-        assert_eq!(values(Some(usage)), ["5.00", "-1.00", "0.02", "6.98", "-1.00"]);
+        assert_eq!(values(Some(usage)), ["5.00", "-1.00", "0.01", "6.99", "-1.00"]);
         assert_eq!(values(None), ["5.00"]);
     }
 }

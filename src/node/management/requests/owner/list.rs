@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
-use andante_base::{owners::DEFAULTS, records::OwnerRecord, work::checkpoint};
+use andante_base::{
+    owners::{self, DEFAULTS},
+    records::OwnerRecord,
+    work::checkpoint,
+};
 use andante_files::value::fold;
 use andante_macros::boxed;
 use andante_rules::credit::Credit as _;
@@ -34,7 +38,7 @@ pub async fn list(
     }
     begin(management, deadline).await?;
     management.accounts.catch_up_all(deadline).await?;
-    let mut page = candidates(management, &request, size + 1).await;
+    let mut page = candidates(management, &request, size + 1, deadline).await;
     let has_more = page.len() > size;
     page.truncate(size);
 
@@ -70,12 +74,23 @@ async fn count(
 }
 
 /// The first records that a request asks for, in the order of their names.
-async fn candidates(management: &Management, request: &v1::ListOwnersRequest, limit: usize) -> Vec<OwnerRecord> {
+async fn candidates(
+    management: &Management,
+    request: &v1::ListOwnersRequest,
+    limit: usize,
+    deadline: Instant,
+) -> Vec<OwnerRecord> {
     let after = &*request.page_token;
     let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
     if request.all_known || !request.search.is_empty() {
         let search = fold(request.search.trim());
-        let names: BTreeSet<String> = known::names(management, request.all_known).await;
+        let mut names: BTreeSet<String> = known::names(management, request.all_known).await;
+        if request.all_known && management.has_accounts() {
+            // If a shard does not answer, the reply lacks the balances too.
+            let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+            let adjusted = Box::pin(management.accounts.adjusted_owners(patience)).await.unwrap_or_default();
+            names.extend(adjusted.iter().map(|name| owners::normal(name).into_owned()));
+        }
         for name in names.into_iter().filter(|name| **name > *after) {
             checkpoint().await;
             if page.len() == limit {
