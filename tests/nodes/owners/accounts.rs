@@ -222,6 +222,9 @@ async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
     let operator = Caller::operator(&served);
     operator.limit_listener_cost().await;
     operator.create(spec("a")).await;
+    operator.create(CampaignSpec { name: "ended".into(), ..spec("a") }).await;
+    let end = v1::EndCampaignRequest { name: "ended".into(), ..Default::default() };
+    operator.call::<_, ()>(Method::EndCampaign, end).await.expect("ends");
     operator.select(&change(v1::SelectionAction::Add, "label"), "song/x").await.expect("selects");
     for (owner, dry_run, expected) in
         [("label", true, ""), ("Label Ltd", true, ":song a:track-a"), ("Label Ltd", false, ":song a:track-a")]

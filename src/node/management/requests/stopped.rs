@@ -6,7 +6,7 @@ use andante_api::v1::StoppedPromotion;
 use andante_base::work::checkpoint;
 use andante_campaign::{
     goal::GoalKind,
-    proto::{BarCause, Track, TrackChange},
+    proto::{BarCause, State, Track, TrackChange},
     token::track_key,
 };
 use andante_macros::boxed;
@@ -41,7 +41,8 @@ pub(super) async fn find(
     ids.dedup();
     let lookup = management.register.look_up_ids(&ids, deadline).await?;
     let mut allowed = BTreeMap::new();
-    let mut stopped: BTreeMap<(&str, &str), StoppedPromotion> = BTreeMap::new();
+    let mut stopped: BTreeMap<(&str, &str, String), StoppedPromotion> = BTreeMap::new();
+    let mut have_ended = BTreeMap::new();
     for (change, campaign) in &promoted {
         checkpoint().await;
         let owner = &*campaign.owner;
@@ -50,14 +51,28 @@ pub(super) async fn find(
         let after = change.applied_to(lookup.track(&change.id).map(Track::borrowed)).map(|track| track.to_track());
         let Some(bar) = rule.forbids(owner, &change.id, after.as_ref()) else { continue };
         let name = if is_opt_in { "" } else { &*campaign.name };
-        let one = stopped.entry((owner, name)).or_insert_with(|| {
-            let reason = match after {
-                Some(track) if bar.cause() == BarCause::OtherOwner => {
-                    format!("the register names the owner {:?}", track.owner)
-                }
-                _ => bar.why().to_string(),
-            };
-            StoppedPromotion { owner: owner.to_owned(), campaign: name.to_owned(), reason, ..Default::default() }
+        // The index does not tell a paused campaign from an ended one.
+        if !campaign.active && !have_ended.contains_key(&campaign.name) && have_ended.len() < LISTED_MAX {
+            let view = management.campaigns.campaign(&campaign.name, deadline).await;
+            let has_ended = view.is_ok_and(|view| {
+                view.is_none_or(|view| !matches!(view.campaign.state(), State::Active | State::Paused))
+            });
+            have_ended.insert(&campaign.name, has_ended);
+        }
+        if have_ended.get(&campaign.name) == Some(&true) {
+            continue;
+        }
+        let reason = match after {
+            Some(track) if bar.cause() == BarCause::OtherOwner => {
+                format!("the register names the owner {:?}", track.owner)
+            }
+            _ => bar.why().to_string(),
+        };
+        let one = stopped.entry((owner, name, reason.clone())).or_insert_with(|| StoppedPromotion {
+            owner: owner.to_owned(),
+            campaign: name.to_owned(),
+            reason,
+            ..Default::default()
         });
         one.tracks += 1;
         if one.examples.len() < EXAMPLES_MAX {

@@ -46,15 +46,15 @@ pub struct RightsChanges {
     owner_changes: BTreeMap<(String, String), Group>,
     made_ineligible: Group,
     made_eligible: Group,
-    /// By owner and campaign, with the reason for the first track. An opt-in has no campaign.
+    /// By owner, campaign and reason. An opt-in has no campaign.
     #[serde(serialize_with = "stopped_as_list")]
     stopped: Stopped,
 }
 
-type Stopped = BTreeMap<(String, String), (String, Group)>;
+type Stopped = BTreeMap<(String, String, String), Group>;
 
 fn stopped_as_list<S: Serializer>(stopped: &Stopped, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(stopped.iter().map(|((owner, campaign), (reason, Group { tracks, examples }))| {
+    serializer.collect_seq(stopped.iter().map(|((owner, campaign, reason), Group { tracks, examples })| {
         serde_json::json!({"owner": owner, "campaign": campaign, "reason": reason, "tracks": tracks, "examples": examples})
     }))
 }
@@ -92,8 +92,7 @@ impl RightsChanges {
     /// Adds the changes of one call, and what the cluster has answered that they stop.
     pub(super) fn add(&mut self, other: Self, stopped: Vec<StoppedPromotion>) {
         for StoppedPromotion { owner, campaign, tracks, examples, reason } in stopped {
-            let (_, group) = self.stopped.entry((owner, campaign)).or_insert((reason, Group::default()));
-            group.add(Group { tracks, examples });
+            self.stopped.entry((owner, campaign, reason)).or_default().add(Group { tracks, examples });
         }
         other
             .owner_changes
@@ -118,7 +117,7 @@ impl RightsChanges {
         let eligibility = [(&self.made_ineligible, "no longer eligible"), (&self.made_eligible, "eligible again")];
         lines
             .extend(eligibility.iter().filter(|(group, _)| group.tracks > 0).map(|(group, change)| group.line(change)));
-        for ((owner, campaign), (reason, group)) in self.stopped.iter().take(GROUPS_SHOWN) {
+        for ((owner, campaign, reason), group) in self.stopped.iter().take(GROUPS_SHOWN) {
             let what = if campaign.is_empty() { "opt-in".to_owned() } else { format!("campaign {campaign:?}") };
             lines.push(group.line(&format!("promotion stops in the {what} of {owner:?} ({reason})")));
         }
