@@ -34,8 +34,10 @@ fn the_showcase_is_set_up_and_each_thing_to_try_has_its_effect() {
 
     succeed(&mut pasted("crash an actor", "")).expect("writes");
     until_it_prints("campaign explain cassette-orchard --json", r#""restarts":1"#);
-    until_it_prints("cluster status --json", r#""kind":"uneven""#);
-    succeed(&mut pasted("rebalance", "--yes")).expect("rebalances");
+    let led_by_first = || printed("cluster shards --json").matches(r#""leader":1,"#).count();
+    assert!(printed("cluster rebalance --dry-run").contains("balances leaderships"));
+    succeed(&mut pasted("rebalance", "--wait")).expect("rebalances");
+    until("even leaderships", || (2..=3).contains(&led_by_first()).then_some(()));
     succeed(&mut pasted("stop a node", "")).expect("writes");
     until_it_prints("cluster status --json", r#""kind":"node_silent""#);
     succeed(&mut pasted("start it again", "")).expect("writes");

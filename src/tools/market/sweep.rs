@@ -10,6 +10,8 @@ use crate::chart::{BLUE, Chart, Curve};
 
 const LIMITS: [f64; 5] = [0.0025, 0.005, RECOMMENDED_LIMIT, 0.02, 0.04];
 const RECOMMENDED_LIMIT: f64 = 0.01;
+/// The page explains a listener cost that is more than this many times its limit.
+const EXCEEDED_ABOVE: f64 = 1.2;
 const FREQUENCY_CAP: u32 = 3;
 const SLATE_LENGTH: u32 = 10;
 
@@ -85,6 +87,10 @@ impl Sweep {
                 overspend_micros: report.overspend_micros,
                 campaigns: found.campaigns,
             });
+        }
+        if sweep.limits.iter().any(|at| at.listener_cost > EXCEEDED_ABOVE * at.cost_limit) {
+            let why = "The nodes begin without a measurement, and these requests are too few for them to settle at each limit.";
+            sweep.assumptions.push(why.to_owned());
         }
         Ok(sweep)
     }

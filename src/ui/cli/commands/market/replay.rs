@@ -32,7 +32,10 @@ pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<S
     let recording = match ParquetTable::open(path).map_err(|why| wrong(path, why))? {
         Some(file) => read_parquet(&file),
         None => match text::read(path, RECORDING_BYTES_MAX).map_err(unread)? {
-            text if text.trim_start().starts_with(|first: char| first.is_alphanumeric() || "\",;_".contains(first)) => {
+            text if text
+                .trim_start()
+                .starts_with(|first: char| first.is_alphanumeric() || "\",;_#".contains(first)) =>
+            {
                 RequestTable::read(Box::new(Cursor::new(text)), time::parse)
             }
             text => Recording::read(&text),
