@@ -143,7 +143,7 @@ class Console(unittest.TestCase):
         tab.page.get_by_text("For engineers").press("Enter")
         tab.press("Try a request with its tracks")
         filled = [tab.page.input_value(f"[name={name}]") for name in ("market", "surface", "candidate")]
-        self.assertEqual(filled, ["DE", "mix", "track-7:0.9"])
+        self.assertEqual(filled, ["DE", "mix", "track-7:0.9\nanother-track:1"])
         candidates = "track-7:0.9\n<u/id=injected>:1"
         tab.enter({"listener": MARKUP, "candidate": candidates})
         tab.press("Try it")
