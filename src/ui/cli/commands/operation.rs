@@ -20,8 +20,8 @@ use andante_ui_shared::{
     input::read_bounded,
     operation::{
         get, list, loads, make_plan,
-        plan::PlanView,
-        risk::{self, Risk},
+        plan::{PlanView, status_after},
+        risk::Risk,
         shard_or_directory, spec,
         view::{Event, OperationView, describe_list},
     },
@@ -341,7 +341,7 @@ pub(super) async fn plan(args: Plan) -> anyhow::Result<ExitCode> {
 async fn show(client: &Client, output: Output, spec: &v1::OperationSpec, mut planned: PlanView) -> anyhow::Result<()> {
     let mut lines = vec![planned.describe()];
     if let Ok(status) = client.cluster_status().await {
-        let then = risk::after(&status, spec, &planned.steps);
+        let then = status_after(&status, spec, &planned.steps);
         let safety = planned.safety.insert(Risk::between(&status, &then));
         if then != status {
             lines.extend([loads::changes(&status, &then), safety.describe()]);

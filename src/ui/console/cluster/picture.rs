@@ -106,7 +106,7 @@ pub(super) fn before_and_after(
     resting: Option<u64>,
 ) -> Vec<[NodeShards; 2]> {
     let spec = resting.map(|node| operation::spec(OperationKind::Maintain, node)).unwrap_or_default();
-    let then = operation::risk::after(status, &spec, steps);
+    let then = operation::plan::status_after(status, &spec, steps);
     let is_maintained = |node: &&NodeStatus| node.cordon.as_ref().is_some_and(|cordon| cordon.maintenance);
     let resting: Vec<u64> = status.nodes.iter().filter(is_maintained).map(|node| node.node_id).chain(resting).collect();
     let mut shards = BTreeMap::new();

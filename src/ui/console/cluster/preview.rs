@@ -5,8 +5,8 @@ use andante_status::operation::title;
 use andante_ui_shared::{
     operation::{
         self,
-        plan::PlannedStep,
-        risk::{self, Risk},
+        plan::{PlannedStep, status_after},
+        risk::Risk,
         shard_name,
     },
     typed,
@@ -112,7 +112,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let status = missing.note_unless_refused("the current placement of the shards", status.map_err(Problem::from))?;
     let missing = missing.into_messages();
     if let Some((plan, status)) = plan.as_mut().zip(status.as_ref()) {
-        plan.safety = Some(Risk::between(status, &risk::after(status, &wanted.spec, &plan.steps)));
+        plan.safety = Some(Risk::between(status, &status_after(status, &wanted.spec, &plan.steps)));
     }
     let resting = (wanted.spec.kind() == OperationKind::Maintain).then_some(wanted.spec.node_id);
     let title = format!("Preview: {}", title(&wanted.spec));

@@ -1,6 +1,7 @@
 //! Plans, as they are shown and kept in files.
 
 use andante_api::v1;
+use andante_status::preview;
 use serde::{Deserialize, Serialize};
 
 use super::{risk::Risk, shard_name, view::nodes};
@@ -127,6 +128,15 @@ impl PlanView {
         let copied = counted(copied as u64, "replica");
         format!("{steps}, {copied} to copy{bytes}{led}")
     }
+}
+
+/// The status after these steps.
+pub fn status_after(
+    status: &v1::GetClusterStatusResponse,
+    spec: &v1::OperationSpec,
+    steps: &[PlannedStep],
+) -> v1::GetClusterStatusResponse {
+    preview::after(status, spec, &Vec::from_iter(steps.iter().map(|step| (step.shard, &step.to[..]))))
 }
 
 #[cfg(test)]

@@ -1,19 +1,8 @@
 //! What a cluster survives before and after a plan.
 
-use andante_api::v1::{GetClusterStatusResponse, OperationSpec};
-use andante_status::{Safety, preview};
+use andante_api::v1::GetClusterStatusResponse;
+use andante_status::Safety;
 use serde::{Deserialize, Serialize};
-
-use super::plan::PlannedStep;
-
-/// The status after these steps.
-pub fn after(
-    status: &GetClusterStatusResponse,
-    spec: &OperationSpec,
-    steps: &[PlannedStep],
-) -> GetClusterStatusResponse {
-    preview::after(status, spec, &Vec::from_iter(steps.iter().map(|step| (step.shard, &step.to[..]))))
-}
 
 /// The safety on both sides of a plan.
 #[derive(Debug, Clone, Serialize, Deserialize)]
