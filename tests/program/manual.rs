@@ -126,7 +126,7 @@ fn every_path_that_is_named_exists() {
 
 #[test]
 fn the_example_trace_is_one() {
-    let example = page("src/tools/README.md").text.split_once("```csv\n").unwrap().1.split_once("```").unwrap().0;
+    let example = page("src/tools/README.md").text.rsplit_once("```csv\n").unwrap().1.split_once("```").unwrap().0;
     let input = Box::new(Cursor::new(example.as_bytes().to_vec()));
     let rows: Vec<_> = Reader::new(Path::new("README.md"), input, Format::Csv).unwrap().map(Result::unwrap).collect();
     assert_eq!(rows.len(), 3);

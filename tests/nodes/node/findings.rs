@@ -86,6 +86,10 @@ async fn a_month_that_cannot_close_is_named_with_its_cause() {
     fixture.create(fixture::spec("a")).await;
     let placement = fixture.place(&fixture::request("track-a", 1)).await;
     fixture.report(&placement.token, v1::OutcomeKind::Stream, 60_000).await;
+    fixture.clock.pass(3 * HOUR_MS);
+    fixture.pass_until("its allowances have closed", || fixture.open_micros("a") == 0).await;
+    fixture.clock.pass(HOUR_MS);
+    sleep(4 * ROUND).await;
     fixture.clock.step(40 * DAY_MS);
     let fixture = fixture.restart().await;
     let said = until_warns(&fixture.node, &["month_overdue", "clock_unconfirmed"]).await;
