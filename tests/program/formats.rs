@@ -188,7 +188,9 @@ fn check_account(cluster: &Cluster, closed_month: &str) {
         {"event": "correction", "id": "corrected", "amount_micros": 45_000_000},
         {"event": "payment", "id": "cancelled", "amount_micros": -8_000_000},
         {"event": "correction", "id": "cancelled", "amount_micros": 8_000_000, "balance_micros": -11_998_000},
+        {"event": "rounding", "id": closed_month, "amount_micros": -2_000},
     ]);
+    until_rounded(cluster);
     check(cluster, "owner journal west", &json!({"entries": entries}));
     let unchanged = json!({"repeated": true, "owner": {"paid_micros": 15_000_000, "credit_limit_micros": 55_000_000}});
     for payment in
@@ -234,7 +236,7 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
             answer["entries"].as_array_mut().expect("a list").push(rounding);
             // The sample closed that month two months late, as an upgrade from level 5 would have.
             answer["missing_times"] = json!([{"from_ms": 0}]);
-            until("the rounding", || cluster.json(0, &["owner", "journal", "west"]).to_string().find("rounding"));
+            until_rounded(cluster);
         }
         check(cluster, line, &answer);
     }
@@ -307,4 +309,9 @@ fn check_bound_token(cluster: &Cluster, token: &str) {
         let refused: Value = serde_json::from_slice(&refused.stderr).expect("an error as JSON");
         assert_eq!(refused["error"]["reason"], reason, "{command} {campaign}");
     }
+}
+
+/// Waits until the node has rounded the month that 0.6.0 closed.
+fn until_rounded(cluster: &Cluster) {
+    until("the rounding", || cluster.json(0, &["owner", "journal", "west"]).to_string().find("rounding"));
 }
