@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs, process::Command, time::UNIX_EPOCH};
 use andante_api::v1;
 use andante_testkit::{
     cluster::{Cluster, until},
+    inject::show,
     skip::or_skip,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -160,6 +161,7 @@ impl History {
 
 fn play(seed: u64) {
     let test = "invoices";
+    show(format!("the history of invoices has the seed {seed}"));
     let Some(duckdb) = DuckDb::install(test) else { return };
     let found = succeed(Command::new("sh").args(["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"]));
     let Some(faketime) = or_skip(test, found) else { return };
@@ -207,7 +209,7 @@ fn a_history_with_a_restore_equals_the_books() {
 fn a_hundred_histories_equal_the_books() {
     std::thread::scope(|scope| {
         for first in 1..=4 {
-            scope.spawn(move || (first..=100).step_by(4).inspect(|seed| println!("seed {seed}")).for_each(play));
+            scope.spawn(move || (first..=100).step_by(4).for_each(play));
         }
     });
 }
