@@ -318,7 +318,7 @@ impl<'a> FanOut<'a> {
         };
         let cells = offers.iter().filter_map(|offer| self.scoring.entry(offer)).map(|entry| entry.cell.clone());
         let carried = Carried::add(&self.router.topology, cells, &mut request);
-        let mut result = self.router.topology.links.take(node, request, until).await;
+        let mut result = self.router.take_at(node, request, until).await;
         carried.apply(result.as_mut().ok());
         (node, offers, result)
     }

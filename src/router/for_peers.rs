@@ -7,7 +7,7 @@ use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptI
 use andante_cluster::ShardId;
 use tonic::Status;
 
-use super::{Router, mint::Token};
+use super::{Router, mint::Token, takes::REQUESTS_MAX};
 use crate::{exchange::Carried, peer::v1, topology::ShardSet};
 
 /// The most candidates in a request, which is the API's limit.
@@ -107,6 +107,15 @@ impl Router {
 
     /// Tokens for another node's winners or quotes, and answers to the reports that came with them.
     pub fn take_for_peer(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
+        if request.further.len() >= REQUESTS_MAX {
+            return Err(Status::invalid_argument(format!("expected at most {REQUESTS_MAX} requests in one call")));
+        }
+        let first = self.take_for_one(request)?;
+        let further = request.further.iter().map(|request| self.take_for_one(request)).collect::<Result<_, _>>()?;
+        Ok(v1::TakeResponse { further, ..first })
+    }
+
+    fn take_for_one(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
         let count = request.campaigns.len().max(request.quotes.len()).max(request.reports.len());
         if count > CANDIDATES_MAX {
             return Err(Status::invalid_argument(format!(
@@ -114,7 +123,7 @@ impl Router {
             )));
         }
         let taken = if request.quotes.is_empty() { self.slots_for_peer(request) } else { self.claim_for_peer(request) };
-        Ok(v1::TakeResponse { taken, answers: Carried::answer(&self.topology, request) })
+        Ok(v1::TakeResponse { taken, answers: Carried::answer(&self.topology, request), further: Vec::new() })
     }
 
     fn slots_for_peer(&self, request: &v1::TakeRequest) -> Vec<v1::Taken> {

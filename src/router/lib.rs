@@ -7,7 +7,7 @@
 //!   the response, with its `coverage` and its `decisions`.
 //! - `runs` orders the cells that a request reads, and `slate` passes a request with a slate length to the auction.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token. `build_slate` scores and claims in one call.
-//! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
+//! - `fanout` and `takes` ask other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard. Patient ones first
 //!   wait in the `collector`.
 //! - `reverse` credits billed plays, and `sampling` makes the records of the decision log.
@@ -48,6 +48,7 @@ mod settle;
 mod slate;
 mod sources;
 mod surfaces;
+mod takes;
 pub mod topology;
 
 use std::sync::{
@@ -75,6 +76,7 @@ use self::{
     settle::Settler,
     sources::Sources,
     surfaces::Surfaces,
+    takes::SharedCalls,
 };
 use crate::{counters::Counters, decision_log::DecisionLog, listener_cost::ListenerCosts, topology::Topology};
 
@@ -98,6 +100,7 @@ pub struct Router {
     workload: Arc<Workload>,
     demand: Demand,
     sources: Sources,
+    shared_calls: SharedCalls,
     /// Gives each start of each node its own random choices.
     seed_salt: u64,
     settler: Arc<Settler>,
@@ -135,6 +138,7 @@ impl Router {
             workload,
             demand: Demand::default(),
             sources: Sources::default(),
+            shared_calls: SharedCalls::default(),
             settler,
             collector,
             collecting,

@@ -279,6 +279,9 @@ pub const FORWARDED_COUNTS: u32 = 6;
 /// From this level on every leader understands opportunities that are counted apart from the sample of their values.
 pub const OUT_OF_REACH: u32 = 6;
 
+/// From this level on every leader answers several requests for tokens in one call.
+pub const SHARED_TAKES: u32 = 7;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";

@@ -19,7 +19,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt a
 
 pub use export::{Traces, export_traces};
 pub use latest::latest_lines;
-pub use spans::{CallSpan, Received, Sent, continue_trace};
+pub use spans::{CallSpan, Received, Sent, continue_trace, is_traced};
 
 use self::{latest::LATEST, lines::WithSeverity, writer::LineQueue};
 use crate::config::{Config, LogFormat};

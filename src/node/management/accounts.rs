@@ -32,10 +32,6 @@ pub(crate) use self::{
 };
 use super::{Read, ReadError, SHARDS_AT_ONCE, shard_client::ShardClient};
 
-/// A read of the journal for this name returns only the owners of the adjustments. No owner can have it, so a node before
-/// version 0.7 returns none.
-const EVERY_OWNER: &str = "\0";
-
 /// The accounts, the entries and the parts of statements in one answer. Each kind then stays below a megabyte or two.
 const PART_ACCOUNTS: usize = 500;
 const PART_ENTRIES: usize = 1_000;
@@ -87,18 +83,15 @@ impl Accounts {
     /// The adjustments of the owners with these names, and the times that some shard has lost.
     pub(crate) async fn journal(&self, names: Vec<String>, deadline: Instant) -> Result<AccountsPart, ReadError> {
         let shards = (0..self.shards.shard_count()).map(ShardId).collect();
-        self.read_shards(shards, Query::Journal(ReadJournal { owners: names }), deadline).await
+        self.read_shards(shards, Query::Journal(ReadJournal { owners: names, only_owners: false }), deadline).await
     }
 
     /// The owners that have an adjustment, some of them more than once.
     pub(crate) async fn adjusted_owners(&self, deadline: Instant) -> Result<Vec<String>, ReadError> {
-        Ok(self
-            .journal(vec![EVERY_OWNER.to_owned()], deadline)
-            .await?
-            .adjustments
-            .into_iter()
-            .map(|one| one.owner)
-            .collect())
+        let shards = (0..self.shards.shard_count()).map(ShardId).collect();
+        let query = Query::Journal(ReadJournal { owners: Vec::new(), only_owners: true });
+        let part = self.read_shards(shards, query, deadline).await?;
+        Ok(part.adjustments.into_iter().map(|one| one.owner).collect())
     }
 
     async fn read_shards(
@@ -165,12 +158,12 @@ impl Accounts {
                     part.statements.push(lines.to_vec());
                 }
             }
-            Query::Journal(ReadJournal { owners }) if owners == [EVERY_OWNER] => {
+            Query::Journal(ReadJournal { only_owners: true, .. }) => {
                 let names = BTreeSet::from_iter(book.journal().adjustments.into_iter().map(|one| one.owner));
                 part.adjustments =
                     names.into_iter().map(|owner| Adjustment { owner, ..Adjustment::default() }).collect();
             }
-            Query::Journal(ReadJournal { owners }) => {
+            Query::Journal(ReadJournal { owners, .. }) => {
                 let journal = book.journal_of(&owners);
                 part.adjustments = journal.adjustments;
                 part.lost = journal.lost;

@@ -1,17 +1,22 @@
 //! Reads and writes the campaigns that carry opt-ins. Their names begin alike, so a shard reads only those.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use andante_actor::shard::Shard;
 use andante_base::work::{self, checkpoint};
 use andante_campaign::{
     book::carriers::owner_key,
     carrier_names::carrier_prefix,
     goal::Goal,
     proto::{Author, OptInFence, Refusal, SetCarriers, Update, command::Kind},
+    token::track_key,
 };
 use andante_cluster::ShardId;
 use andante_router::{
-    peer::v1::{CarrierView, CarriersPart, ReadCarriers},
+    peer::v1::{CarrierView, CarriersPart, ComingTrack, ReadCarriers},
     topology::Topology,
 };
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
@@ -82,6 +87,15 @@ impl Carriers {
         ShardClient::fan_out(0..self.shards.shard_count(), SHARDS_AT_ONCE, read).try_collect().await
     }
 
+    /// Which of the tracks with these hashes are opted in only from the next month on. Each shard has a result of its own.
+    pub(crate) async fn coming(&self, tracks: &[u64], deadline: Instant) -> Vec<Result<Vec<ComingTrack>, ReadError>> {
+        let read = |shard| async move {
+            let query = ReadCarriers { shard, coming_tracks: tracks.to_vec(), ..ReadCarriers::default() };
+            self.carriers(&query, deadline).await.map(|part| part.coming)
+        };
+        ShardClient::fan_out(0..self.shards.shard_count(), SHARDS_AT_ONCE, read).collect().await
+    }
+
     /// One part of a shard's carriers.
     pub async fn carriers(&self, query: &ReadCarriers, deadline: Instant) -> Result<CarriersPart, ReadError> {
         let read = Read::Carriers(query.clone());
@@ -93,6 +107,10 @@ impl Carriers {
     pub(super) async fn carriers_here(&self, query: &ReadCarriers) -> Option<CarriersPart> {
         checkpoint().await;
         let shard = self.topology.shards.get(ShardId(query.shard))?;
+        if !query.coming_tracks.is_empty() {
+            let part = CarriersPart { coming: coming_in(shard, &query.coming_tracks).await, ..CarriersPart::default() };
+            return self.topology.host.has_replica(shard.id).then_some(part);
+        }
         let prefix = carrier_prefix(&query.owner);
         let after = query.after.as_str().max(&prefix);
         let (histories, until) = {
@@ -204,6 +222,24 @@ impl Carriers {
             ShardClient::fan_out(by_shard, SHARDS_AT_ONCE, write_shard).collect().await;
         results.into_iter().collect::<Result<(), _>>().map(|()| unwritten.into_inner())
     }
+}
+
+async fn coming_in(shard: &Shard, tracks: &[u64]) -> Vec<ComingTrack> {
+    let wanted = BTreeSet::from_iter(tracks.iter().copied());
+    let waiting = Vec::from_iter(shard.book().waiting_carriers());
+    let mut coming = Vec::new();
+    for key in waiting {
+        checkpoint().await;
+        let Some(stored) = shard.book().stored(key) else { continue };
+        let carrier = stored.state();
+        for id in carrier.spec.present_and_coming_tracks().skip(carrier.spec.tracks.len()) {
+            let track = track_key(id);
+            if wanted.contains(&track) && carrier.bar_of(id).is_none() {
+                coming.push(ComingTrack { track, owner: carrier.spec.owner.clone() });
+            }
+        }
+    }
+    coming
 }
 
 /// Takes the writes of one command from the end of a list.

@@ -226,18 +226,23 @@ async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
     let end = v1::EndCampaignRequest { name: "ended".into(), ..Default::default() };
     operator.call::<_, ()>(Method::EndCampaign, end).await.expect("ends");
     operator.select(&change(v1::SelectionAction::Add, "label"), "song/x").await.expect("selects");
-    for (owner, dry_run, expected) in
-        [("label", true, ""), ("Label Ltd", true, ":song a:track-a"), ("Label Ltd", false, ":song a:track-a")]
-    {
+    let later = v1::SelectionChange { from_next_month: true, ..change(v1::SelectionAction::Add, "label") };
+    operator.select(&later, "next/x new/y").await.expect("selects");
+    for (owner, dry_run, expected) in [
+        ("label", true, ""),
+        ("Label Ltd", true, ":song,next,new a:track-a"),
+        ("Label Ltd", false, ":song,next,new a:track-a"),
+    ] {
         let track = |id: &str| v1::TrackUpdate {
             track_id: id.into(),
             owner: Some(owner.into()),
             ineligible_reason: (id == "track-a" && owner != "label").then(|| "disputed".into()),
             ..Default::default()
         };
-        let request = v1::PutTracksRequest { tracks: ["song", "track-a", "other"].map(track).into(), dry_run };
+        let request =
+            v1::PutTracksRequest { tracks: ["song", "next", "new", "track-a", "other"].map(track).into(), dry_run };
         let put: v1::PutTracksResponse = operator.call(Method::PutTracks, request).await.expect("puts");
-        let stopped = put.stopped.iter().map(|it| format!("{}:{}", it.campaign, it.examples.concat()));
+        let stopped = put.stopped.iter().map(|it| format!("{}:{}", it.campaign, it.examples.join(",")));
         assert_eq!(Vec::from_iter(stopped).join(" "), expected);
     }
 }

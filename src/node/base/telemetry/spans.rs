@@ -90,6 +90,11 @@ impl Drop for CallSpan {
     }
 }
 
+/// Whether the current work belongs to a sampled call.
+pub fn is_traced() -> bool {
+    TRACER.get().is_some() && Context::map_current(Context::has_active_span)
+}
+
 /// Adds the current span to what a call carries, so that the called node continues the trace.
 pub fn continue_trace(carrier: &mut dyn Injector) {
     if TRACER.get().is_some() {

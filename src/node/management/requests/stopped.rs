@@ -1,6 +1,6 @@
 //! Finds the campaigns and opt-ins in which a change of the register bars tracks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::StoppedPromotion;
 use andante_base::work::checkpoint;
@@ -10,7 +10,7 @@ use andante_campaign::{
     token::track_key,
 };
 use andante_macros::boxed;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use super::admission::allowed_tracks;
 use crate::{Management, ReadError};
@@ -18,21 +18,71 @@ use crate::{Management, ReadError};
 const LISTED_MAX: usize = 1_000;
 const EXAMPLES_MAX: usize = 3;
 
+/// How long a change waits for the shards' lists of coming opt-ins. A lost shard must not delay it further.
+const COMING_WAIT: Duration = Duration::from_secs(2);
+
+/// A campaign or an opt-in with a track.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Promoter {
+    owner: String,
+    /// It is empty for an opt-in.
+    campaign: String,
+    /// The index does not tell a paused campaign from an ended one.
+    may_have_ended: bool,
+}
+
+/// The owners that have opted in each track only from the next month on. A node's index does not have those tracks yet.
+async fn coming_owners(
+    management: &Management,
+    changes: &[TrackChange],
+    is_dry_run: bool,
+    deadline: Instant,
+) -> Result<BTreeMap<u64, Vec<String>>, ReadError> {
+    let tracks = Vec::from_iter(changes.iter().map(|change| track_key(&change.id)));
+    let now = Instant::now();
+    let wait = COMING_WAIT.min(deadline.saturating_duration_since(now) / 2);
+    let mut owners: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    for answer in management.carriers.coming(&tracks, if is_dry_run { deadline } else { now + wait }).await {
+        match answer {
+            Ok(coming) => coming.into_iter().for_each(|one| owners.entry(one.track).or_default().push(one.owner)),
+            Err(error) if is_dry_run => return Err(error),
+            Err(error) => tracing::warn!(%error, "a change of the register may stop opt-ins that it could not list"),
+        }
+    }
+    Ok(owners)
+}
+
 /// Call it before the change, because a node's index has only the tracks that are not barred.
 #[boxed]
 pub(super) async fn find(
     management: &Management,
     changes: &[TrackChange],
+    is_dry_run: bool,
     deadline: Instant,
 ) -> Result<Vec<StoppedPromotion>, ReadError> {
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut coming = coming_owners(management, changes, is_dry_run, deadline).await?;
+    let opt_in = |owner: String| Promoter { owner, campaign: String::new(), may_have_ended: false };
     let now_ms = management.agreed_ms();
     let mut promoted = Vec::new();
     for change in changes {
         checkpoint().await;
+        let track = track_key(&change.id);
+        let mut promoters = BTreeSet::from_iter(coming.remove(&track).into_iter().flatten().map(opt_in));
         let catalog = management.topology.catalog.pin();
-        let entries = catalog.entries(track_key(&change.id)).map_or(&[][..], AsRef::as_ref);
+        let entries = catalog.entries(track).map_or(&[][..], AsRef::as_ref);
         let campaigns = entries.iter().map(|entry| entry.cell.view().settings.clone());
-        promoted.extend(campaigns.filter(|campaign| now_ms < campaign.end_ms).map(|campaign| (change, campaign)));
+        for campaign in campaigns.filter(|campaign| now_ms < campaign.end_ms) {
+            let owner = campaign.owner.to_string();
+            promoters.insert(if campaign.goal == GoalKind::OptIn {
+                opt_in(owner)
+            } else {
+                Promoter { owner, campaign: campaign.name.to_string(), may_have_ended: !campaign.active }
+            });
+        }
+        promoted.extend(promoters.into_iter().map(|promoter| (change, promoter)));
     }
     if promoted.is_empty() {
         return Ok(Vec::new());
@@ -43,23 +93,22 @@ pub(super) async fn find(
     let mut allowed = BTreeMap::new();
     let mut stopped: BTreeMap<(&str, &str, String), StoppedPromotion> = BTreeMap::new();
     let mut have_ended = BTreeMap::new();
-    for (change, campaign) in &promoted {
+    for (change, promoter) in &promoted {
         checkpoint().await;
-        let owner = &*campaign.owner;
-        let is_opt_in = campaign.goal == GoalKind::OptIn;
+        let owner = promoter.owner.as_str();
+        let name = promoter.campaign.as_str();
+        let is_opt_in = name.is_empty();
         let rule = allowed.entry((owner, is_opt_in)).or_insert_with(|| allowed_tracks(management, owner, is_opt_in));
         let after = change.applied_to(lookup.track(&change.id).map(Track::borrowed)).map(|track| track.to_track());
         let Some(bar) = rule.forbids(owner, &change.id, after.as_ref()) else { continue };
-        let name = if is_opt_in { "" } else { &*campaign.name };
-        // The index does not tell a paused campaign from an ended one.
-        if !campaign.active && !have_ended.contains_key(&campaign.name) && have_ended.len() < LISTED_MAX {
-            let view = management.campaigns.campaign(&campaign.name, deadline).await;
+        if promoter.may_have_ended && !have_ended.contains_key(name) && have_ended.len() < LISTED_MAX {
+            let view = management.campaigns.campaign(name, deadline).await;
             let has_ended = view.is_ok_and(|view| {
                 view.is_none_or(|view| !matches!(view.campaign.state(), State::Active | State::Paused))
             });
-            have_ended.insert(&campaign.name, has_ended);
+            have_ended.insert(name, has_ended);
         }
-        if have_ended.get(&campaign.name) == Some(&true) {
+        if have_ended.get(name) == Some(&true) {
             continue;
         }
         let reason = match after {

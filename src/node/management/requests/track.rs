@@ -114,7 +114,7 @@ pub async fn put(
             Err(failure) => response.failures.push(TrackFailure { index, ..failure }),
         }
     }
-    response.stopped = stopped::find(management, &changes, deadline).await?;
+    response.stopped = stopped::find(management, &changes, request.dry_run, deadline).await?;
     let results = if request.dry_run {
         foresee(management, &changes, deadline).await?
     } else {

@@ -156,6 +156,9 @@ pub struct TakeRequest {
     /// The reports of the cells that need these tokens. They have no shrinks. Feature level 5.
     #[prost(message, repeated, tag = "15")]
     pub reports: ::prost::alloc::vec::Vec<CellReport>,
+    /// The requests of other slates that share this call. They have no further ones themselves. Feature level 7.
+    #[prost(message, repeated, tag = "16")]
+    pub further: ::prost::alloc::vec::Vec<TakeRequest>,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -166,6 +169,9 @@ pub struct TakeResponse {
     /// One answer for each report, in order. Feature level 5.
     #[prost(message, repeated, tag = "2")]
     pub answers: ::prost::alloc::vec::Vec<CellAnswer>,
+    /// One response for each further request, in order. Feature level 7.
+    #[prost(message, repeated, tag = "3")]
+    pub further: ::prost::alloc::vec::Vec<TakeResponse>,
 }
 /// The result of one take.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -341,6 +347,9 @@ pub struct ReadCarriers {
     /// carriers.
     #[prost(uint64, optional, tag = "4")]
     pub logs_at_ms: ::core::option::Option<u64>,
+    /// If this is not empty, the answer has only `coming`, for the tracks with these hashes. Feature level 7.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub coming_tracks: ::prost::alloc::vec::Vec<u64>,
 }
 /// The carriers of some consecutive names.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -357,6 +366,19 @@ pub struct CarriersPart {
     /// The times whose commands the shard may have lost, if the request asked for logs.
     #[prost(message, repeated, tag = "3")]
     pub lost: ::prost::alloc::vec::Vec<::andante_campaign::proto::LostTime>,
+    /// Those of the `coming_tracks` that a carrier gains with the next month, unless they are barred. Feature level 7.
+    #[prost(message, repeated, tag = "5")]
+    pub coming: ::prost::alloc::vec::Vec<ComingTrack>,
+}
+/// A track that an owner has opted in from the next month on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ComingTrack {
+    /// The hash of the track.
+    #[prost(fixed64, tag = "1")]
+    pub track: u64,
+    /// The owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// A present or a former carrier.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1443,6 +1465,9 @@ pub struct ReadJournal {
     /// Their owners. No adjustments are read if this is empty.
     #[prost(string, repeated, tag = "1")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Reads one adjustment for each owner that has any, with only the owner's name. Feature level 7.
+    #[prost(bool, tag = "2")]
+    pub only_owners: bool,
 }
 /// The answer to ReadAccounts.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -91,7 +91,14 @@ pub async fn page(
         }
         let (after, after_incarnation) = at.after.clone();
         let logs_at_ms = Some(at.now_ms);
-        let query = ReadCarriers { shard: at.shard, owner: owner.clone(), after, after_incarnation, logs_at_ms };
+        let query = ReadCarriers {
+            shard: at.shard,
+            owner: owner.clone(),
+            after,
+            after_incarnation,
+            logs_at_ms,
+            ..Default::default()
+        };
         let part = management.carriers.carriers(&query, deadline).await?;
         page.may_be_incomplete |= part.lost.iter().any(|lost| lost.from_ms < page.until_ms && from_ms < lost.until_ms);
         for CarrierView { campaign, log, .. } in part.carriers {
