@@ -17,6 +17,7 @@ use andante_testkit::{
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
+use futures::{FutureExt as _, future::join_all};
 use tokio::time::{Instant, sleep, timeout};
 
 const SHARDS: u32 = 3;
@@ -409,4 +410,48 @@ async fn a_serve_only_node_issues_tokens_and_leaves_nothing_behind_when_it_stops
     trio.until("its metrics are gone", |trio| !has_series(trio)).await;
     let results = trio.node(leader).router().report(&streamed(&token), trio.deadline()).await;
     assert_eq!(results[0].status(), OutcomeStatus::Billed, "its tokens outlive it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_share_their_calls_to_the_leader_and_each_gets_its_own_token() {
+    const REQUESTS: u64 = 40;
+    let (mut trio, _) = start(|spec| {
+        spec.frequency_cap = 1;
+        spec.frequency_window_ms = 3_600_000;
+        spec.budget_micros = AMPLE_MICROS;
+        spec.hold_ms = 600_000;
+    })
+    .await;
+    let node = trio.add_serve_only().await;
+    sleep(Duration::from_secs(5)).await;
+    let mut quotes = Vec::new();
+    for number in 0..2_000 {
+        let request = ScoreRequest { listener_id: number.to_string(), offers: true, ..request(CAMPAIGN, 0) };
+        quotes.extend(score(&trio, node, &request).await.offers.pop().map(|offer| offer.quote));
+        sleep(Duration::from_millis(1)).await;
+    }
+    // The hold time tells the answers apart.
+    let mut claim = |number: u64| {
+        let quotes = vec![quotes.pop().expect("enough offers")];
+        let request = ClaimRequest { quotes, hold_ms: (100 + 10 * number) * 1_000, ..Default::default() };
+        let trio = &trio;
+        Box::pin(async move { trio.node(node).router().claim(&request, trio.deadline()).await.remove(0) })
+    };
+    let first_ms = claim(0).await.placement.expect("the leader has an allowance").expires_ms;
+    let before = asked(&trio, node);
+
+    // The request that opens the call is cancelled after the others have joined it.
+    let mut cancelled = claim(0);
+    assert!((&mut cancelled).now_or_never().is_none());
+    let mut claims = Vec::from_iter((0..REQUESTS).map(claim));
+    assert!(claims.iter_mut().all(|claim| claim.now_or_never().is_none()));
+    drop(cancelled);
+    let results = join_all(claims).await;
+    assert!(asked(&trio, node) - before <= REQUESTS / 4, "{} calls", asked(&trio, node) - before);
+    for (number, result) in (0..).zip(results) {
+        let placement = result.placement.expect("is placed");
+        assert_eq!((placement.expires_ms - first_ms) / 10_000, number);
+        let results = trio.node(node).router().report(&streamed(&placement.token), trio.deadline()).await;
+        assert_eq!(results[0].status(), OutcomeStatus::Billed);
+    }
 }
