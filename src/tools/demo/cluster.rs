@@ -110,7 +110,7 @@ impl LocalCluster {
         let seed = self.members.iter().find(|member| member.running.is_some()).map(|member| member.peer);
         let join = seed.map(|seed| Join { addresses: vec![seed.to_string()], token: String::new() });
         let member = &mut self.members[i];
-        let zone = format!("zone-{}", i + 1);
+        let zone = format!("rack-{}", i + 1);
         let settings = self.extras.settings.clone();
         let peers = PeerConfig { addr: member.peer, zone, join, plaintext: true, ..PeerConfig::default() };
         let config =

@@ -43,11 +43,15 @@ impl Access {
         if !matches!(role, Role::Score | Role::Outcome | Role::Feed) && !matches!(denied, Denied::Expired) {
             return;
         }
-        // The id of an unknown token proves nothing, because its secret is wrong.
-        let secret = authorization.filter(|_| !matches!(denied, Denied::Unknown));
-        let secret = secret.and_then(|header| std::str::from_utf8(header).ok()?.split_whitespace().nth(1));
-        let token = secret.and_then(|secret| self.find(AccessToken::parse(secret).ok()?.id()));
-        let caller = token.map_or("a caller".to_owned(), |token| format!("the caller with the token {:?}", token.name));
+        let secret = authorization.and_then(|header| std::str::from_utf8(header).ok()?.split_whitespace().nth(1));
+        let id = secret.and_then(|secret| AccessToken::parse(secret).ok()).map(|token| token.id());
+        // A caller with a wrong secret has not proved that it is the token's user.
+        let token = id.filter(|_| !matches!(denied, Denied::Unknown)).and_then(|id| self.find(id));
+        let caller = match (token, id) {
+            (Some(token), _) => format!("the caller with the token {:?}", token.name),
+            (None, Some(id)) => format!("a caller with the token id {}", show_id(id)),
+            (None, None) => "a caller".to_owned(),
+        };
         let text = format!("{caller} is being refused calls of the role {role}: {denied}");
         let mut refused = self.callers.refused.lock();
         if refused.len() < NAMED_MAX || refused.contains_key(&text) {

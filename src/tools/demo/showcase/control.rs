@@ -32,7 +32,7 @@ pub(super) fn things_to_try(cluster: &LocalCluster, dir: &Path, program: &str) -
         ("start it again", format!("echo start {last} >> {file}")),
         (
             "add a node",
-            format!("{program} node --insecure --join {join} --zone zone-{} --data-dir {data} {ports}", last + 1),
+            format!("{program} node --insecure --join {join} --zone rack-{} --data-dir {data} {ports}", last + 1),
         ),
     ]
 }

@@ -5,6 +5,7 @@ mod change;
 mod follow;
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -279,6 +280,10 @@ impl Ops {
 }
 
 pub(super) async fn on_node(kind: OperationKind, args: OnNode, other_node_ids: Vec<u64>) -> anyhow::Result<ExitCode> {
+    let mut named = BTreeSet::from([args.node]);
+    if let Some(node) = other_node_ids.iter().find(|node| !named.insert(**node)) {
+        return Err(Failure::usage(format!("node {node} is named twice")).into());
+    }
     start(v1::OperationSpec { other_node_ids, ..spec(kind, args.node) }, None, args.how).await
 }
 
@@ -347,6 +352,8 @@ async fn show(client: &Client, output: Output, spec: &v1::OperationSpec, mut pla
             lines.extend([loads::changes(&status, &then), safety.describe()]);
         } else if spec.kind() == OperationKind::Rebalance {
             lines.push(loads::thresholds(&status));
+        } else {
+            lines.push(safety.describe());
         }
     }
     output.result(&planned, |_| lines.join("\n"))

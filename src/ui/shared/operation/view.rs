@@ -158,17 +158,22 @@ impl OperationView {
         self.ended_ms == 0
     }
 
+    fn steps_done(&self) -> usize {
+        self.steps.iter().filter(|step| step.state() == StepState::Done).count()
+    }
+
     /// The operation in one line.
     pub fn headline(&self) -> String {
         let Self { operation, title, state, steps_ended, steps, .. } = self;
         let result = match self.result.as_str() {
             "" if steps.is_empty() => String::new(),
             "" if *state == OperationState::Cancelling && *steps_ended > 0 => {
-                let done = steps.iter().filter(|step| step.state() == StepState::Done).count();
+                let done = self.steps_done();
                 format!(": {done} of {} steps were done, and stay so. A rebalance evens out the nodes", steps.len())
             }
             "" => format!(": {steps_ended} of {} steps finished", steps.len()),
-            result => format!(": {result}"),
+            "cancelled" => String::new(),
+            result => format!(": {}", result.trim_start_matches("cancelled: ")),
         };
         format!("operation {operation}, {title}, is {}{result}", json::name(state))
     }
@@ -275,7 +280,7 @@ pub fn describe_list(listed: &[OperationView]) -> String {
             operation.operation.to_string(),
             operation.title.clone(),
             json::name(operation.state),
-            format!("{}/{}", operation.steps_ended, operation.steps.len()),
+            format!("{}/{}", operation.steps_done(), operation.steps.len()),
             time::show(operation.begun_ms),
             format!("{}{}", operation.owner, because(&operation.reason)),
             operation.result.clone(),
@@ -337,6 +342,13 @@ mod tests {
             ..Default::default()
         };
         operation.into()
+    }
+
+    #[test]
+    fn a_cancelled_step_does_not_count_as_done() {
+        let mut shown = OperationView { steps_ended: 2, ..moving() };
+        shown.steps[1].set_state(StepState::Cancelled);
+        assert!(describe_list(&[shown]).contains("1/2"));
     }
 
     #[test]
