@@ -11,9 +11,11 @@ use prost_types::FieldMask;
 /// The name of the item whose value the caller must supply.
 pub const CURRENCY: &str = "currency";
 
-const LISTENER_COST_LIMIT: f64 = 0.01;
+/// The recommended limit on listener cost.
+pub const LISTENER_COST_LIMIT: f64 = 0.01;
 const LATE_WINDOW_MS: u64 = 7 * 86_400_000;
-const FREQUENCY_CAP: u32 = 3;
+/// The recommended daily frequency cap.
+pub const FREQUENCY_CAP: u32 = 3;
 
 /// How a node's ports are configured.
 #[derive(Debug, Clone, Copy, Default)]

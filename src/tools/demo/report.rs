@@ -1,6 +1,6 @@
 //! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
-use andante_files::value::percent;
+use andante_files::value::{money_text, percent};
 use andante_machine::sort::SharedSort as _;
 use askama::Template;
 
@@ -8,7 +8,7 @@ use crate::demo::{
     load::Sample,
     plan::Reading,
     plot,
-    verdict::{Delivery, IS_UNOPTIMISED, Verdict, money, ms},
+    verdict::{Delivery, IS_UNOPTIMISED, Verdict, ms},
 };
 
 /// The report lists this many of the campaigns with the lowest delivery.
@@ -39,7 +39,7 @@ pub(super) fn render(
     let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
     lowest.shared_sort_by(|a, b| a.share().total_cmp(&b.share()));
     let row = |d: &Delivery| {
-        [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent::<1>(d.share())]
+        [d.campaign.clone(), money_text(d.planned_micros), money_text(d.delivered_micros), percent::<1>(d.share())]
     };
     let latency_caption =
         if IS_UNOPTIMISED { "median score latency, unoptimised build" } else { "median score latency" };

@@ -2,17 +2,16 @@
 
 use andante_files::value::{money_text, percent, rounded_micros};
 use andante_machine::sort::SharedSort as _;
+use andante_status::setup::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
 use askama::Template;
 use serde::Serialize;
 
 use super::{CampaignResult, Options, run};
 use crate::chart::{BLUE, Chart, Curve};
 
-const LIMITS: [f64; 5] = [0.0025, 0.005, RECOMMENDED_LIMIT, 0.02, 0.04];
-const RECOMMENDED_LIMIT: f64 = 0.01;
+const LIMITS: [f64; 5] = [0.0025, 0.005, LISTENER_COST_LIMIT, 0.02, 0.04];
 /// The page explains a listener cost that is more than this many times its limit.
 const EXCEEDED_ABOVE: f64 = 1.2;
-const FREQUENCY_CAP: u32 = 3;
 const SLATE_LENGTH: u32 = 10;
 
 /// The results at all limits.
@@ -68,7 +67,7 @@ impl Sweep {
     /// # Errors
     /// The traffic is too thin for any campaign.
     pub fn play(given: &Options) -> anyhow::Result<Self> {
-        let cost_limit = given.cost_limit.unwrap_or(RECOMMENDED_LIMIT);
+        let cost_limit = given.cost_limit.unwrap_or(LISTENER_COST_LIMIT);
         let mut sweep = Self { requests: 0, limits: Vec::new(), cost_limit, assumptions: assumptions(given) };
         let slate_length = given.slate_length.or(Some(SLATE_LENGTH));
         let options = Options { slate_length, frequency_cap: FREQUENCY_CAP, optimum_slates: 0, ..given.clone() };

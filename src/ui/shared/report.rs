@@ -284,7 +284,8 @@ pub fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<Str
         remarks.push("The amounts are final.".to_owned());
     } else if summary.final_from_ms > 0 {
         remarks.push(format!(
-            "The amounts can still change. They are final from {} on.",
+            "The amounts can still change. They are final from {} on, unless an outage or an unconfirmed clock \
+             delays that.",
             show_time(summary.final_from_ms)
         ));
     }

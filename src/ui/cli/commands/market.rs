@@ -278,6 +278,9 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
         writeln!(out, "{table}")?;
     }
+    if args.campaign_file.is_some() {
+        print_campaigns(&mut out, &report.allocation)?;
+    }
     writeln!(out, "requests      {}, with {} billed placements", report.requests, report.billed)?;
     let [lowest, median, all] = report.utilisation.map(percent::<1>);
     writeln!(out, "utilisation   {all}; 5th percentile {lowest}, median {median}")?;
@@ -333,6 +336,19 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
     }
     if let Some(resilience) = &report.resilience {
         print_resilience(&mut out, resilience, report.allocation.campaigns.len())?;
+    }
+    Ok(())
+}
+
+fn print_campaigns(out: &mut impl Write, allocation: &Allocation) -> std::io::Result<()> {
+    const SHOWN: usize = 50;
+    let mut table = look::table(["campaign", "billed", "delivered", "net gain"]);
+    for of in allocation.campaigns.iter().take(SHOWN) {
+        table.add_row([of.name.clone(), of.billed.to_string(), percent::<1>(of.delivered), of.net_gain.to_string()]);
+    }
+    writeln!(out, "{table}")?;
+    if allocation.campaigns.len() > SHOWN {
+        writeln!(out, "These are the first {SHOWN} campaigns. --report and --json list all of them.")?;
     }
     Ok(())
 }

@@ -78,7 +78,7 @@ impl Summary {
         let total = summary.total.unwrap_or_default();
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
         let changes = format!(
-            "The amount can still change. It is final on {} at the earliest.",
+            "The amount can still change. It is final on {} at the earliest, and later after an outage of the service.",
             dates::start(summary.final_from_ms, "UTC")
         );
         let undated = format!(

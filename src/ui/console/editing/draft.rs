@@ -240,7 +240,10 @@ impl Draft {
             None => review_new(&completed, context.now_ms),
         };
         match review {
-            Ok(review) if errors.is_empty() => return Ok(Plan { given, touched, review }),
+            Ok(mut review) if errors.is_empty() => {
+                review.warnings.extend(price_in_cents(given.price_micros, context));
+                return Ok(Plan { given, touched, review });
+            }
             Ok(_) => {}
             Err(violations) => add_violations(&mut errors, &violations),
         }
@@ -350,6 +353,19 @@ fn sent(form: &Fields, setting: &Setting) -> String {
         }
         _ => first.replace("\r\n", "\n"),
     }
+}
+
+/// The warning about a typed price that is so far above the lowest allowed one that it was probably meant in cents.
+fn price_in_cents(price_micros: u64, context: Context<'_>) -> Option<String> {
+    const UNIT_MICROS: u64 = 1_000_000;
+    const TIMES_LOWEST: u64 = 50;
+    let lowest_micros = context.terms?.min_price_micros();
+    (price_micros >= UNIT_MICROS && price_micros / TIMES_LOWEST >= lowest_micros).then(|| {
+        let [price, lowest, meant] = [price_micros, lowest_micros, price_micros / 100].map(money_text);
+        format!(
+            "each play would cost {price}, although the lowest price is {lowest}. If you meant cents, write {meant}"
+        )
+    })
 }
 
 /// An empty input leaves the setting at 0, which means its default.

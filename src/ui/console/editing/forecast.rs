@@ -151,7 +151,7 @@ impl Panel {
         };
         let shown = |amount| if has_goal { counted(amount, "play") } else { text::money(amount, currency) };
         self.figures.push([format!("Largest {noun}"), shown(amount), hint]);
-        let safe = safe.min(amount);
+        let safe = safe.min(rounded(amount));
         if safe >= least && safe / unit != forecast.goal_plays {
             let typed = if has_goal { safe.to_string() } else { money_text(safe) };
             self.offer = Some((format!("{input}={typed}"), format!("Use a safe {noun} of {}", shown(safe))));

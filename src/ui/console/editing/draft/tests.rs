@@ -221,3 +221,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_price_that_was_meant_in_cents_gets_a_warning() {
+    let own = OwnerTerms { min_price_micros: Some(25_000), ..Default::default() };
+    let context = Context { terms: andante_rules::terms::in_force(Some(own), None, 0), ..CONTEXT };
+    for (price, warns) in [("2", true), ("0.50", false), ("1", false)] {
+        let draft = Draft::of_form(&Fields::parse(NEW.as_bytes()).with("price", price), true).unwrap();
+        let warnings = draft.plan(None, context).unwrap().review.warnings.concat();
+        assert_eq!(warnings.contains("If you meant cents"), warns, "{warnings}");
+    }
+}
