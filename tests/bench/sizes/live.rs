@@ -20,7 +20,7 @@ use super::{
 const ROUNDS: usize = 3;
 /// The warm-up asks for each campaign this often on average.
 const WARM_UP_ASKS: usize = 5;
-/// At the highest rate, 99 % of the scores and of the claims are answered within this time.
+/// At the highest rate, 99 % of the slates are answered within this time.
 const P99_MAX: Duration = Duration::from_millis(50);
 /// The highest daily frequency cap that the recommended terms allow.
 const FREQUENCY_CAP: u32 = 3;
@@ -61,7 +61,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     cluster.until_balanced();
     let empty_bytes = memory_bytes(&cluster, "VmRSS")?;
     let options = Options {
-        mix: Mix { campaigns: size, candidates: args.candidates, ..scores::recommended() },
+        mix: Mix { campaigns: size, candidates: args.candidates, flow: Flow::Slate, ..scores::recommended() },
         warm_up: Duration::from_secs(1),
         ..options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds))
     };
@@ -91,10 +91,8 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     // The table shows the placements too, because a node that placed nothing would seem faster than it is.
     let placements = |trial: &Trial| trial.placements as f64 / trial.answered as f64;
     Ok(vec![
-        ("score p50", latency(|trial| trial.latency.p50_micros)),
-        ("score p99", latency(|trial| trial.latency.p99_micros)),
-        ("claim p50", latency(|trial| trial.claims.as_ref().map_or(0, |claims| claims.latency.p50_micros))),
-        ("claim p99", latency(|trial| trial.claims.as_ref().map_or(0, |claims| claims.latency.p99_micros))),
+        ("slate p50", latency(|trial| trial.latency.p50_micros)),
+        ("slate p99", latency(|trial| trial.latency.p99_micros)),
         ("CPU time of a request", format!("{:.0} us", median(rounds.iter().map(cpu_micros)))),
         ("placements of a request", format!("{:.2}", median(rounds.iter().map(placements)))),
         ("failed", rounds.iter().map(Trial::unanswered).sum::<u64>().to_string()),
