@@ -41,7 +41,7 @@ const LIBRARIES: [&str; 25] = [
 const STRICT: [&str; 2] = ["-Xlint:all,-classfile,-path", "-Werror"];
 
 /// A folder of compiled classes, and the class path that runs them.
-struct Classes {
+pub(crate) struct Classes {
     folder: tempfile::TempDir,
     path: String,
 }
@@ -51,7 +51,7 @@ impl Classes {
     ///
     /// # Errors
     /// What the machine lacks.
-    fn build() -> Result<Self, String> {
+    pub(crate) fn build() -> Result<Self, String> {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
         let folder = dir.path().to_owned();
         let generated = folder.join("generated");
@@ -87,7 +87,7 @@ impl Classes {
         succeed(javac.arg("-d").arg(self.folder.path()).args(sources))
     }
 
-    fn program(&self, class: &str) -> Command {
+    pub(crate) fn program(&self, class: &str) -> Command {
         let mut java = Command::new("java");
         java.arg(format!("-Djava.library.path={}", self.folder.path().display()));
         java.args(["-classpath", &self.path, class]);

@@ -11,17 +11,19 @@ use crate::{
 
 const PACKAGES: [&str; 2] = ["@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1"];
 
-fn install(folder: &Path) -> Result<String, String> {
+/// Puts the libraries and the `.proto` files into a folder.
+pub(crate) fn install(folder: &Path) -> Result<(), String> {
     let install = ["install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix"];
-    succeed(Command::new("npm").args(install).arg(folder).args(PACKAGES))
+    succeed(Command::new("npm").args(install).arg(folder).args(PACKAGES))?;
+    succeed(Command::new(repository("deploy/package-clients")).arg(folder).arg("protos")).expect("packages");
+    succeed(Command::new("sh").args(["-c", "tar -xzf andante-protos-*.tar.gz"]).current_dir(folder)).expect("unpacks");
+    Ok(())
 }
 
 #[test]
 fn a_plain_stub_in_node_bills_a_promoted_play() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let Some(_) = or_skip("a_plain_stub_in_node_bills_a_promoted_play", install(dir.path())) else { return };
-    succeed(Command::new(repository("deploy/package-clients")).arg(dir.path()).arg("protos")).expect("packages");
-    succeed(Command::new("sh").args(["-c", "tar -xzf andante-protos-*.tar.gz"]).current_dir(&dir)).expect("unpacks");
+    let Some(()) = or_skip("a_plain_stub_in_node_bills_a_promoted_play", install(dir.path())) else { return };
     let nodes = Nodes::start();
     let target = format!("ipv4:{}", nodes.addresses().join(",").replace("localhost", "127.0.0.1"));
     let example = nodes.example("js").replace("dns:///andante.example:7400", &target);

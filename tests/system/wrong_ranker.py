@@ -1,0 +1,52 @@
+"""A ranker that makes the mistake which its argument names. `own_ranker.rs` runs it under faults."""
+
+import os
+import sys
+from contextlib import suppress
+
+import grpc
+
+from andante import Client, OutcomeBatcher, TransientError, last_report, not_used
+from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
+from andante.v1.score_pb2 import ScoreRequest
+
+RELEVANCES = {"other-7": 1.4, "other-8": 1.0, "nl-01": 0.9}
+MISTAKE = sys.argv[1]
+ADDRESSES = os.environ["ANDANTE_ADDR"].split(",")
+
+
+def place(client, listener):
+    if MISTAKE != "no_slate_length":
+        slate = client.build_slate(RELEVANCES, 2, listener_id=listener, surface="radio", market="SE", deadline_s=30)
+        return slate.placements.values()
+    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", slots=1)
+    request.track_ids.extend(RELEVANCES)
+    request.relevances.extend(RELEVANCES.values())
+    with suppress(TransientError):
+        return client.score(request, 30).placements
+    return []
+
+
+def report_once(event):
+    """Ignores the result of the first node that answers."""
+    for address in ADDRESSES:
+        with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel, suppress(grpc.RpcError):
+            path = "/andante.v1.OutcomeService/Report"
+            report = channel.unary_unary(path, ReportRequest.SerializeToString, ReportResponse.FromString)
+            report(ReportRequest(events=[event]), timeout=30)
+            return
+
+
+with Client(ADDRESSES[:1] if MISTAKE == "one_address" else ADDRESSES) as client, OutcomeBatcher(client) as outcomes:
+    for number in range(20):
+        for placement in place(client, f"listener-{number}"):
+            event = last_report(placement, stream_ms=187_000)
+            event.last = MISTAKE != "no_last_report"
+            if MISTAKE == "not_used_before_play":
+                client.report([not_used(placement)], 30)
+            if MISTAKE == "no_retry":
+                report_once(event)
+            else:
+                outcomes.send(event)
+    if MISTAKE == "no_flush":
+        os._exit(0)
