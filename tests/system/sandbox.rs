@@ -43,5 +43,5 @@ fn the_showcase_is_set_up_and_each_thing_to_try_has_its_effect() {
     succeed(&mut pasted("start it again", "")).expect("writes");
     until_it_prints("cluster can-stop", "yes");
     let _added = Killed(pasted("add a node", "").stdout(Stdio::null()).spawn().expect("starts"));
-    until_it_prints("cluster nodes", "zone-4");
+    until_it_prints("cluster nodes", "rack-4");
 }
