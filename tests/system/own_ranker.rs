@@ -63,7 +63,7 @@ fn each_usual_mistake_is_named() {
     for mistake in ["no_retry", "no_flush", "one_address", "no_last_report", "not_used_before_play", "no_slate_length"]
     {
         let (named, verdict) =
-            check(Command::new(&python).arg(repository("tests/system/wrong_ranker.py")).arg(mistake), 1);
+            check(Command::new(&python).arg(repository("tests/python/wrong_ranker.py")).arg(mistake), 1);
         assert_eq!(named, [mistake], "{verdict}");
     }
 }
