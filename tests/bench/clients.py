@@ -32,9 +32,9 @@ TRACKS = [f"track-{number:016}" for number in range(500)]
 SLATE_LENGTH = 10
 DEADLINE_S = 30
 TARGETS = {"python": 0.5, "java": 0.5}
-# Java needs thousands of calls until its compiler is done, and it counts CPU time in steps of 10 ms.
-WARM_UP_SLATES = {"python": 200, "java": 9_000}
-ROUND_SLATES = {"python": 200, "java": 500}
+# Java needs about 25,000 calls until its compiler is done, and it counts CPU time in steps of 10 ms.
+WARM_UP_SLATES = {"python": 200, "java": 30_000}
+ROUND_SLATES = {"python": 200, "java": 1_000}
 LIBRARIES = [
     "error-prone",
     "geronimo-annotation",
