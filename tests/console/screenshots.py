@@ -1,4 +1,4 @@
-"""Makes the README's screenshot from `andante demo --keep`, or saves pictures of all pages for a review."""
+"""Makes the manual's screenshots from `andante demo --keep`, or saves pictures of all pages for a review."""
 
 import argparse
 import tempfile
@@ -40,6 +40,8 @@ def main() -> None:
                 page.locator("#projection").wait_for()
                 page.mouse.move(0, 0)
                 page.screenshot(path=README_PICTURE)
+                page.goto(f"{console}/owner?name=copper-kettle-records")
+                page.screenshot(path=README_PICTURE.with_name("overview.png"))
         finally:
             demo.stop()
 
