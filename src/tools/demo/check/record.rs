@@ -99,7 +99,10 @@ impl Witness for NodeWitness {
     fn placed(&self, placements: &mut dyn Iterator<Item = &v1::Placement>) {
         let record = &mut *self.record.lock();
         let reply = record.replies;
-        for placement in placements.take(PLACEMENTS_MAX - record.placements.len()) {
+        // A hold-out needs a report only if its track is played, which no node can know.
+        for placement in
+            placements.filter(|placement| !placement.hold_out).take(PLACEMENTS_MAX - record.placements.len())
+        {
             record.replies = reply + 1;
             record.positions.insert(placement.token.clone(), record.placements.len());
             record.placements.push(Placement {

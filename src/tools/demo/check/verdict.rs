@@ -44,8 +44,11 @@ const NO_SLATE_LENGTH: Kind = (
 );
 const INVALID_EVENTS: Kind =
     ("invalid_events", "event", "had an invalid token, kind or length. Send each token's bytes unchanged.");
-const COMMAND_FAILED: Kind =
-    ("command_failed", "run", "of the command ended with an error. If a call fails, play your own ranking.");
+const COMMAND_FAILED: Kind = (
+    "command_failed",
+    "run",
+    "of the command ended with an error. Its output is above. If a failed call caused that, play your own ranking.",
+);
 const NO_REQUESTS: Kind = (
     "no_requests",
     "run",
@@ -100,7 +103,7 @@ impl Verdict {
             (NO_SLATE_LENGTH, record.requests_without_length),
             (INVALID_EVENTS, record.invalid_events),
             (COMMAND_FAILED, record.failed_runs),
-            (NO_REQUESTS, if requests == 0 { record.run_ends.len() } else { 0 }),
+            (NO_REQUESTS, if requests == 0 { record.run_ends.len() - record.failed_runs } else { 0 }),
             (NO_PLACEMENTS, if placements.is_empty() { requests } else { 0 }),
         ];
         let mistake = |(kind, noun, rest): Kind, count: usize, placement_id: Option<String>| {
@@ -209,7 +212,8 @@ mod tests {
                 slate_length: (habit != "no_slate_length").into(),
                 ..Default::default()
             });
-            witness.placed(&mut [v1::Placement { token: vec![number], ..Default::default() }].iter());
+            let hold_out = habit == "hold-outs" && number >= 150;
+            witness.placed(&mut [v1::Placement { token: vec![number], hold_out, ..Default::default() }].iter());
             let report = |event: v1::OutcomeEvent| {
                 for _ in 0..if habit == "no_retry" { 1 } else { 2 } {
                     let result = v1::OutcomeResult { status: OutcomeStatus::Released.into(), ..Default::default() };
@@ -218,7 +222,8 @@ mod tests {
             };
             let played = event::played(&[number], Duration::from_secs(9));
             match (habit, number) {
-                ("no_flush", 199) | ("two late replies", 7..9) | ("three lost plays", 7..10) => {}
+                ("no_flush", 199) | ("hold-outs", 150..) | ("two late replies", 7..9) | ("three lost plays", 7..10) => {
+                }
                 ("replies lost in crashes", 7..10) => drop(witness.record.lock().crash(witness.node)),
                 ("no_last_report", 5) => report(v1::OutcomeEvent { last: false, ..played }),
                 ("not_used_before_play", 5) => [event::not_used(&[number]), played].into_iter().for_each(report),
@@ -245,7 +250,7 @@ mod tests {
         ] {
             assert_eq!(kinds(habit), [habit]);
         }
-        for habit in ["right", "two late replies", "replies lost in crashes", "releases after each play"] {
+        for habit in ["right", "hold-outs", "two late replies", "replies lost in crashes", "releases after each play"] {
             assert!(kinds(habit).is_empty(), "{habit}");
         }
         assert_eq!(kinds("three lost plays"), ["no_last_report"]);
