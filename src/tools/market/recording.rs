@@ -2,7 +2,10 @@
 
 mod table;
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    ops::Range,
+};
 
 use andante_api::v1::CampaignSpec;
 use andante_campaign::{
@@ -33,12 +36,15 @@ const SURFACES_MAX: usize = 1_024;
 pub const SHEET_CAMPAIGNS_MAX: usize = 20_000;
 /// The start of the year 2200. A later time is probably in microseconds.
 const AT_MAX_MS: u64 = 7_258_118_400_000;
+/// The years 2001 to 2200 in seconds. Times in milliseconds may count from 0, so such a time is only doubtful.
+const LIKE_SECONDS: Range<u64> = 1_000_000_000..AT_MAX_MS / 1_000;
 /// The chance of a stream if a request gives none.
 const STREAM_CHANCE_DEFAULT: f64 = 0.65;
 /// The market of a request that names none. ISO 3166 leaves this code unassigned.
 const NO_MARKET: [u8; 2] = *b"ZZ";
 const ONLY_LISTENS: &str = "A replay needs all candidates of each request, with their relevances. A file of listens cannot be \
                             replayed, because it lacks the tracks that were not played";
+const NEEDS_LISTS: &str = "In JSON, each line is one request, with the lists track_ids and relevances";
 const WEEK_MS: u64 = 7 * DAY_MS;
 /// A longer pause between a listener's requests ends a visit.
 const PAUSE_MAX_MS: u64 = HOUR_MS / 2;
@@ -58,6 +64,7 @@ pub struct Recording {
     has_chances: bool,
     /// Whether some times had no zone.
     assumes_utc: bool,
+    has_times_like_seconds: bool,
 }
 
 /// Numbers names in the order in which they first come.
@@ -100,6 +107,7 @@ impl Recording {
             let [length, least, most] = [length_ms, FLIGHT_MIN_MS, FLIGHT_MAX_MS].map(value::length_text);
             return Err(format!("at_ms: the requests must span {least} to {most}, but they span {length}"));
         }
+        self.has_times_like_seconds = LIKE_SECONDS.contains(&first_ms);
         // Times may count from 0. Whole weeks keep the hour and the weekday.
         let shift_ms = START_MS.saturating_sub(first_ms).next_multiple_of(WEEK_MS);
         requests.iter_mut().for_each(|request| request.now_ms += shift_ms);
@@ -146,7 +154,7 @@ impl Recording {
         }
         let missing = |field: &str| record.wrong(field, "it is missing");
         if tracks.is_none() && relevances.is_none() {
-            return Err(record.wrong("track_ids", format!("it is missing. {ONLY_LISTENS}")));
+            return Err(record.wrong("track_ids", format!("it is missing. {NEEDS_LISTS}. {ONLY_LISTENS}")));
         }
         self.has_chances |= chances.is_some();
         let at_ms = at_ms.ok_or_else(|| missing("at_ms"))?;
@@ -238,11 +246,20 @@ impl Recording {
         self.requests.len() as u64
     }
 
+    /// The number of requests whose candidates all fit into a slate, so that none can be promoted.
+    pub fn requests_without_choice(&self, slate_length: u32) -> u64 {
+        self.requests.iter().filter(|request| request.candidates.len() <= slate_length as usize).count() as u64
+    }
+
     /// What a replay must assume, because the files do not say it.
     pub fn assumptions(&self) -> Vec<String> {
         let chance = value::percent::<0>(STREAM_CHANCE_DEFAULT);
         let all = [
             (self.assumes_utc, "Times without a zone are in UTC."),
+            (
+                self.has_times_like_seconds,
+                "at_ms is in milliseconds, although its values look like seconds. If they are, multiply them by 1,000.",
+            ),
             (
                 !self.has_chances,
                 &format!(

@@ -12,7 +12,6 @@ use crate::chart::{BLUE, Chart, Curve};
 const LIMITS: [f64; 5] = [0.0025, 0.005, LISTENER_COST_LIMIT, 0.02, 0.04];
 /// The page explains a listener cost that is more than this many times its limit.
 const EXCEEDED_ABOVE: f64 = 1.2;
-const SLATE_LENGTH: u32 = 10;
 
 /// The results at all limits.
 #[derive(Debug, Serialize)]
@@ -50,6 +49,8 @@ struct Page<'a> {
 }
 
 impl Sweep {
+    /// The length of a slate if the options give none.
+    pub const SLATE_LENGTH: u32 = 10;
     /// The titles of [`Sweep::rows`].
     pub const COLUMNS: [&str; 7] =
         ["limit", "listener cost", "revenue", "delivery", "billed plays", "net gain", "other artists' loss"];
@@ -69,7 +70,7 @@ impl Sweep {
     pub fn play(given: &Options) -> anyhow::Result<Self> {
         let cost_limit = given.cost_limit.unwrap_or(LISTENER_COST_LIMIT);
         let mut sweep = Self { requests: 0, limits: Vec::new(), cost_limit, assumptions: assumptions(given) };
-        let slate_length = given.slate_length.or(Some(SLATE_LENGTH));
+        let slate_length = given.slate_length.or(Some(Self::SLATE_LENGTH));
         let options = Options { slate_length, frequency_cap: FREQUENCY_CAP, optimum_slates: 0, ..given.clone() };
         for cost_limit in Self::limits(given) {
             let report = run(&Options { cost_limit: Some(cost_limit), ..options.clone() })?;
@@ -166,7 +167,7 @@ fn assumptions(given: &Options) -> Vec<String> {
         given
             .slate_length
             .is_none()
-            .then(|| format!("A slate has {SLATE_LENGTH} tracks. Give your own number with --slate-length.")),
+            .then(|| format!("A slate has {} tracks. Give your own number with --slate-length.", Sweep::SLATE_LENGTH)),
         Some(format!(
             "A campaign without a frequency cap of its own reaches a listener at most {FREQUENCY_CAP} times a day."
         )),

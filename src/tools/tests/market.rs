@@ -215,3 +215,13 @@ fn a_wrong_table_is_refused_with_its_cause() {
         assert!(why.contains(expected), "{why}");
     }
 }
+
+#[test]
+fn a_recording_knows_what_makes_its_replay_doubtful() {
+    let read = |unit_ms: u64| {
+        let rows = few_listeners(|at_ms, _| format!("{},u,a;b,2;1\n", (START_MS + (at_ms - START_MS) * 10) / unit_ms));
+        table(format!("at_ms,listener,track_ids,relevances\n{rows}")).unwrap()
+    };
+    assert_eq!([1, 1_000].map(|unit_ms| read(unit_ms).assumptions().concat().contains("like seconds")), [false, true]);
+    assert_eq!([1, 2].map(|length| read(1).requests_without_choice(length)), [0, 120]);
+}

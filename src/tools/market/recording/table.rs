@@ -67,7 +67,11 @@ impl RequestTable {
                 |(column, name): (usize, &String)| Some((column, *names.iter().find(|known| is_same(known, name))?));
             match Vec::from_iter(header.iter().enumerate().filter_map(known))[..] {
                 [] if at < REQUIRED => {
-                    let hint = if at == 0 { ONLY_LISTENS } else { "Give one of them that name" };
+                    let hint = if at == 0 {
+                        &format!("If one of them holds the relevances, rename it. {ONLY_LISTENS}")
+                    } else {
+                        "Give one of them that name"
+                    };
                     let found = header[..header.len().min(20)].join(", ");
                     return Err(format!("there is no column {}, only {found:.400}. {hint}", names.join(" or ")));
                 }

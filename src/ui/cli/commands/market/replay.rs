@@ -43,6 +43,14 @@ pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<S
     };
     let mut recording = recording.map_err(|why| wrong(path, why))?;
     let mut notes = Vec::new();
+    let length = args.slate_length.unwrap_or(if args.report.is_some() { Sweep::SLATE_LENGTH } else { 0 });
+    if let short @ 1.. = recording.requests_without_choice(length) {
+        notes.push(format!(
+            "Nothing can be promoted in {short} of {} requests, because all their candidates fit into a slate of {length}. \
+             The file must also have the candidates that were not played.",
+            recording.requests()
+        ));
+    }
     if let Some(path) = &args.campaign_file {
         let mut sheet = Vec::new();
         let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
