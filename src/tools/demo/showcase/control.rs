@@ -64,7 +64,11 @@ async fn run(cluster: &mut LocalCluster, line: &str) -> anyhow::Result<String> {
         ["stop", node] => {
             ensure!(cluster.stopped() == 0, "start the stopped node first");
             cluster.crash(position(node)?).await?;
-            Ok(format!("Node {node} has stopped without warning. The page Cluster shows the effect."))
+            let effect = match position(node)? {
+                0 => "It served the console, which returns when you start the node again.",
+                _ => "The page Cluster shows the effect.",
+            };
+            Ok(format!("Node {node} has stopped without warning. {effect}"))
         }
         ["start", node] => cluster.run(position(node)?).await.map(|()| format!("Node {node} runs again.")),
         _ => bail!("write `crash CAMPAIGN`, `stop NODE` or `start NODE`"),

@@ -165,7 +165,7 @@ async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
         Output::line(&format!(
             "The console is at {console}\nA label's first page is at {label}\nCommands reach the cluster with --addr {server}\n\n\
              Try these in another terminal, and watch the console:\n{things}\n\n\
-             Press Ctrl-C to stop the cluster and delete its data."
+             Press Ctrl-C to stop the cluster and delete its data. If you have added a node, stop it too."
         ))?;
     }
     match showcase.play(&|result| Output::new(false).note(result)).await {}

@@ -111,14 +111,14 @@ fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
         let mut table = look::table(["track", "title", "artist", &this, &next]);
         for track in tracks {
             let word = |is_selected: bool| if is_selected { "yes" } else { "no" };
-            let stopped = Some(in_line(&track.stopped)).filter(|why| track.this_month && !why.is_empty());
+            let stopped = Some(in_line(&track.stopped)).filter(|why| !why.is_empty());
             let [id, title, artist] = [&track.track_id, &track.title, &track.artist].map(|text| in_line(text));
             table.add_row([
                 &*id,
                 &title,
                 &artist,
-                stopped.as_deref().unwrap_or(word(track.this_month)),
-                word(track.next_month),
+                stopped.as_deref().filter(|_| track.this_month).unwrap_or(word(track.this_month)),
+                stopped.as_deref().filter(|_| !track.this_month).unwrap_or(word(track.next_month)),
             ]);
         }
         lines.push(table.to_string());
