@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     demo::{Flight, Progress, cluster::LocalCluster, traffic::Day},
@@ -17,6 +17,9 @@ pub(super) const ACTOR_CRASH_AT: f64 = 0.35;
 pub(super) const NODE_CRASH_AT: f64 = 0.75;
 /// When the crashed node starts again.
 const NODE_START_AT: f64 = 0.85;
+/// On an overloaded machine, the shards may be electing leaders when a crash is due. The crash then waits this long at most.
+const VICTIM_WAIT: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The faults and their effects.
 pub(super) struct Faults {
@@ -42,10 +45,14 @@ pub(super) async fn inject(
     until(ACTOR_CRASH_AT).await;
     let busiest = day.campaigns.iter().max_by_key(|c| c.spec.budget_micros / c.spec.price_micros);
     let campaign = busiest.map(|campaign| campaign.spec.name.clone()).context("the day has no campaigns")?;
-    ensure!(
-        cluster.crash_actor(&campaign).await,
-        "the demo could not crash the actor of {campaign}, because it was not running"
-    );
+    let deadline = Instant::now() + VICTIM_WAIT;
+    while !cluster.crash_actor(&campaign).await {
+        ensure!(
+            Instant::now() < deadline,
+            "the demo could not crash the actor of {campaign}, because it was not running"
+        );
+        sleep(LOOK_EVERY).await;
+    }
     let billed_before = client.campaign(&campaign).await?.ledger.map_or(0, |ledger| ledger.billed);
     progress.enter(format!("the actor of {campaign} crashed"));
 
@@ -56,7 +63,13 @@ pub(super) async fn inject(
         progress.enter(format!("the node restarted in {} ms", recovery.as_millis()));
         return Ok(Faults { campaign, billed_before, shards: 0, recovery });
     }
-    let (victim, shards) = cluster.leader_of_most();
+    let deadline = Instant::now() + VICTIM_WAIT;
+    let (victim, shards) = loop {
+        match cluster.leader_of_most() {
+            (_, 0) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
+            found => break found,
+        }
+    };
     progress.enter(format!("node {}, the leader of {shards} shards, crashed", victim + 1));
     cluster.crash(victim).await?;
     until(NODE_START_AT).await;
