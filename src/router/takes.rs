@@ -27,7 +27,7 @@ use crate::{
 
 /// The most requests in one call.
 pub(super) const REQUESTS_MAX: usize = 32;
-/// A request for more tokens gets a call of its own, so that no shared call is much larger than the largest request.
+/// The most tokens of a request that shares a call. A larger request is sent alone, which bounds the size of a shared call.
 const TOKENS_MAX: usize = 16;
 
 /// The requests of a call with their deadlines. The list is empty once the call has begun.
