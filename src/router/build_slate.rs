@@ -45,7 +45,7 @@ impl Router {
         open.sort_by(|(one, _), (other, _)| boosted(*other).total_cmp(&boosted(*one)));
         let place = self.workload.admit_counted(Pool::Claims, 1);
         let deadline = if place.is_ok() { deadline } else { Instant::now() };
-        self.claim_open(&claim, open, &scored.cells, results, deadline).await;
+        self.claim_open(&claim, open, results, deadline).await;
         for (offer, result) in scored.response.offers.iter().zip(results) {
             self.topology.metrics.claim(result.status());
             if !offer.quote.is_empty() {
@@ -177,15 +177,7 @@ mod tests {
         ranking.apply_claims(results.clone());
         let response = v1::ScoreResponse { offers, ..Default::default() };
         let slate = finish(
-            Scored {
-                response,
-                candidates,
-                organic,
-                contest: Some(contest),
-                winners,
-                quotes: Vec::new(),
-                cells: Vec::new(),
-            },
+            Scored { response, candidates, organic, contest: Some(contest), winners, quotes: Vec::new() },
             results,
         );
 

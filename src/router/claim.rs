@@ -70,7 +70,7 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
-        self.claim_open(request, open, &[], &mut results, deadline).await;
+        self.claim_open(request, open, &mut results, deadline).await;
         for (quote, position) in first_positions {
             self.topology.metrics.claim(results[position].status());
             if self.decision_log.is_read() {
@@ -82,12 +82,10 @@ impl Router {
     }
 
     /// Claims authentic quotes, and writes each result to the quote's position. The request need not list their signed forms.
-    /// A caller that has just made the quotes passes their `cells`, which saves the first attempt a lookup.
     pub(super) async fn claim_open(
         &self,
         request: &v1::ClaimRequest,
         mut open: Vec<Open<'_>>,
-        mut cells: &[Arc<Cell>],
         results: &mut [v1::ClaimResult],
         deadline: Instant,
     ) {
@@ -113,7 +111,7 @@ impl Router {
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
             open.retain(|&(position, quote)| {
-                let Some(result) = decided(&quote, terms, self.claim_here(&quote, cells.get(position), terms)) else {
+                let Some(result) = decided(&quote, terms, self.claim_here(&quote, terms)) else {
                     let leader = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
                     leader.inspect(|leader| at_leaders.entry(*leader).or_default().push((position, quote)));
                     return leader.is_none();
@@ -121,7 +119,6 @@ impl Router {
                 results[position] = result;
                 false
             });
-            cells = &[];
             if !at_leaders.is_empty() {
                 let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, request, quotes, deadline));
                 // Boxed, so that claims without a remote part have small futures.
@@ -180,7 +177,7 @@ impl Router {
             hold_ms: request.hold_ms,
             for_peer: true,
         };
-        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, None, terms);
+        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
         let answers = request.quotes.iter().map(|quote| match attempt(quote) {
             Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
             Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
@@ -207,7 +204,7 @@ impl Router {
     }
 
     /// Makes one attempt with this node's cell.
-    fn claim_here(&self, quote: &Quote, known: Option<&Arc<Cell>>, terms: Terms) -> Result<Claimed, ClaimRefused> {
+    fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
         let shard =
             self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
         let surface = quote.surface;
@@ -218,8 +215,7 @@ impl Router {
         }
         // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
         let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
-        let cell = known.cloned().or_else(|| self.cell_of(quote));
-        let Some(cell) = cell.filter(|cell| cell.incarnation == quote.incarnation) else {
+        let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
             // Only the leader knows that the campaign is gone. Any other node may just be behind.
             let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });

@@ -1,8 +1,5 @@
 //! Makes the response of a score request from its winners.
 
-use std::sync::Arc;
-
-use andante_actor::cell::Cell;
 use andante_api::v1;
 use andante_base::feature;
 use andante_campaign::{
@@ -30,21 +27,16 @@ pub(super) struct Scored<'a> {
     pub(super) candidates: Candidates<'a>,
     pub(super) organic: Organic,
     pub(super) contest: Option<Contest>,
-    /// If the node builds the slate, the bid, the quote and the cell of each offer in the response.
+    /// If the node builds the slate, the bid and the quote of each offer in the response.
     pub(super) winners: Vec<Offer>,
     pub(super) quotes: Vec<Quote<'a>>,
-    pub(super) cells: Vec<Arc<Cell>>,
 }
 
 impl Router {
     /// Makes the reply, and counts its content.
     pub(super) fn scored<'a, L: AsRef<[Entry]>>(&self, scoring: Scoring<'a, L>, mut placing: Placing) -> Scored<'a> {
         let (response, quotes) = self.response(&scoring, &mut placing);
-        let mut cells = Vec::with_capacity(quotes.len());
-        let entries = placing.shown[..quotes.len()].iter().filter_map(|winner| scoring.entry(winner));
-        cells.extend(entries.map(|entry| entry.cell.clone()));
         Scored {
-            cells,
             response,
             candidates: scoring.candidates,
             organic: scoring.organic,
