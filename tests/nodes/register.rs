@@ -1,6 +1,6 @@
 //! The track register and its bars in a cluster.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate};
 use andante_base::settings::Settings;
@@ -83,6 +83,26 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     trio.place(outside, "a").await;
     restrict(None).await;
     until_barred(&trio, "b", &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_says_when_a_silent_shard_may_hide_what_it_stops() {
+    let mut trio = Trio::start(1).await;
+    // The directory keeps its majority on these two, while the shard loses its own.
+    trio.add().await;
+    trio.add().await;
+    trio.until("the directory has five voters", |trio| trio.node(0).host().directory_voters().len() == 5).await;
+    let api = trio.serve(0).await;
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let is_incomplete = async || {
+        let request = v1::PutTracksRequest { tracks: vec![track("song", "label")], dry_run: true };
+        client.put_tracks(request).await.expect("answers").stopped_is_incomplete
+    };
+    assert!(!is_incomplete().await);
+    trio.crash(1).await;
+    trio.crash(2).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(is_incomplete().await);
 }
 
 #[tokio::test(start_paused = true)]

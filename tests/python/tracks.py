@@ -22,6 +22,13 @@ class Tracks(Blocking):
         first = requests[0].tracks[0]
         self.assertEqual((first.HasField("eligible"), first.HasField("title")), (True, False))
 
+    def test_the_result_has_what_each_call_stops(self):
+        first = messages.PutTracksResponse(stopped=[{"campaign": "a"}], stopped_is_incomplete=True)
+        client, _ = self.serve(first, messages.PutTracksResponse(stopped=[{"campaign": "b"}]))
+        result = client.put_tracks({"track_id": f"t{number}"} for number in range(2_005))
+        self.assertEqual([one.campaign for one in result.stopped], ["a", "b"])
+        self.assertTrue(result.stopped_is_incomplete)
+
     def test_a_list_goes_on_after_an_empty_page(self):
         pages = messages.ListTracksResponse(next_page_token="m"), messages.ListTracksResponse(tracks=[{"title": "x"}])
         client, requests = self.serve(*pages)

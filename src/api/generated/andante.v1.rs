@@ -16460,6 +16460,9 @@ pub struct PutTracksResponse {
     /// The campaigns and opt-ins that may no longer promote some of these tracks. It lists at most 1,000.
     #[prost(message, repeated, tag = "5")]
     pub stopped: ::prost::alloc::vec::Vec<StoppedPromotion>,
+    /// Whether `stopped` may lack entries, because there are more than 1,000 or because a shard did not answer in time.
+    #[prost(bool, tag = "6")]
+    pub stopped_is_incomplete: bool,
 }
 /// Tracks that a change of the register bars in one campaign or opt-in.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -62,6 +62,9 @@ class TrackCalls:
     ) -> messages.PutTracksResponse:
         """Adds tracks or changes them. Check `failures` in the result, whose indexes are positions in `tracks`.
 
+        `stopped` lists the campaigns and opt-ins that may no longer promote some of the tracks. Many tracks take
+        several calls, and each call can add an entry for the same campaign.
+
         It is safe to repeat. Many tracks are stored fastest if they are sorted by id.
         """
         total, sent = messages.PutTracksResponse(), 0
@@ -72,6 +75,8 @@ class TrackCalls:
             total.created += reply.created
             total.updated += reply.updated
             total.unchanged += reply.unchanged
+            total.stopped.extend(reply.stopped)
+            total.stopped_is_incomplete |= reply.stopped_is_incomplete
             for failure in reply.failures:
                 total.failures.add(index=sent + failure.index, field=failure.field, description=failure.description)
             sent += len(batch)

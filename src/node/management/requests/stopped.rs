@@ -31,25 +31,34 @@ struct Promoter {
     may_have_ended: bool,
 }
 
-/// The owners that have opted in each track only from the next month on. A node's index does not have those tracks yet.
-async fn coming_owners(
-    management: &Management,
-    changes: &[TrackChange],
-    is_dry_run: bool,
-    deadline: Instant,
-) -> Result<BTreeMap<u64, Vec<String>>, ReadError> {
+/// What a change of the register stops.
+#[derive(Default)]
+pub(super) struct Stopped {
+    pub(super) list: Vec<StoppedPromotion>,
+    /// A shard did not answer, or the list was too long.
+    pub(super) is_incomplete: bool,
+}
+
+/// The opt-ins that begin only with the next month. A node's index does not have their tracks yet.
+#[derive(Default)]
+struct Coming {
+    /// By the hash of the track.
+    owners: BTreeMap<u64, Vec<String>>,
+    lacks_shard: bool,
+}
+
+async fn read_coming(management: &Management, changes: &[TrackChange], deadline: Instant) -> Coming {
     let tracks = Vec::from_iter(changes.iter().map(|change| track_key(&change.id)));
     let now = Instant::now();
     let wait = COMING_WAIT.min(deadline.saturating_duration_since(now) / 2);
-    let mut owners: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-    for answer in management.carriers.coming(&tracks, if is_dry_run { deadline } else { now + wait }).await {
-        match answer {
-            Ok(coming) => coming.into_iter().for_each(|one| owners.entry(one.track).or_default().push(one.owner)),
-            Err(error) if is_dry_run => return Err(error),
-            Err(error) => tracing::warn!(%error, "a change of the register may stop opt-ins that it could not list"),
+    let mut coming = Coming::default();
+    for answer in management.carriers.coming(&tracks, now + wait).await {
+        coming.lacks_shard |= answer.is_err();
+        for one in answer.unwrap_or_default() {
+            coming.owners.entry(one.track).or_default().push(one.owner);
         }
     }
-    Ok(owners)
+    coming
 }
 
 /// Call it before the change, because a node's index has only the tracks that are not barred.
@@ -57,20 +66,19 @@ async fn coming_owners(
 pub(super) async fn find(
     management: &Management,
     changes: &[TrackChange],
-    is_dry_run: bool,
     deadline: Instant,
-) -> Result<Vec<StoppedPromotion>, ReadError> {
+) -> Result<Stopped, ReadError> {
     if changes.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Stopped::default());
     }
-    let mut coming = coming_owners(management, changes, is_dry_run, deadline).await?;
+    let mut coming = read_coming(management, changes, deadline).await;
     let opt_in = |owner: String| Promoter { owner, campaign: String::new(), may_have_ended: false };
     let now_ms = management.agreed_ms();
     let mut promoted = Vec::new();
     for change in changes {
         checkpoint().await;
         let track = track_key(&change.id);
-        let mut promoters = BTreeSet::from_iter(coming.remove(&track).into_iter().flatten().map(opt_in));
+        let mut promoters = BTreeSet::from_iter(coming.owners.remove(&track).into_iter().flatten().map(opt_in));
         let catalog = management.topology.catalog.pin();
         let entries = catalog.entries(track).map_or(&[][..], AsRef::as_ref);
         let campaigns = entries.iter().map(|entry| entry.cell.view().settings.clone());
@@ -85,7 +93,7 @@ pub(super) async fn find(
         promoted.extend(promoters.into_iter().map(|promoter| (change, promoter)));
     }
     if promoted.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Stopped { list: Vec::new(), is_incomplete: coming.lacks_shard });
     }
     let mut ids: Vec<&str> = promoted.iter().map(|(change, _)| change.id.as_str()).collect();
     ids.dedup();
@@ -128,5 +136,6 @@ pub(super) async fn find(
             one.examples.push(bar.track);
         }
     }
-    Ok(stopped.into_values().take(LISTED_MAX).collect())
+    let is_incomplete = coming.lacks_shard || stopped.len() > LISTED_MAX;
+    Ok(Stopped { list: stopped.into_values().take(LISTED_MAX).collect(), is_incomplete })
 }

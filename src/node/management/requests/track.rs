@@ -114,7 +114,9 @@ pub async fn put(
             Err(failure) => response.failures.push(TrackFailure { index, ..failure }),
         }
     }
-    response.stopped = stopped::find(management, &changes, request.dry_run, deadline).await?;
+    let stopped = stopped::find(management, &changes, deadline).await?;
+    response.stopped = stopped.list;
+    response.stopped_is_incomplete = stopped.is_incomplete;
     let results = if request.dry_run {
         foresee(management, &changes, deadline).await?
     } else {

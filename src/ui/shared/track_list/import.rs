@@ -160,7 +160,7 @@ async fn send(client: &Client, mut rows: &[Packed], bar: &ProgressBar, imported:
     while let Some(answer) = answers.next().await {
         let (batch, rights, answer) = answer?;
         bar.inc(batch.len() as u64);
-        imported.rights.add(rights, answer.stopped);
+        imported.rights.add(rights, &answer);
         imported.created += answer.created;
         imported.updated += answer.updated;
         imported.unchanged += answer.unchanged;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{GetTracksRequest, StoppedPromotion, Track, TrackUpdate};
+use andante_api::v1::{GetTracksRequest, PutTracksResponse, StoppedPromotion, Track, TrackUpdate};
 use andante_client::{CallError, Client};
 use andante_machine::sort::SharedSort as _;
 use andante_rules::register::{self, READ_MAX};
@@ -14,6 +14,9 @@ use crate::look::{counted, in_line};
 /// The tracks that stand for a group, and the groups that the text shows.
 const EXAMPLES_MAX: usize = 3;
 const GROUPS_SHOWN: usize = 20;
+
+const INCOMPLETE: &str = "promotion may also stop in campaigns or opt-ins that are not listed, because a shard did not \
+                          answer or there are too many";
 
 /// Tracks with the same change.
 #[derive(Debug, Default, Serialize)]
@@ -49,6 +52,7 @@ pub struct RightsChanges {
     /// By owner, campaign and reason. An opt-in has no campaign.
     #[serde(serialize_with = "stopped_as_list")]
     stopped: Stopped,
+    stopped_is_incomplete: bool,
 }
 
 type Stopped = BTreeMap<(String, String, String), Group>;
@@ -90,8 +94,9 @@ impl RightsChanges {
     }
 
     /// Adds the changes of one call, and what the cluster has answered that they stop.
-    pub(super) fn add(&mut self, other: Self, stopped: Vec<StoppedPromotion>) {
-        for StoppedPromotion { owner, campaign, tracks, examples, reason } in stopped {
+    pub(super) fn add(&mut self, other: Self, answer: &PutTracksResponse) {
+        self.stopped_is_incomplete |= answer.stopped_is_incomplete;
+        for StoppedPromotion { owner, campaign, tracks, examples, reason } in answer.stopped.iter().cloned() {
             self.stopped.entry((owner, campaign, reason)).or_default().add(Group { tracks, examples });
         }
         other
@@ -123,6 +128,9 @@ impl RightsChanges {
         }
         if let more @ 1.. = self.stopped.len().saturating_sub(GROUPS_SHOWN) {
             lines.push(format!("and in {more} more campaigns or opt-ins"));
+        }
+        if self.stopped_is_incomplete {
+            lines.push(INCOMPLETE.to_owned());
         }
         lines
     }
