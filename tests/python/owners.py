@@ -52,6 +52,13 @@ class Owners(Blocking):
         payment = messages.RecordPaymentRequest(owner="north", amount_micros=5_000_000, reference="r")
         self.assertEqual(requests[2:], [payment, payment])
 
+    def test_a_payment_and_a_new_limit_pass_their_warnings_on(self):
+        paid = messages.RecordPaymentResponse(warnings=["cancelled"])
+        limited = messages.SetCreditLimitResponse(warnings=["uncovered"])
+        client, _ = self.serve(paid, limited)
+        self.assertEqual(client.record_payment("north", 5, "r").warnings, ["cancelled"])
+        self.assertEqual(client.set_credit_limit("north", 0).warnings, ["uncovered"])
+
     def test_a_suspension_begins_and_ends(self):
         client, _ = self.serve(
             lambda request, _: messages.SetSuspensionResponse(

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import dataclasses
+from collections.abc import Sequence
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Literal, TypedDict, cast
@@ -39,7 +40,7 @@ class Terms(TypedDict, total=False):
     credit_limit: Money | None
 
 
-@dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True)
 class Owner:
     """An owner's terms and credit.
 
@@ -49,6 +50,7 @@ class Owner:
         credit_limit: The most that it may have booked, including its payments. None means no limit.
         booked: What it has booked. This and `campaigns` are None unless you ask for the usage.
         free_credit: What it can still book. It is also None without a limit.
+        warnings: What you should know after a payment or a new limit, such as that campaigns are no longer covered.
     """
 
     name: str
@@ -60,6 +62,7 @@ class Owner:
     booked: Decimal | None = None
     campaigns: int | None = None
     free_credit: Decimal | None = None
+    warnings: list[str] = dataclasses.field(default_factory=list, compare=False)
 
 
 def _term(field: str) -> str:
@@ -100,7 +103,9 @@ def _terms_from_message(message: owner_pb2.OwnerTerms) -> Terms:
     return cast("Terms", terms)
 
 
-def owner_from_message(owner: owner_pb2.Owner, usage: owner_pb2.OwnerUsage | None = None) -> Owner:
+def owner_from_message(
+    owner: owner_pb2.Owner, usage: owner_pb2.OwnerUsage | None = None, warnings: Sequence[str] = ()
+) -> Owner:
     """Converts an owner, with its usage if that was counted."""
     free_micros = usage.free_credit_micros if usage is not None and usage.HasField("free_credit_micros") else None
     return Owner(
@@ -113,4 +118,5 @@ def owner_from_message(owner: owner_pb2.Owner, usage: owner_pb2.OwnerUsage | Non
         booked=None if usage is None else from_micros(usage.booked_micros),
         campaigns=None if usage is None else usage.campaigns,
         free_credit=None if free_micros is None else from_micros(free_micros),
+        warnings=list(warnings),
     )

@@ -113,7 +113,9 @@ class OwnerCalls:
         return pages
 
     async def _change_owner(self, method: str, request: Any, deadline_s: float) -> Owner:
-        return owner_from_message((await self._call_owners(method, request, Effect.IDEMPOTENT, deadline_s)).owner)
+        reply = await self._call_owners(method, request, Effect.IDEMPOTENT, deadline_s)
+        # The reply to a suspension has no warnings.
+        return owner_from_message(reply.owner, warnings=getattr(reply, "warnings", ()))
 
     async def _call_owners(self, method: str, request: Any, effect: Effect, deadline_s: float) -> Any:
         return await repeat(self._nodes, lambda n: getattr(OwnerServiceStub(n), method), request, effect, deadline_s)
