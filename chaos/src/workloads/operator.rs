@@ -29,6 +29,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const PAUSE_MS: u64 = 1_000;
 /// The time that a new node gets to join.
 const JOINED: Duration = Duration::from_secs(4);
+const CLOCK_CONFIRMATIONS: &str = "clock confirmations";
 
 /// The task of the first client.
 pub(super) async fn obey(client: Arc<Client>) {
@@ -49,6 +50,11 @@ pub(super) async fn obey(client: Arc<Client>) {
         }
         client.pause(PAUSE_MS).await;
     }
+}
+
+/// How often this client has confirmed a clock because the status asked for it.
+pub(super) fn clock_confirmations(client: &Client) -> u64 {
+    client.done.lock().get(CLOCK_CONFIRMATIONS).copied().unwrap_or(0)
 }
 
 /// Reads the status, and carries out the wanted commands. Returns whether all was well.
@@ -102,7 +108,10 @@ async fn carry_out(client: &Client, advice: Advice) -> Result<(), Status> {
         Advice::Finalize => finalize(client).await?,
         Advice::ConfirmClock(node) => {
             let request = v1::ConfirmClockRequest { expected_now_ms: true_now_ms() };
-            client.call_node(node.unwrap_or_else(|| client.any_node()), DEADLINE, &request).await?;
+            let answer = client.call_node(node.unwrap_or_else(|| client.any_node()), DEADLINE, &request).await;
+            // A confirmation whose answer is lost may have had its effect.
+            client.count(CLOCK_CONFIRMATIONS);
+            answer?;
         }
         Advice::LimitListenerCost(limit) => {
             client.call(DEADLINE, &limit_listener_cost(limit)).await?;

@@ -146,25 +146,31 @@ impl Accountant<'_> {
 
     /// When all months are closed, the balance is the only part of the sum.
     pub(super) async fn check_sum(&self, owner: usize) -> Checked {
-        let usage = self.read_owner(owner).await?.usage.unwrap_or_default();
-        let parts = (usage.balance_micros, usage.uninvoiced_micros, usage.open_budgets_micros);
-        equal("the parts of the sum", &parts, &(Some(self.books.accounts[owner].balance_micros()), 0, 0))
+        let check = async || {
+            let usage = self.read_owner(owner).await?.usage.unwrap_or_default();
+            let parts = (usage.balance_micros, usage.uninvoiced_micros, usage.open_budgets_micros);
+            equal("the parts of the sum", &parts, &(Some(self.books.accounts[owner].balance_micros()), 0, 0))
+        };
+        self.with_confirmed_clocks(check).await
     }
 
     /// After a flight, only silent tokens use credit. A lost reply or a crash leaves some that the accountant has not seen.
-    pub(super) async fn check_open_tokens(&self, owner: usize, silent_micros: i64) -> Checked {
-        let open_micros = self.read_owner(owner).await?.usage.unwrap_or_default().open_budgets_micros;
-        let mut expired = 0;
-        for name in &self.campaigns {
-            let found = self.caller.find(&v1::GetCampaignRequest { name: name.clone(), deleted: false }).await?;
-            expired += found.and_then(|found| found.campaign?.ledger).map_or(0, |ledger| ledger.expired);
-        }
-        let possible = silent_micros..=expired.cast_signed() * PRICE_MICROS;
-        equal(
-            &format!("whether open budgets of {open_micros} are in {possible:?}"),
-            &possible.contains(&open_micros.cast_signed()),
-            &true,
-        )
+    /// Returns the free credit.
+    pub(super) async fn check_open_tokens(&self, owner: usize, silent_micros: i64) -> Checked<Option<i64>> {
+        let check = async || {
+            let usage = self.read_owner(owner).await?.usage.unwrap_or_default();
+            let mut expired = 0;
+            for name in &self.campaigns {
+                let found = self.caller.find(&v1::GetCampaignRequest { name: name.clone(), deleted: false }).await?;
+                expired += found.and_then(|found| found.campaign?.ledger).map_or(0, |ledger| ledger.expired);
+            }
+            let open_micros = usage.open_budgets_micros.cast_signed();
+            let possible = silent_micros..=expired.cast_signed() * PRICE_MICROS;
+            let what = format!("whether open budgets of {open_micros} are in {possible:?}");
+            equal(&what, &possible.contains(&open_micros), &true)?;
+            Ok(usage.free_credit_micros)
+        };
+        self.with_confirmed_clocks(check).await
     }
 
     async fn read_owner(&self, owner: usize) -> Checked<v1::GetOwnerResponse> {
@@ -175,7 +181,17 @@ impl Accountant<'_> {
         self.caller.get(&v1::ListJournalRequest { owner: OWNERS[owner].into(), ..Default::default() }).await
     }
 
-    pub(super) async fn read_account(&self, owner: usize) -> Checked<Shown> {
+    /// Reads an account that must have this free credit.
+    pub(super) async fn account_with(&self, owner: usize, free_micros: Option<i64>) -> Checked<Shown> {
+        let read = async || {
+            let shown = self.read_account(owner).await?;
+            equal(&format!("the free credit of {}", OWNERS[owner]), &shown.free_micros(), &free_micros)?;
+            Ok(shown)
+        };
+        self.with_confirmed_clocks(read).await
+    }
+
+    async fn read_account(&self, owner: usize) -> Checked<Shown> {
         let read = self.read_owner(owner).await?;
         let v1::Owner { terms, paid_micros, .. } = read.owner.unwrap_or_default();
         let entries = self
@@ -193,6 +209,6 @@ impl Accountant<'_> {
     /// No act of one owner changes another's account.
     pub(super) async fn check_unchanged(&self, owner: usize, before: &Shown) -> Checked {
         let what = format!("the account of {} after an act of {}", OWNERS[owner], OWNERS[1 - owner]);
-        equal(&what, &self.read_account(owner).await?, before)
+        self.with_confirmed_clocks(async || equal(&what, &self.read_account(owner).await?, before)).await
     }
 }

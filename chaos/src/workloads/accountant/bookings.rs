@@ -117,10 +117,11 @@ impl Accountant<'_> {
         self.check_credit(BUYER).await
     }
 
-    /// The buyer extends the campaign with more money, which is none of the seller's business.
-    pub(super) async fn let_buyer_raise_budget(&mut self) -> Checked {
+    /// The buyer extends the campaign with more money, which is none of the seller's business. `free_micros` has
+    /// each owner's free credit.
+    pub(super) async fn let_buyer_raise_budget(&mut self, free_micros: &[Option<i64>]) -> Checked {
         let budget_micros = 7 * UNIT_MICROS;
-        let before = self.read_account(SELLER).await?;
+        let before = self.account_with(SELLER, free_micros[SELLER]).await?;
         self.pay_for(BUYER, budget_micros).await?;
         let spec = CampaignSpec {
             name: self.campaigns[SELLER].clone(),

@@ -37,6 +37,8 @@ use crate::{
 /// The recommended late window.
 const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
 const PRICE_MICROS: i64 = 10_000;
+/// The operator confirms a clock within this time, even if a fault is in the way.
+const CONFIRMED_WITHIN_MS: u64 = 30_000;
 
 /// What a visit is sure to contain. The visits take turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +145,7 @@ impl Accountant<'_> {
                 (Theme::MonthEnd | Theme::Sale, 1) => Booking::Paid,
                 _ => *self.dice.pick(&[Booking::Goal, Booking::Paid, Booking::WithoutLateWindow]),
             };
-            let rival = self.read_account(1 - owner).await?;
+            let rival = self.account_with(1 - owner, Some(self.books.free_micros(1 - owner))).await?;
             self.run_campaign(owner, booking).await?;
             self.check_unchanged(1 - owner, &rival).await?;
             self.check_credit(owner).await?;
@@ -160,12 +162,13 @@ impl Accountant<'_> {
         // A restore or a recovery may hold money back for longer.
         if theme != Theme::Disaster {
             self.wait_until_closed().await?;
+            let mut free_micros = Vec::new();
             for owner in 0..OWNERS.len() {
-                self.check_open_tokens(owner, self.silent_micros(owner)).await?;
+                free_micros.push(self.check_open_tokens(owner, self.silent_micros(owner)).await?);
             }
-        }
-        if theme == Theme::Sale {
-            self.let_buyer_raise_budget().await?;
+            if theme == Theme::Sale {
+                self.let_buyer_raise_budget(&free_micros).await?;
+            }
         }
         self.report_late_plays().await?;
 
@@ -191,6 +194,23 @@ impl Accountant<'_> {
         clock::skip(ms);
         self.client.witness.line(self.client.true_ms(), &format!("time passes until {}", today()));
         self.client.pause(500).await;
+    }
+
+    /// A node returns no credit for time that it has not measured, until the operator confirms its clock. A failed check of
+    /// credit is therefore repeated, but only if the status has asked for such a confirmation.
+    async fn with_confirmed_clocks<T>(&self, check: impl AsyncFn() -> Checked<T>) -> Checked<T> {
+        loop {
+            let confirmations = operator::clock_confirmations(self.client);
+            let problem = match check().await {
+                Ok(value) => return Ok(value),
+                Err(problem) => problem,
+            };
+            self.client.witness.line(self.client.true_ms(), &format!("the accountant waits for the clock: {problem}"));
+            self.client.pause(CONFIRMED_WITHIN_MS).await;
+            if operator::clock_confirmations(self.client) == confirmations {
+                return Err(problem);
+            }
+        }
     }
 
     /// Nobody reads the feed any more.
