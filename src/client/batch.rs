@@ -6,7 +6,10 @@
 use andante_macros::boxed;
 use std::{
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -24,7 +27,10 @@ use super::{
     error::CallError,
     leftovers::{Leftovers, Pending},
 };
-use andante_api::{EVENTS_MAX, v1::OutcomeEvent};
+use andante_api::{
+    EVENTS_MAX,
+    v1::{OutcomeEvent, OutcomeStatus},
+};
 
 /// Estimated memory of an event beside its token: the event, its receipt, its queue entries.
 const OVERHEAD_BYTES: usize = 256;
@@ -155,6 +161,7 @@ impl OutcomeBatcher {
             in_flight: Vec::new(),
             flushes: Vec::new(),
             calls: JoinSet::new(),
+            has_logged_invalid: Arc::default(),
         };
         Self {
             queue,
@@ -260,6 +267,7 @@ struct Worker {
     /// Flushes, each with the number below which all batches must be done.
     flushes: Vec<(u64, oneshot::Sender<()>)>,
     calls: JoinSet<()>,
+    has_logged_invalid: Arc<AtomicBool>,
 }
 
 impl Worker {
@@ -330,7 +338,7 @@ impl Worker {
         }
         let hurry = (!self.is_held_up(open)).then(|| self.hurry.clone());
         let items = std::mem::take(&mut self.waiting);
-        let call = self.calls.spawn(report(self.client.clone(), items, hurry));
+        let call = self.calls.spawn(report(self.client.clone(), items, hurry, Arc::clone(&self.has_logged_invalid)));
         self.in_flight.push((call.id(), self.next_batch));
         self.next_batch += 1;
     }
@@ -345,12 +353,18 @@ impl Worker {
 }
 
 /// Reports one batch. With `hurry` it is patient.
-async fn report(client: Client, items: Vec<Item>, hurry: Option<CancellationToken>) {
+async fn report(
+    client: Client,
+    items: Vec<Item>,
+    hurry: Option<CancellationToken>,
+    has_logged_invalid: Arc<AtomicBool>,
+) {
     let events = items.iter().map(|item| item.pending.event.clone()).collect();
     let reported = match &hurry {
         Some(hurry) => client.report_patiently(events, hurry).await,
         None => client.report(events).await,
     };
+    log_losses(&reported, items.len(), &has_logged_invalid);
     let answers: Vec<Result<Reported, CallError>> = match reported {
         Ok(results) => results.into_iter().map(Ok).collect(),
         Err(error) => items.iter().map(|_| Err(error.clone())).collect(),
@@ -359,5 +373,24 @@ async fn report(client: Client, items: Vec<Item>, hurry: Option<CancellationToke
         item.pending.take();
         // An error: the caller dropped the receipt.
         let _dropped = item.receipt.send(answer);
+    }
+}
+
+/// Callers may drop their receipts, so the log must show that events were not counted.
+fn log_losses(reported: &Result<Vec<Reported>, CallError>, events: usize, has_logged_invalid: &AtomicBool) {
+    let results = match reported {
+        Ok(results) => results,
+        Err(error) => return tracing::warn!(events, %error, "outcomes could not be reported"),
+    };
+    let open = results.iter().filter(|result| result.open()).count();
+    if open > 0 {
+        tracing::warn!(events = open, "outcomes got no final status in time");
+    }
+    let is_invalid =
+        |result: &&Reported| matches!(result.status, OutcomeStatus::InvalidToken | OutcomeStatus::InvalidEvent);
+    if let Some(invalid) = results.iter().find(is_invalid)
+        && !has_logged_invalid.swap(true, Ordering::Relaxed)
+    {
+        tracing::warn!(detail = invalid.detail, "an outcome was invalid, and only the first is logged");
     }
 }

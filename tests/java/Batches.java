@@ -43,8 +43,10 @@ final class Batches {
         aFullBatcherAcceptsEventsAgainWhenABatchIsDone();
         everyEventOfManySendersIsReportedOnce();
         aProgramThatEndsWithoutClosingSendsItsEvents();
+        aClientThatIsClosedFirstReportsThePendingEvents();
         Retries.check(LOGGED, List.of());
         eventsThatWereNotCountedAreLogged();
+        onlyTheFirstInvalidEventIsLogged();
         valuesOutOfRangeAreNamed();
         System.out.println("passed");
     }
@@ -185,6 +187,26 @@ final class Batches {
                 Retries.check(LOGGED.get(1).startsWith("1 outcomes got no final status"), true);
             }
         }
+    }
+
+    private static void aClientThatIsClosedFirstReportsThePendingEvents() throws Exception {
+        try (Prepared node = new Prepared(ECHO); OutcomeBatcher batcher = batcher(node.client, 3, NEVER, 100)) {
+            CompletableFuture<OutcomeResult> receipt = batcher.send(event(7));
+            node.client.close();
+            Retries.check(result(receipt).getBilledMicros(), 7L);
+        }
+    }
+
+    private static void onlyTheFirstInvalidEventIsLogged() throws Exception {
+        OutcomeResult.Builder invalid =
+            OutcomeResult.newBuilder().setStatus(OutcomeStatus.OUTCOME_STATUS_INVALID_TOKEN);
+        ReportResponse reply = ReportResponse.newBuilder().addResults(invalid).build();
+        LOGGED.clear();
+        try (Prepared node = new Prepared(reply, reply); OutcomeBatcher batcher = batcher(node.client, 1, NEVER, 100)) {
+            result(batcher.send(event(1)));
+            result(batcher.send(event(2)));
+        }
+        Retries.check(LOGGED.stream().map(line -> line.contains("INVALID_TOKEN")).toList(), List.of(true));
     }
 
     private static void valuesOutOfRangeAreNamed() throws Exception {

@@ -111,6 +111,19 @@ class Batches(Blocking):
         self.assertIn("1 outcomes could not be reported: PERMISSION_DENIED", logs.output[0])
         self.assertEqual(batcher.send(event(2)).result(DEADLINE_S).billed_micros, 2)
 
+    def test_only_the_first_invalid_event_is_logged(self):
+        batcher = self.batcher(self.serve(results("INVALID_TOKEN"))[0])
+        with self.assertLogs("andante") as logs:
+            for number in 1, 2:
+                batcher.send(event(number)).result(DEADLINE_S)
+        self.assertEqual(["INVALID_TOKEN" in line for line in logs.output], [True])
+
+    def test_a_client_that_is_closed_first_reports_the_pending_events(self):
+        client, _ = self.serve(echo)
+        receipt = self.batcher(client, BatcherConfig(max_age_s=NEVER_S)).send(event(7))
+        client.close()
+        self.assertEqual(receipt.result(DEADLINE_S).billed_micros, 7)
+
     def test_an_event_without_a_final_status_is_logged_at_its_deadline(self):
         batcher = self.batcher(self.serve(results("UNKNOWN"))[0], BatcherConfig(deadline_s=0.05))
         with self.assertLogs("andante") as logs:

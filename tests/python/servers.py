@@ -31,6 +31,32 @@ async def main():
         await asyncio.sleep(0)
 asyncio.run(main())
 """
+ENDS_OTHERWISE = """
+import asyncio, atexit, multiprocessing, os, sys
+from andante import *
+event, config = last_report(bytes.fromhex(sys.argv[2]), 187000), BatcherConfig(max_age_s=3600)
+def batcher():
+    return OutcomeBatcher(Client(os.environ["NODES"]), config)
+async def main():
+    await AsyncOutcomeBatcher(AsyncClient(os.environ["NODES"]), config).send(event)
+match sys.argv[1]:
+    case "later hook":
+        atexit.register(lambda: outcomes.send(event))
+        outcomes = batcher()
+    case "child":
+        multiprocessing.get_context("fork").Process(target=lambda: batcher().send(event)).start()
+    case "stopped loop":
+        asyncio.new_event_loop().run_until_complete(main())
+"""
+INHERITS_ITS_CLIENT = """
+import os, unittest
+from andante import *
+client = Client(os.environ["NODES"])
+if os.fork() == 0:
+    unittest.TestCase().assertRaisesRegex(RuntimeError, "Client was created before a fork", OutcomeBatcher, client)
+    os._exit(0)
+assert os.wait()[1] == 0
+"""
 TRACED = """
 import os
 from opentelemetry.instrumentation.grpc import GrpcInstrumentorClient
@@ -106,6 +132,16 @@ class Servers(unittest.TestCase):
         before = self.billed()
         self.run_program(ENDS_ITS_LOOP, *(token.hex() for token in self.cluster.place(PLAYS)))
         self.assertEqual(self.billed() - before, PLAYS)
+
+    def test_other_normal_ends_send_their_events_too(self):
+        ends = ["later hook", "child", "stopped loop"]
+        for end, token in zip(ends, self.cluster.place(len(ends)), strict=True):
+            before = self.billed()
+            self.run_program(ENDS_OTHERWISE, end, token.hex())
+            self.assertEqual(self.billed() - before, 1, end)
+
+    def test_a_new_batcher_refuses_a_client_from_before_the_fork(self):
+        self.run_program(INHERITS_ITS_CLIENT)
 
     def test_streams_work_with_the_instrumentation_of_opentelemetry(self):
         self.run_program(TRACED)

@@ -6,18 +6,21 @@ import asyncio
 import atexit
 import logging
 import math
+import multiprocessing.util
 import os
 import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from andante.client import AsyncClient, Client
 from andante.itemized import end_waits
-from andante.outcomes import EVENTS_MAX, OPEN_STATUSES, can_be_patient
+from andante.nodes import Nodes
+from andante.outcomes import EVENTS_MAX, INVALID_STATUSES, OPEN_STATUSES, can_be_patient, status_name
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult
 from andante.waiting import LoopMonitor, Monitor, ThreadMonitor, finish
 
@@ -32,6 +35,10 @@ SHORTEST_REPORT_S = 1.0
 # How long a program that ends with an open batcher waits for its pending events.
 EXIT_WITHIN_S = 10.0
 LEFT_AT_EXIT = "%d outcomes were not confirmed before the program ended"
+FORKED = (
+    "this %s was created before a fork, so the batcher cannot report. Create the OutcomeBatcher and its Client in each "
+    "worker process, for example in gunicorn's post_worker_init, or run gunicorn without --preload"
+)
 
 
 class BatcherFullError(Exception):
@@ -101,6 +108,7 @@ class _Batches:
         self._blocked_senders = 0
         self._flush_below = 0
         self._closed = False
+        self._has_logged_invalid = False
         self.pending = 0
 
     async def add(
@@ -134,6 +142,10 @@ class _Batches:
             self._monitor.notify()
             self._end_waits()
             return await self._monitor.wait_for(lambda: self._oldest_pending() >= below, timeout_s)
+
+    async def flush_briefly(self) -> None:
+        """Flushes within a time limit, because the client or the program is ending."""
+        await self.flush(timeout_s=EXIT_WITHIN_S)
 
     async def work(self) -> None:
         """Reports one batch after the other until the batcher is closed."""
@@ -215,6 +227,10 @@ class _Batches:
             return
         if unanswered := [result for result in results if result.status in OPEN_STATUSES]:
             LOG.error("%d outcomes got no final status in %g s: %s", len(unanswered), deadline_s, unanswered[0].detail)
+        invalid = next((result for result in results if result.status in INVALID_STATUSES), None)
+        if invalid is not None and not self._has_logged_invalid:
+            self._has_logged_invalid = True
+            LOG.error("an outcome got %s, and only the first is logged: %s", status_name(invalid), invalid.detail)
         for item, result in zip(batch, results, strict=True):
             if not item.receipt.done():
                 item.receipt.set_result(result)
@@ -230,6 +246,19 @@ class _Batches:
 
 def _hurry_of(client: Client | AsyncClient) -> Callable[[], None] | None:
     return (lambda: end_waits(client._nodes)) if can_be_patient(client.report) else None
+
+
+def _nodes_of(client: Client | AsyncClient) -> Nodes | None:
+    """Returns a client's nodes. A user's test double may have none."""
+    nodes = getattr(client, "_nodes", None)
+    return nodes if isinstance(nodes, Nodes) else None
+
+
+def _detach(nodes: Nodes | None, batches: _Batches) -> None:
+    if nodes:
+        # A batcher may be closed twice.
+        with suppress(ValueError):
+            nodes.before_close.remove(batches.flush_briefly)
 
 
 class OutcomeBatcher:
@@ -248,6 +277,9 @@ class OutcomeBatcher:
 
         if isinstance(client, AsyncClient):
             raise TypeError("OutcomeBatcher needs a Client. Use AsyncOutcomeBatcher with an AsyncClient")
+        self._nodes = _nodes_of(client)
+        if self._nodes and self._nodes.is_inherited():
+            raise RuntimeError(FORKED % "Client")
         config = config or BatcherConfig()
         self._batches = _Batches(report, _hurry_of(client), ThreadMonitor(), config)
         self._workers = [
@@ -257,7 +289,13 @@ class OutcomeBatcher:
         for worker in self._workers:
             worker.start()
         self._process = os.getpid()
+        # Once the program is ending, this is the time until which it waits for events.
+        self._exit_until_s: float | None = None
         atexit.register(self._flush_at_exit)
+        # A child of `multiprocessing` runs its finalizers at the end, but no hooks of `atexit`.
+        self._finalizer = multiprocessing.util.Finalize(None, self._flush_at_exit, exitpriority=0)
+        if self._nodes:
+            self._nodes.before_close.append(self._batches.flush_briefly)
 
     def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> Future[OutcomeResult]:
         """Accepts an event and returns a receipt for its result. The event is reported even if you drop the receipt.
@@ -275,14 +313,14 @@ class OutcomeBatcher:
             RuntimeError: The batcher was created in another process.
         """
         if self._is_inherited():
-            raise RuntimeError(
-                "this OutcomeBatcher was created before a fork, so it cannot report. Create it and its Client in each "
-                "worker process, for example in gunicorn's post_worker_init, or run gunicorn without --preload"
-            )
+            raise RuntimeError(FORKED % "OutcomeBatcher")
         receipt: Future[OutcomeResult] = Future()
         # A running future cannot be cancelled.
         receipt.set_running_or_notify_cancel()
         finish(self._batches.add(event, receipt, timeout_s))
+        # A later exit hook is sending this event, so nothing else would wait for it.
+        if self._exit_until_s is not None and threading.current_thread() is threading.main_thread():
+            self._flush_until(self._exit_until_s)
         return receipt
 
     @property
@@ -301,6 +339,8 @@ class OutcomeBatcher:
             return
         finish(self._batches.flush(close=True))
         atexit.unregister(self._flush_at_exit)
+        self._finalizer.cancel()
+        _detach(self._nodes, self._batches)
         for worker in self._workers:
             worker.join()
 
@@ -309,7 +349,12 @@ class OutcomeBatcher:
         return self._process != os.getpid()
 
     def _flush_at_exit(self) -> None:
-        if not self._is_inherited() and not finish(self._batches.flush(timeout_s=EXIT_WITHIN_S)):
+        if self._exit_until_s is None and not self._is_inherited():
+            self._exit_until_s = time.monotonic() + EXIT_WITHIN_S
+            self._flush_until(self._exit_until_s)
+
+    def _flush_until(self, until_s: float) -> None:
+        if not finish(self._batches.flush(timeout_s=until_s - time.monotonic())):
             LOG.error(LEFT_AT_EXIT, self.pending_events)
 
     def __enter__(self) -> Self:
@@ -333,6 +378,12 @@ class AsyncOutcomeBatcher:
         config = config or BatcherConfig()
         self._batches = _Batches(report, _hurry_of(client), LoopMonitor(), config)
         self._workers = [asyncio.create_task(self._batches.work_in_loop()) for _ in range(config.batches_in_flight)]
+        self._process = os.getpid()
+        self._nodes = _nodes_of(client)
+        if self._nodes:
+            self._nodes.before_close.append(self._batches.flush_briefly)
+        atexit.register(self._flush_at_exit)
+        self._workers[0].add_done_callback(lambda _: atexit.unregister(self._flush_at_exit))
 
     async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:
         """Accepts an event like `OutcomeBatcher.send`. Await the returned receipt if you need the result."""
@@ -353,6 +404,19 @@ class AsyncOutcomeBatcher:
         """Accepts no more events, and returns when all events have results."""
         await self._batches.flush(close=True)
         await asyncio.wait(self._workers)
+        _detach(self._nodes, self._batches)
+
+    def _flush_at_exit(self) -> None:
+        """Runs a loop again that was stopped without cancelling its tasks, as `run_until_complete` leaves it."""
+        if not self.pending_events or self._process != os.getpid():
+            return
+        loop = self._workers[0].get_loop()
+        if loop.is_running():
+            wait([asyncio.run_coroutine_threadsafe(self._batches.flush(), loop)], EXIT_WITHIN_S)
+        elif not loop.is_closed():
+            loop.run_until_complete(self._batches.flush_briefly())
+        if self.pending_events:
+            LOG.error(LEFT_AT_EXIT, self.pending_events)
 
     async def __aenter__(self) -> Self:
         return self

@@ -184,7 +184,11 @@ class Client:
         return iterate(answer) if isinstance(answer, AsyncGenerator) else answer
 
     def close(self) -> None:
-        """Closes all connections and cancels the calls that are still running."""
+        """Closes all connections and cancels the calls that are still running.
+
+        It first waits up to ten seconds for the pending events of a batcher that is still open.
+        """
+        finish(self._nodes.flush_batchers())
         self._nodes.close()
 
     def __enter__(self) -> Self:
@@ -238,8 +242,11 @@ class AsyncClient(_Calls):
         return await _call(self._nodes, method, request, deadline_s)
 
     async def close(self) -> None:
-        """Closes all connections and cancels the calls that are still running."""
-        await self._connections.close()
+        """Closes all connections like `Client.close`."""
+        try:
+            await self._connections.flush_batchers()
+        finally:
+            await self._connections.close()
 
     async def __aenter__(self) -> Self:
         return self

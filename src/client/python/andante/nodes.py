@@ -73,9 +73,22 @@ class Nodes(ABC):
         # The node of each running attempt, and of each stream that the caller still has.
         self._busy: list[Any] = []
         self._streams: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
-        self._process = os.getpid()
+        self._created_in = os.getpid()
+        self._warned_in = self._created_in
         self._turn = 0
         self._closed = False
+        # Each open batcher has a function here that reports its pending events within a time limit.
+        self.before_close: list[Callable[[], Coroutine[Any, Any, None]]] = []
+
+    def is_inherited(self) -> bool:
+        """Returns whether this is the copy in a forked process."""
+        return self._created_in != os.getpid()
+
+    async def flush_batchers(self) -> None:
+        """Lets the open batchers report their events while the connections are still there."""
+        if not self.is_inherited():
+            for flush in list(self.before_close):
+                await flush()
 
     async def attempt(
         self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False, is_urgent: bool = False
@@ -91,8 +104,8 @@ class Nodes(ABC):
             AndanteError: The attempt failed.
         """
         until = time.monotonic() + timeout_s
-        if self._process != os.getpid():
-            self._process = os.getpid()
+        if self._warned_in != os.getpid():
+            self._warned_in = os.getpid()
             logging.getLogger("andante").error(FORKED)
         if not (self._is_chosen or is_urgent):
             await self._choose_cluster(min(timeout_s / 2, CHOOSE_WITHIN_S))

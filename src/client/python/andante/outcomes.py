@@ -16,6 +16,8 @@ from andante.v1.score_pb2 import ClaimResult, Placement
 EVENTS_MAX = 1_000
 # An event with one of these statuses must be reported again.
 OPEN_STATUSES = (outcome_pb2.OUTCOME_STATUS_UNAVAILABLE, outcome_pb2.OUTCOME_STATUS_UNKNOWN)
+# These statuses show a mistake in the caller's program.
+INVALID_STATUSES = (outcome_pb2.OUTCOME_STATUS_INVALID_TOKEN, outcome_pb2.OUTCOME_STATUS_INVALID_EVENT)
 
 
 def can_be_patient(report: Callable[..., object]) -> bool:

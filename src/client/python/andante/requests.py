@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from numbers import Integral
 from typing import Any, TypeVar
 
 import grpc
@@ -27,6 +28,8 @@ def packed_request(kind: type[Request], relevances: Mapping[str, float], **field
         "promoted_recently": COUNT_MAX,
     }
     for name, limit in limits.items():
+        if fields[name] is None:
+            raise TypeError(f"{name} must be an integer, but is None")
         if not 0 <= fields[name] <= limit:
             raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
     fields["skipped_track_ids"] = _listed(fields["skipped_track_ids"])
@@ -36,6 +39,9 @@ def packed_request(kind: type[Request], relevances: Mapping[str, float], **field
         for track in relevances:
             if not isinstance(track, str | bytes):
                 raise TypeError(f"a track id must be a string, but one is {track!r}") from None
+        for name in limits:
+            if not isinstance(fields[name], Integral):
+                raise TypeError(f"{name} must be an integer, but is {fields[name]!r}") from None
         raise
 
 

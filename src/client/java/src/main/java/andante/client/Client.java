@@ -42,6 +42,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
@@ -126,6 +127,8 @@ public final class Client implements AutoCloseable {
     private final Health health;
     private final ScheduledExecutorService reconnects;
     final Outage outage;
+    /** The open batchers, whose events must be reported before the connections close. */
+    final Set<OutcomeBatcher> batchers;
 
     private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
         Home home = new Home();
@@ -141,6 +144,7 @@ public final class Client implements AutoCloseable {
             .build();
         channel = connections;
         outage = new Outage();
+        batchers = ConcurrentHashMap.newKeySet();
         reconnects = Executors.newSingleThreadScheduledExecutor(task -> {
             Thread thread = new Thread(task, "andante-reconnects");
             thread.setDaemon(true);
@@ -159,6 +163,7 @@ public final class Client implements AutoCloseable {
         health = shared.health;
         reconnects = shared.reconnects;
         outage = shared.outage;
+        batchers = shared.batchers;
     }
 
     /** Makes a first call, because in a new process that takes longer than the deadline of a score request. */
@@ -548,9 +553,13 @@ public final class Client implements AutoCloseable {
         return channel;
     }
 
-    /** Stops accepting calls. Calls that are already running may finish. */
+    /**
+     * Stops accepting calls. Calls that are already running may finish. It first waits up to ten seconds for the
+     * pending events of a batcher that is still open.
+     */
     @Override
     public void close() {
+        batchers.forEach(OutcomeBatcher::flushBriefly);
         reconnects.shutdown();
         health.close();
         Nodes.forget(health);

@@ -15,6 +15,7 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
@@ -38,6 +39,9 @@ public final class OutcomeBatcher implements AutoCloseable {
     private static final long EXIT_WITHIN_NS = TimeUnit.SECONDS.toNanos(10);
     private static final Set<OutcomeStatus> OPEN_STATUSES =
         Set.of(OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE, OutcomeStatus.OUTCOME_STATUS_UNKNOWN);
+    /** These statuses show a mistake in the caller's program. */
+    private static final Set<OutcomeStatus> INVALID_STATUSES =
+        Set.of(OutcomeStatus.OUTCOME_STATUS_INVALID_TOKEN, OutcomeStatus.OUTCOME_STATUS_INVALID_EVENT);
 
     /** Events are numbered as they are accepted. A batch is known by the number of its first event. */
     private record Item(long number, long acceptedNs, OutcomeEvent event, CompletableFuture<OutcomeResult> receipt) {}
@@ -45,6 +49,7 @@ public final class OutcomeBatcher implements AutoCloseable {
     private final Client client;
     private final BatcherConfig config;
     private final Thread atExit = new Thread(this::flushAtExit, "andante-exit");
+    private final AtomicBoolean hasLoggedInvalid = new AtomicBoolean();
 
     /** Guards all fields below. */
     private final Lock lock = new ReentrantLock();
@@ -73,6 +78,7 @@ public final class OutcomeBatcher implements AutoCloseable {
             thread.setDaemon(true);
             thread.start();
         }
+        client.batchers.add(this);
         try {
             Runtime.getRuntime().addShutdownHook(atExit);
         } catch (IllegalStateException | SecurityException e) {
@@ -145,6 +151,7 @@ public final class OutcomeBatcher implements AutoCloseable {
         } finally {
             lock.unlock();
         }
+        client.batchers.remove(this);
         try {
             Runtime.getRuntime().removeShutdownHook(atExit);
         } catch (IllegalStateException | SecurityException e) {
@@ -152,8 +159,17 @@ public final class OutcomeBatcher implements AutoCloseable {
         }
     }
 
-    /** Other hooks may still send events, so the batcher stays open. */
     private void flushAtExit() {
+        flushBriefly();
+        int left = pendingEvents();
+        if (left > 0) {
+            // The logging framework's own hook may have closed its handlers by now.
+            System.err.println("andante: " + left + " outcomes were not confirmed before the program ended");
+        }
+    }
+
+    /** Flushes before the client or the program ends. Other hooks may still send events, so the batcher stays open. */
+    void flushBriefly() {
         lock.lock();
         try {
             flushBelow = Long.MAX_VALUE;
@@ -162,10 +178,6 @@ public final class OutcomeBatcher implements AutoCloseable {
             long leftNs = EXIT_WITHIN_NS;
             while (pending > 0 && leftNs > 0) {
                 leftNs = changed.awaitNanos(leftNs);
-            }
-            if (pending > 0) {
-                // The logging framework's own hook may have closed its handlers by now.
-                System.err.println("andante: " + pending + " outcomes were not confirmed before the program ended");
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
@@ -281,6 +293,12 @@ public final class OutcomeBatcher implements AutoCloseable {
         List<OutcomeResult> open = results.stream().filter(r -> OPEN_STATUSES.contains(r.getStatus())).toList();
         if (!open.isEmpty()) {
             LOG.log(Level.ERROR, open.size() + " outcomes got no final status in time: " + open.get(0).getDetail());
+        }
+        for (OutcomeResult result : results) {
+            if (INVALID_STATUSES.contains(result.getStatus()) && !hasLoggedInvalid.getAndSet(true)) {
+                String problem = "an outcome got " + result.getStatus() + ", and only the first is logged: ";
+                LOG.log(Level.ERROR, problem + result.getDetail());
+            }
         }
         for (int i = 0; i < batch.size(); i++) {
             batch.get(i).receipt().complete(results.get(i));
