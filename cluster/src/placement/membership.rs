@@ -77,6 +77,31 @@ impl Electorate {
         Self { nodes, serve_only, leaving: directory.leaving(), gone, requested, zones, replication }
     }
 
+    /// The voters that the directory will choose if these vote now, and every node that answers has caught up.
+    pub fn next_voters(&self, now: &BTreeSet<NodeId>, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let candidate = |node: &NodeId| match (now.contains(node), silent.contains(node)) {
+            (true, is_silent) => Some((Fitness::Votes, is_silent, *node)),
+            (false, is_silent) => (!is_silent).then_some((Fitness::Ready, false, *node)),
+        };
+        self.choose(self.nodes.iter().filter_map(candidate).collect())
+    }
+
+    /// Chooses the directory's voters, as [`Members::of_directory`] describes.
+    fn choose(&self, mut able: Vec<Candidate>) -> BTreeSet<NodeId> {
+        able.sort_unstable();
+        let count = voter_count(&able);
+        if count == 1 {
+            able.sort_unstable_by_key(|(fitness, silent, node)| (*fitness == Fitness::Gone, *silent, *node));
+        } else if !self.survives_zones(&able[..count]) {
+            self.spread(&mut able);
+        }
+        let is_safe = |count: usize| self.survives_zones(&able[..count]);
+        let are_fewer_safer =
+            count > REPLICATION && self.replication <= REPLICATION && !is_safe(count) && is_safe(REPLICATION);
+        let chosen = able.iter().take(if are_fewer_safer { REPLICATION } else { count });
+        chosen.map(|(.., node)| *node).collect()
+    }
+
     /// Reorders sorted candidates, so that each next one comes from a zone that has the fewest so far.
     fn spread(&self, able: &mut [Candidate]) {
         let mut of_zone: BTreeMap<&str, usize> = BTreeMap::new();
@@ -116,6 +141,13 @@ fn survives(there: usize, voters: usize) -> isize {
     there as isize - (voters / 2 + 1) as isize
 }
 
+/// The largest odd number of voters among those that survive the most failures.
+fn voter_count(able: &[Candidate]) -> usize {
+    let there = able.iter().filter(|(fitness, ..)| *fitness != Fitness::Gone).count();
+    let counts = (1..=able.len().min(DIRECTORY_VOTERS)).step_by(2);
+    counts.max_by_key(|count| survives(there.min(*count), *count)).unwrap_or(0)
+}
+
 /// The target membership of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
@@ -146,7 +178,7 @@ impl Members {
     /// Voters also change if the loss of a zone would stop the directory. Three voters replace five if only they survive
     /// it, unless the shards have five replicas.
     pub fn of_directory(group: &Group, electorate: &Electorate) -> Self {
-        let Electorate { nodes, leaving, gone, requested, replication, .. } = electorate;
+        let Electorate { nodes, leaving, gone, requested, .. } = electorate;
         let now = group.voter_sets.last().cloned().unwrap_or_default();
         let fitness = |node: NodeId| match (now.contains(&node), gone.contains(&node)) {
             (true, false) => Some(Fitness::Votes),
@@ -154,23 +186,11 @@ impl Members {
             (false, _) => can_vote(group, node).then_some(Fitness::Ready),
         };
         let staying = || nodes.difference(leaving).copied();
-        let mut able: Vec<Candidate> =
+        let able: Vec<Candidate> =
             staying().filter_map(|node| Some((fitness(node)?, !answers(group, node), node))).collect();
-        able.sort_unstable();
         let there = able.iter().filter(|(fitness, ..)| *fitness != Fitness::Gone).count();
-        // Of numbers that survive equally many failures the largest.
-        let count = (1..=able.len().min(DIRECTORY_VOTERS)).step_by(2);
-        let count = count.max_by_key(|count| survives(there.min(*count), *count)).unwrap_or(0);
-        if count == 1 {
-            able.sort_unstable_by_key(|(fitness, silent, node)| (*fitness == Fitness::Gone, *silent, *node));
-        } else if !electorate.survives_zones(&able[..count]) {
-            electorate.spread(&mut able);
-        }
-        let is_safe = |count: usize| electorate.survives_zones(&able[..count]);
-        let are_fewer_safer =
-            count > REPLICATION && *replication <= REPLICATION && !is_safe(count) && is_safe(REPLICATION);
-        let chosen = able.iter().take(if are_fewer_safer { REPLICATION } else { count });
-        let chosen: BTreeSet<NodeId> = chosen.map(|(.., node)| *node).collect();
+        let count = voter_count(&able);
+        let chosen = electorate.choose(able);
 
         // A node that is still on its way may be worth waiting for.
         let expected = staying().filter(|node| !gone.contains(node)).count().min(DIRECTORY_VOTERS);

@@ -1,7 +1,7 @@
 //! The status that a cluster will have after a plan, as far as its replicas and leaders are concerned.
 
 use andante_api::v1::{GetClusterStatusResponse, NodeStatus, OperationKind, OperationSpec, ReplicaStatus, ShardStatus};
-use andante_cluster::{NodeId, directory::OperationStep};
+use andante_cluster::{NodeId, directory::OperationStep, placement::membership::Electorate};
 
 use super::{is_in_step, operation, safety::voters};
 
@@ -34,8 +34,9 @@ pub fn after(
     if let Some(nodes) = target_of(OperationStep::DIRECTORY) {
         place(status, directory, nodes);
     } else if removes || spec.kind() == OperationKind::Replicate {
-        let count = voters(directory).count().max(spec.replication_factor as usize);
-        let nodes = next_voters(&then.nodes, directory, count);
+        let changes_factor = spec.kind() == OperationKind::Replicate;
+        let factor = if changes_factor { spec.replication_factor } else { status.replication_factor };
+        let nodes = next_voters(&then.nodes, directory, factor);
         place(status, directory, &nodes);
     }
     then
@@ -59,17 +60,19 @@ fn place(status: &GetClusterStatusResponse, group: &mut ShardStatus, nodes: &[No
     group.target = nodes.to_vec();
 }
 
-/// The directory keeps its voters, and fills their number with nodes that answer, from the zones with the fewest.
-fn next_voters(nodes: &[NodeStatus], directory: &ShardStatus, count: usize) -> Vec<NodeId> {
-    let votes = |node: &&NodeStatus| voters(directory).any(|voter| voter.node_id == node.node_id);
-    let (mut chosen, mut others): (Vec<_>, Vec<_>) = nodes.iter().filter(|node| !node.serve_only).partition(votes);
-    while chosen.len() < count {
-        let rank =
-            |node: &NodeStatus| (!node.error.is_empty(), chosen.iter().filter(|it| it.zone == node.zone).count());
-        let Some(best) = (0..others.len()).min_by_key(|at| rank(others[*at])) else { break };
-        chosen.push(others.remove(best));
-    }
-    chosen.iter().map(|node| node.node_id).collect()
+/// The voters that the directory will choose among these nodes.
+fn next_voters(nodes: &[NodeStatus], directory: &ShardStatus, replication_factor: u32) -> Vec<NodeId> {
+    let members = || nodes.iter().filter(|node| !node.serve_only);
+    let zoned = members().filter(|node| !node.zone.is_empty());
+    let electorate = Electorate {
+        nodes: members().map(|node| node.node_id).collect(),
+        zones: zoned.map(|node| (node.node_id, node.zone.clone())).collect(),
+        replication: replication_factor as usize,
+        ..Electorate::default()
+    };
+    let now = voters(directory).map(|voter| voter.node_id).collect();
+    let silent = members().filter(|node| !node.error.is_empty()).map(|node| node.node_id).collect();
+    Vec::from_iter(electorate.next_voters(&now, &silent))
 }
 
 #[cfg(test)]
@@ -110,6 +113,17 @@ mod tests {
             );
             assert_eq!(safety.is_below(&Safety::of(&status())), is_lower, "{target:?}");
         }
+    }
+
+    #[test]
+    fn the_directory_keeps_an_odd_number_of_voters_when_one_of_five_leaves() {
+        let mut status = status();
+        let replicas = status.directory.iter_mut().flat_map(|directory| &mut directory.replicas);
+        replicas.for_each(|replica| *replica = ReplicaStatus { voter: true, unfit: false, ..*replica });
+        let spec = OperationSpec { kind: OperationKind::Decommission.into(), node_id: 5, ..Default::default() };
+        let then = after(&status, &spec, &[]);
+        assert_eq!(then.directory.as_ref().map(|directory| &*directory.target), Some(&[1, 2, 3][..]));
+        assert_eq!(Safety::of(&then).safe_zones(), ["a", "b", "c"]);
     }
 
     #[test]
