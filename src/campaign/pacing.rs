@@ -53,7 +53,7 @@ pub use billable::KnownShare;
 pub use life::allowance_life_ms;
 pub use plan::uses_of_credit;
 pub use silence::Silence;
-pub use stall::Stall;
+pub use stall::{Orphans, Stall};
 
 use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;

@@ -153,6 +153,12 @@ impl Host {
         &self.identity
     }
 
+    /// The latest boot number that this node knows of each member, itself included.
+    pub fn boot_ids(&self) -> BTreeMap<NodeId, u64> {
+        let others = self.shared.peers.latest_starts().into_iter().map(|(node, start)| (node, start.boot_id));
+        others.chain([(self.identity.node_id, self.identity.boot_id)]).collect()
+    }
+
     /// The address on which it listens for its peers.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer_addr

@@ -190,7 +190,7 @@ impl Allowance {
     }
 
     /// The outstanding tokens without any report of their play.
-    pub(super) fn silent(&self) -> u32 {
+    pub fn silent(&self) -> u32 {
         let reported = [&self.notes[Note::Skip as usize], &self.notes[Note::ShortStream as usize], &self.cancelled];
         self.outstanding() - Bitmap::count_where(reported, [&self.settled, &self.released])
     }

@@ -30,15 +30,40 @@ pub struct Stall {
     pub placements: u64,
 }
 
+/// The unreported tokens of a node's process that has ended. After a crash, nobody knows whether it had issued them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Orphans {
+    /// When the last of them could have been issued.
+    pub issued_ms: u64,
+    /// Their number.
+    pub tokens: u64,
+}
+
 impl Pacer {
-    /// Finds a campaign's overdue reports. Also returns the number of allowances that it had to read.
-    pub fn stall(&self, book: &Book, campaign: &CampaignState, now_ms: u64) -> (Option<Stall>, usize) {
+    /// Finds a campaign's overdue reports, apart from those of the `orphans`. Also returns the number of allowances that it
+    /// had to read.
+    pub fn stall(
+        &self,
+        book: &Book,
+        campaign: &CampaignState,
+        orphans: &[Orphans],
+        now_ms: u64,
+    ) -> (Option<Stall>, usize) {
         let (watermark, read) = self.silence.clone().watermark_at(book, campaign, now_ms);
-        let mut gaps = watermark.gaps.iter().filter(|gap| !watermark.has_passed(gap));
-        let overdue = gaps.clone().any(|gap| is_overdue(gap, &watermark, campaign, now_ms));
+        let open_gaps = watermark.gaps.iter().filter(|gap| !watermark.has_passed(gap));
+        let mut gaps = open_gaps.map(|gap| without(*gap, orphans)).filter(|gap| gap.silent > 0);
+        let overdue = gaps.clone().any(|gap| is_overdue(&gap, &watermark, campaign, now_ms));
         let placements = gaps.clone().map(|gap| gap.silent).sum();
         (gaps.next().filter(|_| overdue).map(|first| Stall { since_ms: first.from_ms, placements }), read)
     }
+}
+
+fn without(gap: Cohort, orphans: &[Orphans]) -> Cohort {
+    // A tail rounds the time of its tokens to seconds.
+    let times_ms = gap.from_ms.saturating_sub(1_000)..=gap.until_ms + 1_000;
+    let within = orphans.iter().filter(|orphans| times_ms.contains(&orphans.issued_ms));
+    let tokens = within.map(|orphans| orphans.tokens).sum::<u64>().min(gap.silent);
+    Cohort { tokens: gap.tokens - tokens, silent: gap.silent - tokens, ..gap }
 }
 
 fn is_overdue(gap: &Cohort, watermark: &Watermark, campaign: &CampaignState, now_ms: u64) -> bool {

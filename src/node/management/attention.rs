@@ -255,7 +255,7 @@ impl Chore for Flagger {
             self.led = ids;
             self.latest = None;
             self.projected = Projected::default();
-            self.stalls = Stalls::default();
+            self.stalls.change_shards();
         }
         let count = topology.catalog.campaigns();
         let is_due = self.latest.is_none_or(|(ended, before)| {

@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use andante_api::v1::{self, ClusterHealth};
 use andante_base::{
-    access::OPERATOR_TOKEN_FILE,
+    access::{AccessToken, OPERATOR_TOKEN_FILE},
     finding::{WARNINGS, is_warning},
 };
-use andante_campaign::day::{DAY_MS, HOUR_MS};
+use andante_campaign::{
+    day::{DAY_MS, HOUR_MS},
+    proto,
+};
 use andante_client::{Client, ClientConfig};
 use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::streamed,
 };
-use andante_virtual_time::caller_env;
+use andante_virtual_time::{caller_env, wait_a_moment};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::fixture::{self, Fixture, MovedClock};
@@ -74,9 +77,18 @@ async fn a_token_in_use_is_named_before_it_expires_and_its_caller_afterwards() {
     until_warns(&served.node, &[]).await;
 
     clock.pass(14 * DAY_MS);
+    // Strangers must not crowd the real caller out.
+    for _ in 0..20 {
+        assert!(!scores(&AccessToken::generate(&*caller_env().rng).reveal()).await);
+    }
     assert!(!scores(&forgotten.token).await);
     assert!(until_warns(&served.node, &["callers_refused"]).await.contains("forgotten"));
     assert_eq!(served.node.cluster_status(Instant::now() + TIMEOUT).await.health(), ClusterHealth::Healthy);
+    until_warns(&served.node, &[]).await;
+
+    // A refused read stops no billing.
+    connect(&forgotten.token).list_owners(v1::ListOwnersRequest::default()).await.expect_err("has expired");
+    assert!(until_warns(&served.node, &["token_expires"]).await.contains("forgotten"));
     until_warns(&served.node, &[]).await;
 }
 
@@ -200,4 +212,37 @@ async fn a_month_of_nightly_batches_and_daily_logs_raises_no_alarm_until_the_log
     until_warns(&service.served.node, &["reports_stopped"]).await;
     service.report().await;
     until_warns(&service.served.node, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
+    let fixture = Fixture::start().await;
+    let end_ms = fixture.node.now_ms() + 60 * DAY_MS;
+    for name in ["a", "b"] {
+        fixture.create(proto::Spec { end_ms, budget_micros: 1 << 44, ..fixture::spec(name) }).await;
+    }
+    for _ in 0..500 {
+        fixture.score(&v1::ScoreRequest { offers: true, ..fixture::request("track-a", 0) }).await;
+        wait_a_moment().await;
+    }
+    let fixture = fixture.crash().await;
+    let close_allowances = async || {
+        // The allowances stay in the book for some minutes after their closing.
+        while fixture.open_micros("a") + fixture.open_micros("b") > 0 {
+            fixture.clock.pass(HOUR_MS / 30);
+            sleep(Duration::from_secs(2)).await;
+        }
+        sleep(2 * ROUND).await;
+    };
+    let unissued = fixture.open_micros("a") / fixture::spec("a").price_micros;
+    assert!(unissued >= 20, "{unissued} tokens are too few for an alarm");
+    close_allowances().await;
+    assert_eq!(warnings(&fixture.node).await, []);
+
+    for track in ["track-a", "track-b"].repeat(25) {
+        fixture.place(&fixture::request(track, 1)).await;
+    }
+    close_allowances().await;
+    let said = until_warns(&fixture.node, &["reports_stopped"]).await;
+    assert!(said.contains(": 25 placements of the campaign") && said.contains("1 other campaign"), "{said}");
 }

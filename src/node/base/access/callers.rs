@@ -22,8 +22,31 @@ const LIST: &str = "andante access token list";
 pub(super) struct Callers {
     /// The end and the id of each token that was used shortly before that end.
     expiring: RwLock<BTreeSet<(u64, u64)>>,
-    /// The time of the latest refusal, by its description.
-    refused: Mutex<BTreeMap<String, Instant>>,
+    /// The refusals of callers that have proved their token.
+    known: Refusals,
+    /// Anybody can cause these refusals, so they have a limit of their own.
+    unknown: Refusals,
+    /// The refusals of expired tokens in other calls, which stop neither promotion nor billing.
+    expired: Refusals,
+}
+
+/// The time of the latest refusal, by its description.
+#[derive(Default)]
+struct Refusals(Mutex<BTreeMap<String, Instant>>);
+
+impl Refusals {
+    fn note(&self, text: String) {
+        let mut refusals = self.0.lock();
+        if refusals.len() < NAMED_MAX || refusals.contains_key(&text) {
+            refusals.insert(text, Instant::now());
+        }
+    }
+
+    fn findings(&self, kind: Kind) -> Vec<Remark> {
+        let mut refusals = self.0.lock();
+        refusals.retain(|_, at| at.elapsed() < REFUSAL_SHOWN);
+        refusals.keys().map(|text| kind.remark(text, LIST)).collect()
+    }
 }
 
 impl Callers {
@@ -40,30 +63,32 @@ impl Access {
     /// Notes the refusal of a call that needs this role, if services make such calls or the token has expired. People see
     /// their other mistakes themselves.
     pub fn note_refusal(&self, role: Role, authorization: Option<&[u8]>, denied: Denied) {
-        if !matches!(role, Role::Score | Role::Outcome | Role::Feed) && !matches!(denied, Denied::Expired) {
+        let is_service = matches!(role, Role::Score | Role::Outcome | Role::Feed);
+        if !is_service && !matches!(denied, Denied::Expired) {
             return;
         }
         let secret = authorization.and_then(|header| std::str::from_utf8(header).ok()?.split_whitespace().nth(1));
         let id = secret.and_then(|secret| AccessToken::parse(secret).ok()).map(|token| token.id());
         // A caller with a wrong secret has not proved that it is the token's user.
         let token = id.filter(|_| !matches!(denied, Denied::Unknown)).and_then(|id| self.find(id));
+        let refusals = match token {
+            _ if !is_service => &self.callers.expired,
+            Some(_) => &self.callers.known,
+            None => &self.callers.unknown,
+        };
         let caller = match (token, id) {
             (Some(token), _) => format!("the caller with the token {:?}", token.name),
             (None, Some(id)) => format!("a caller with the token id {}", show_id(id)),
             (None, None) => "a caller".to_owned(),
         };
-        let text = format!("{caller} is being refused calls of the role {role}: {denied}");
-        let mut refused = self.callers.refused.lock();
-        if refused.len() < NAMED_MAX || refused.contains_key(&text) {
-            refused.insert(text, Instant::now());
-        }
+        refusals.note(format!("{caller} is being refused calls of the role {role}: {denied}"));
     }
 
     /// The findings about callers. Their texts are the same on every node.
     pub fn findings(&self, now_ms: u64) -> Vec<Remark> {
-        let mut refused = self.callers.refused.lock();
-        refused.retain(|_, at| at.elapsed() < REFUSAL_SHOWN);
-        let mut findings = Vec::from_iter(refused.keys().map(|text| Kind::CallersRefused.remark(text, LIST)));
+        let mut findings = self.callers.known.findings(Kind::CallersRefused);
+        findings.extend(self.callers.unknown.findings(Kind::CallersRefused));
+        findings.extend(self.callers.expired.findings(Kind::TokenExpires));
         let mut expiring = self.callers.expiring.write();
         expiring.retain(|(end_ms, id)| (now_ms..now_ms + WARNING_MS).contains(end_ms) && self.find(*id).is_some());
         for token in expiring.iter().take(NAMED_MAX).filter_map(|(_, id)| self.find(*id)) {
