@@ -18,7 +18,7 @@ const PREFERRED_ISRCS: &str = "isrc isrc_code track_isrc";
 const PREFERRED_ARTISTS: &str = "artist artist_name track_artist main_artist primary_artist artists";
 /// A column with one of these names often holds titles. It is read as track ids only if the table has no other id column.
 /// If the table has ISRCs, [`isrcs::tracks_are_ids_beside`] must agree too.
-const TRACKS: &str = "track tracks";
+pub(super) const TRACKS: &str = "track tracks";
 
 /// How to read a list of tracks.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -13,7 +13,7 @@ use andante_files::{
     value,
 };
 
-use super::columns::{Columns, ListReading};
+use super::columns::{Columns, ListReading, TRACKS};
 use crate::{
     campaign::sheet::{ISRC_NAMES, TRACK_ID_NAMES, how_to_map, is_among},
     failure::Failure,
@@ -98,8 +98,9 @@ impl Listed {
             let unused = first_of(&unused, COLUMNS_NAMED);
             listed.notes.push(format!("the tracks are in the column {used}. These columns were not read: {unused}"));
         }
-        let could_have_tracks =
-            |name: &&String| *name != used && (is_among(TRACK_ID_NAMES, name) || is_among(ISRC_NAMES, name));
+        // Beside a column `id`, which may hold row numbers, a column `track` may have the ids instead of titles.
+        let rivals = [TRACK_ID_NAMES, ISRC_NAMES].into_iter().chain(is_among("id", used).then_some(TRACKS));
+        let could_have_tracks = |name: &&String| *name != used && rivals.clone().any(|names| is_among(names, name));
         if let Some(other) = header.iter().find(could_have_tracks).filter(|_| !is_among("track_id", used)) {
             let advice = how_to_map(&format!("{other}=track_id"), reading.is_form);
             listed.notes.push(format!("if the tracks are in the column {other} and not in {used}, {advice}"));

@@ -67,6 +67,12 @@ fn two_columns_that_could_hold_the_tracks_are_named_with_the_option_that_chooses
 }
 
 #[test]
+fn a_list_whose_ids_may_be_row_numbers_names_the_other_column() {
+    let advises = |text: &str| listed(text).expect(text).notes.concat().contains("--map-column track=track_id");
+    assert_eq!(["ID,Track\n1,nl-01\n", "Track ID,Track\nnl-01,Sun\n"].map(advises), [true, false]);
+}
+
+#[test]
 fn all_three_readers_find_the_same_tracks() {
     let rows = "one,t1,A\nTotal,t2,B\n";
     for text in [
