@@ -9,6 +9,8 @@ WITH missing AS (
         -- Version 0.6.0 has copied older payments into the account under new ids.
         AND NOT EXISTS (FROM entries m WHERE m.event = 'migrated' AND m.owner = e.owner AND m.at_ms = e.at_ms
             AND e.entry_id LIKE 'payment-%')
+    -- Only a payment's last correction counts.
+    QUALIFY event = 'payment' OR position = max(position) OVER (PARTITION BY owner, entry_id)
 ), adjusted AS (
     SELECT epoch_ms(recorded_at) AS at_ms, position, owner, if(amount_micros > 0, 'charge', 'credit') AS event, entry_id,
         abs(amount_micros) AS micros, reason
