@@ -41,6 +41,7 @@ pub(super) struct Placement {
     pub(super) at: Instant,
     /// Whether its node has crashed while the reply was on its way.
     pub(super) is_cut_off: bool,
+    pub(super) is_billed: bool,
     pub(super) is_released: bool,
     pub(super) is_played_after_release: bool,
 }
@@ -113,6 +114,7 @@ impl Witness for NodeWitness {
                 node: self.node,
                 at: Instant::now(),
                 is_cut_off: false,
+                is_billed: false,
                 is_released: false,
                 is_played_after_release: false,
             });
@@ -133,6 +135,7 @@ impl Witness for NodeWitness {
             let is_play = !is_unused && event.stream_ms > 0;
             placement.is_played_after_release |=
                 placement.is_released && is_play && result.status() == OutcomeStatus::Released;
+            placement.is_billed |= matches!(result.status(), OutcomeStatus::Billed | OutcomeStatus::Duplicate);
             placement.is_released |= is_unused && placement.stage < Stage::Unanswered;
             if is_last && placement.stage < Stage::Unanswered && position.is_multiple_of(UNKNOWN_ONE_IN) {
                 let detail = "the check has withheld the result. Report the event again".to_owned();

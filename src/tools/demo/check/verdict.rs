@@ -12,6 +12,9 @@ const LATE_ONE_IN: usize = 100;
 /// A ranker that has run on for this long after an answer has had time to repeat the event.
 const TIME_TO_REPEAT: Duration = Duration::from_secs(1);
 
+/// This is no mistake, because a test may skip every track.
+const NOTHING_BILLED: &str = "No play billed. A play bills from 30 seconds on, which is a `stream_ms` of 30000.";
+
 /// The name of a mistake, what is counted, and what to say after that count.
 type Kind = (&'static str, &'static str, &'static str);
 
@@ -85,6 +88,7 @@ pub struct Verdict {
     placements: usize,
     /// The placements whose last report has a final answer.
     finished: usize,
+    billed: usize,
     /// The placements whose reply may not have reached the ranker.
     excused: usize,
     node_crashes: usize,
@@ -125,6 +129,7 @@ impl Verdict {
             requests: record.requests(),
             placements: placements.len(),
             finished: placements.iter().filter(|it| it.stage == Stage::Finished).count(),
+            billed: placements.iter().filter(|it| it.is_billed).count(),
             excused,
             node_crashes: record.node_crashes,
             actor_crashes: record.actor_crashes,
@@ -149,6 +154,9 @@ fn unfinished(record: &Record) -> (BTreeMap<Kind, Vec<&Placement>>, usize) {
     let is_silent = |reply: &[Placement]| reply.iter().all(|it| it.stage == Stage::Silent);
     let late = replies().filter(|reply| is_silent(reply) && !reply[0].is_cut_off).count();
     let excuses_late = !last_finished.is_empty() && late <= record.replies.div_ceil(LATE_ONE_IN);
+    // A ranker that omits reports throughout its runs also omits some at their ends.
+    let silent = record.placements.iter().filter(|it| it.stage == Stage::Silent && !it.is_cut_off);
+    let omits_throughout = !excuses_late && silent.clone().count() > 2 * silent.filter(|it| is_at_end(it)).count();
     let mut blamed: BTreeMap<Kind, Vec<&Placement>> = BTreeMap::new();
     let mut excused = 0;
     for reply in replies() {
@@ -163,7 +171,7 @@ fn unfinished(record: &Record) -> (BTreeMap<Kind, Vec<&Placement>>, usize) {
                 Stage::Finished => continue,
                 Stage::Unanswered if repeats_nothing || !lacks_flush => NO_RETRY,
                 Stage::Unanswered => NO_FLUSH,
-                Stage::Silent if is_at_end(placement) => NO_FLUSH,
+                Stage::Silent if is_at_end(placement) && !omits_throughout => NO_FLUSH,
                 Stage::Silent | Stage::Begun => NO_LAST_REPORT,
             };
             blamed.entry(kind).or_default().push(placement);
@@ -178,7 +186,11 @@ impl fmt::Display for Verdict {
         writeln!(f, "command     {} made {}", count(self.runs, "run"), counted(self.requests, "request"))?;
         let [nodes, actors] = [count(self.node_crashes, "node"), count(self.actor_crashes, "actor")];
         writeln!(f, "faults      {nodes} and {actors} crashed, and {} moved", count(self.shard_moves, "shard"))?;
-        writeln!(f, "placements  {} of {} got their last report", self.finished, self.placements)?;
+        let Self { finished, placements, billed, .. } = self;
+        writeln!(f, "placements  {finished} of {placements} got their last report, and {billed} billed")?;
+        if *billed == 0 && *finished > 0 {
+            writeln!(f, "warning     {NOTHING_BILLED}")?;
+        }
         if self.excused > 0 {
             writeln!(
                 f,
@@ -203,7 +215,7 @@ mod tests {
     use super::{super::record::NodeWitness, *};
 
     /// The verdict on a ranker with this habit, which gets 200 placements.
-    fn kinds(habit: &str) -> Vec<&'static str> {
+    fn verdict(habit: &str) -> Verdict {
         let mut witness = NodeWitness { node: 0, record: Default::default() };
         for number in 0..200_u8 {
             witness.node = if habit == "one_address" { 0 } else { usize::from(number % 2) };
@@ -216,7 +228,8 @@ mod tests {
             witness.placed(&mut [v1::Placement { token: vec![number], hold_out, ..Default::default() }].iter());
             let report = |event: v1::OutcomeEvent| {
                 for _ in 0..if habit == "no_retry" { 1 } else { 2 } {
-                    let result = v1::OutcomeResult { status: OutcomeStatus::Released.into(), ..Default::default() };
+                    let status = if habit == "bills" { OutcomeStatus::Billed } else { OutcomeStatus::Released };
+                    let result = v1::OutcomeResult { status: status.into(), ..Default::default() };
                     witness.reported(std::slice::from_ref(&event), &mut [result]);
                 }
             };
@@ -224,6 +237,7 @@ mod tests {
             match (habit, number) {
                 ("no_flush", 199) | ("hold-outs", 150..) | ("two late replies", 7..9) | ("three lost plays", 7..10) => {
                 }
+                ("omits every fourth", _) if number % 4 == 3 => {}
                 ("replies lost in crashes", 7..10) => drop(witness.record.lock().crash(witness.node)),
                 ("no_last_report", 5) => report(v1::OutcomeEvent { last: false, ..played }),
                 ("not_used_before_play", 5) => [event::not_used(&[number]), played].into_iter().for_each(report),
@@ -234,7 +248,17 @@ mod tests {
             }
         }
         witness.record.lock().end_run(habit != "command_failed");
-        Verdict::of(&witness.record.lock()).mistakes.iter().map(|mistake| mistake.kind).collect()
+        Verdict::of(&witness.record.lock())
+    }
+
+    fn kinds(habit: &str) -> Vec<&'static str> {
+        verdict(habit).mistakes.iter().map(|mistake| mistake.kind).collect()
+    }
+
+    #[test]
+    fn a_ranker_that_bills_nothing_gets_a_warning() {
+        assert_eq!(verdict("bills").billed, 200);
+        assert_eq!(["bills", "right"].map(|habit| verdict(habit).to_string().contains(NOTHING_BILLED)), [false, true]);
     }
 
     #[test]
@@ -254,5 +278,6 @@ mod tests {
             assert!(kinds(habit).is_empty(), "{habit}");
         }
         assert_eq!(kinds("three lost plays"), ["no_last_report"]);
+        assert_eq!(kinds("omits every fourth"), ["no_last_report"]);
     }
 }

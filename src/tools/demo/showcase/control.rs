@@ -10,6 +10,8 @@ use crate::demo::cluster::LocalCluster;
 
 const FILE: &str = "control";
 const READ_EVERY: Duration = Duration::from_millis(200);
+const NO_ACTOR: &str = "no actor of that campaign runs on the demo's own nodes. It may run on a node that you have added, \
+                        and `andante campaign explain` shows where";
 
 /// A word for a POSIX shell.
 fn quoted(word: &str) -> String {
@@ -58,7 +60,7 @@ async fn run(cluster: &mut LocalCluster, line: &str) -> anyhow::Result<String> {
     };
     match Vec::from_iter(line.split_whitespace())[..] {
         ["crash", campaign] => {
-            ensure!(cluster.crash_actor(campaign).await, "no actor of that campaign runs in this process now");
+            ensure!(cluster.crash_actor(campaign).await, NO_ACTOR);
             Ok(format!("The actor of {campaign} has crashed. The campaign's page shows its restart."))
         }
         ["stop", node] => {
