@@ -10,6 +10,7 @@ use std::{
 use andante_api::v1::CampaignSpec;
 use andante_campaign::{
     limits::{RELEVANCE_MAX, TRACK_BYTES_MAX},
+    markets::served_as,
     proto::Spec,
     traffic::{HOUR_MS, HOURS, Shape},
 };
@@ -65,6 +66,8 @@ pub struct Recording {
     /// Whether some times had no zone.
     assumes_utc: bool,
     has_times_like_seconds: bool,
+    /// Whether requests of one listener at different times had the same id.
+    reuses_ids: bool,
 }
 
 /// Numbers names in the order in which they first come.
@@ -227,16 +230,29 @@ impl Recording {
         };
         let has_markets = self.requests.iter().any(|request| request.market != NO_MARKET);
         let mut targeted = 0;
+        let markets = HashSet::<_>::from_iter(self.requests.iter().map(|request| served_as(request.market)));
+        let is_asked = |code: &String| code.as_bytes().try_into().is_ok_and(|code| markets.contains(&served_as(code)));
         let mut absent = 0;
+        let mut without_surface = 0;
+        let mut without_market = 0;
+        let mut capped = 0;
         for spec in &mut self.campaigns {
+            let was_cap_in_the_way = is_cap_in_the_way(spec);
             spec.start_ms = stretched(spec.start_ms);
             spec.end_ms = stretched(spec.end_ms).max(spec.start_ms + FLIGHT_MIN_MS);
             targeted += usize::from(!has_markets && !std::mem::take(&mut spec.markets).is_empty());
             absent += usize::from(!spec.tracks.iter().any(|track| self.tracks.numbers.contains_key(track)));
+            let has_surface = spec.surfaces.iter().any(|surface| self.surfaces.numbers.contains_key(surface));
+            without_surface += usize::from(!spec.surfaces.is_empty() && !has_surface);
+            without_market += usize::from(!spec.markets.is_empty() && !spec.markets.iter().any(is_asked));
+            capped += usize::from(is_cap_in_the_way(spec) && !was_cap_in_the_way);
         }
         let notes = [
             (targeted, "campaigns that run in all markets, because no request names its market"),
             (absent, "campaigns whose tracks are in no request"),
+            (without_surface, "campaigns whose surfaces are in no request"),
+            (without_market, "campaigns whose markets are in no request"),
+            (capped, "campaigns whose daily caps cannot spend their budgets, because the requests cover too few days"),
         ];
         Ok(notes.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what}: {count}")).collect())
     }
@@ -259,6 +275,10 @@ impl Recording {
             (
                 self.has_times_like_seconds,
                 "at_ms is in milliseconds, although its values look like seconds. If they are, multiply them by 1,000.",
+            ),
+            (
+                self.reuses_ids,
+                "Rows with the same request_id count as different requests if they are more than ten seconds apart.",
             ),
             (
                 !self.has_chances,
@@ -317,6 +337,12 @@ impl Recording {
             ms => requests[hour].max(1.0) / ms as f64 / mean,
         }))
     }
+}
+
+/// Whether a campaign's daily cap keeps it from spending its budget.
+fn is_cap_in_the_way(spec: &Spec) -> bool {
+    let days = (spec.end_ms - spec.start_ms).div_ceil(DAY_MS);
+    spec.daily_cap_micros > 0 && spec.daily_cap_micros.saturating_mul(days) < spec.budget_micros
 }
 
 /// An id, which may be written as a whole number.

@@ -12,6 +12,9 @@ use crate::chart::{BLUE, Chart, Curve};
 const LIMITS: [f64; 5] = [0.0025, 0.005, LISTENER_COST_LIMIT, 0.02, 0.04];
 /// The page explains a listener cost that is more than this many times its limit.
 const EXCEEDED_ABOVE: f64 = 1.2;
+/// It also explains a delivery below the second share while less than the first share of the highest limit is used.
+const UNUSED_BELOW: f64 = 0.5;
+const SHORT_BELOW: f64 = 0.9;
 
 /// The results at all limits.
 #[derive(Debug, Serialize)]
@@ -92,6 +95,12 @@ impl Sweep {
             let why = "The nodes begin without a measurement, and these requests are too few for them to settle at each limit.";
             sweep.assumptions.push(why.to_owned());
         }
+        let highest = sweep.limits.last();
+        if highest.is_some_and(|at| at.listener_cost < UNUSED_BELOW * at.cost_limit && at.delivered < SHORT_BELOW) {
+            let why = "Budgets stay unspent although listener cost is far below the highest limit. Another limit is in the \
+                       way: the displaced share, the campaigns' caps, or how often their tracks come near a slate.";
+            sweep.assumptions.push(why.to_owned());
+        }
         Ok(sweep)
     }
 
@@ -168,6 +177,11 @@ fn assumptions(given: &Options) -> Vec<String> {
             .slate_length
             .is_none()
             .then(|| format!("A slate has {} tracks. Give your own number with --slate-length.", Sweep::SLATE_LENGTH)),
+        Some(format!(
+            "Promotion displaces at most {} of the slates' unprotected tracks, whatever the limit on listener cost. Change \
+             that with --displaced-share-limit.",
+            percent::<0>(given.displaced_share_limit)
+        )),
         Some(format!(
             "A campaign without a frequency cap of its own reaches a listener at most {FREQUENCY_CAP} times a day."
         )),

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, sync::Arc};
 
 use andante_api::v1::CampaignSpec;
-use andante_tools::market::{DAY_MS, Options, Recording, Report, Reports, RequestTable, START_MS, run};
+use andante_tools::market::{DAY_MS, Options, Recording, Report, Reports, RequestTable, START_MS, Sweep, run};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -192,10 +192,12 @@ fn tables_in_any_layout_give_the_same_replay_as_json() {
         ("at_ms,listener,track_id,relevance", "T,L,a,1\nT,L,b,0.9"),
         ("Relevance;Track ID;Timestamp;Listener ID;Note", "1,000;a;T;L;\n0,900;b;T;L;x\n5;b;T;L;again"),
         ("at_ms\tlistener\ttrack_ids\trelevances", "T\tL\t['a', 'b']\t[1, 0.9]\nT\tL\t[]\t[]"),
-        ("request_id,at_ms,listener,track_ids,relevances", "T,T,L,a,1\nT,5,L,b;a,9e-1;1"),
+        ("request_id,at_ms,listener,track_ids,relevances", "T,T,L,a,1\nT,N,L,b;a,9e-1;1"),
+        ("request_id,at_ms,listener,track_id,relevance", "1,T,L,a,1\n1,N,L,b,0.9"),
     ] {
         let rows = few_listeners(|at_ms, listener| {
-            row.replace('T', &at_ms.to_string()).replace('L', &listener.to_string()) + "\n"
+            let row = row.replace('T', &at_ms.to_string()).replace('N', &(at_ms + 900).to_string());
+            row.replace('L', &listener.to_string()) + "\n"
         });
         assert_eq!(result(table(format!("{header}\n{rows}")).unwrap()), expected, "{header}");
     }
@@ -207,6 +209,7 @@ fn a_wrong_table_is_refused_with_its_cause() {
         ("time,user,track\n1,u,a", "A file of listens cannot be replayed"),
         ("time,listener,track_id,relevance\n1,u,a,1\n99999,u,b,1", "A file of listens cannot be replayed"),
         ("time,user,track_id,relevance\n1,u,a,1", "no column listener or listener_id, only time, user"),
+        ("export\ntime,listener,track_id,relevance\n1,u,a,1", "remove any title"),
         ("time,at_ms,listener,track_id,relevance", "time and at_ms mean the same"),
         ("time,listener,track_id,relevance\n1,u,a,-2", "line 2, relevance: expected a number from 0 to"),
         ("time,listener,track_ids,relevances\n1,u,a;b,1", "line 2, relevances: it has 1 entries, but track_ids has 2"),
@@ -224,4 +227,24 @@ fn a_recording_knows_what_makes_its_replay_doubtful() {
     };
     assert_eq!([1, 1_000].map(|unit_ms| read(unit_ms).assumptions().concat().contains("like seconds")), [false, true]);
     assert_eq!([1, 2].map(|length| read(1).requests_without_choice(length)), [0, 120]);
+}
+
+#[test]
+fn a_replay_names_what_keeps_a_campaign_from_delivering() {
+    let usual = campaign("b", vec!["b".into()], 500, [START_MS, START_MS + 30 * DAY_MS]);
+    let lists =
+        r#""listener": "u", "surface": "radio", "market": "SE", "track_ids": ["a", "b"], "relevances": [1, 0.9]"#;
+    let requests = few_listeners(|at_ms, _| format!(r#"{{"at_ms": {at_ms}, {lists}}}"#));
+    for (spec, expected) in [
+        (CampaignSpec { surfaces: vec!["radio".into()], markets: vec!["SE".into()], ..usual.clone() }, None),
+        (CampaignSpec { surfaces: vec!["autoplay".into()], ..usual.clone() }, Some("whose surfaces")),
+        (CampaignSpec { markets: vec!["DE".into()], ..usual.clone() }, Some("whose markets")),
+        (CampaignSpec { daily_cap_micros: usual.budget_micros / 10, ..usual.clone() }, Some("whose daily caps")),
+    ] {
+        let notes = Recording::read(&requests).unwrap().add_campaigns(vec![(2, spec)], START_MS).unwrap();
+        assert_eq!(notes.len(), usize::from(expected.is_some()), "{notes:?}");
+        assert!(expected.is_none_or(|words| notes[0].contains(words)), "{notes:?}");
+    }
+    let assumed = Sweep::play(&with_one_campaign(few_listeners_as_json())).unwrap().assumptions.concat();
+    assert!(assumed.contains("displaces at most 25 %") && assumed.contains("Another limit is in the way"), "{assumed}");
 }

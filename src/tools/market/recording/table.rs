@@ -1,6 +1,6 @@
 //! Makes a recording from a table, which has a row for each candidate or lists of them.
 
-use std::{collections::HashMap, io::BufRead};
+use std::{collections::BTreeMap, io::BufRead};
 
 use andante_campaign::limits::{RELEVANCE_MAX, TRACK_BYTES_MAX};
 use andante_files::{name::is_same, table::Table, value};
@@ -23,6 +23,8 @@ const COLUMNS: [&[&str]; 8] = [
 const REQUIRED: usize = 4;
 /// The most candidates of all requests together. They take 1.6 GB.
 const ALL_CANDIDATES_MAX: u64 = 100_000_000;
+/// The rows of a request with an id may be written this far from its first one. Further away, the id has been used again.
+const SPREAD_MAX_MS: u64 = 10_000;
 
 /// Reads a time with its zone, as UTC milliseconds.
 type ReadTime = fn(&str) -> Result<u64, String>;
@@ -34,8 +36,8 @@ pub struct RequestTable {
     read_time: ReadTime,
     has_decimal_commas: bool,
     recording: Recording,
-    /// The position of each request, by its listener, its surface, and the hash of its id or else its time.
-    positions: HashMap<(usize, usize, u64), usize>,
+    /// The position of each request, by its listener, its surface and the hash of its id, and then by its time.
+    positions: BTreeMap<((usize, usize, u64), u64), usize>,
     candidates: u64,
 }
 
@@ -67,7 +69,9 @@ impl RequestTable {
                 |(column, name): (usize, &String)| Some((column, *names.iter().find(|known| is_same(known, name))?));
             match Vec::from_iter(header.iter().enumerate().filter_map(known))[..] {
                 [] if at < REQUIRED => {
-                    let hint = if at == 0 {
+                    let hint = if header.iter().filter(|name| !name.is_empty()).count() <= 1 {
+                        "The first line must name the columns, so remove any title above them"
+                    } else if at == 0 {
                         &format!("If one of them holds the relevances, rename it. {ONLY_LISTENS}")
                     } else {
                         "Give one of them that name"
@@ -87,7 +91,7 @@ impl RequestTable {
             read_time,
             has_decimal_commas: false,
             recording: Recording::default(),
-            positions: HashMap::new(),
+            positions: BTreeMap::new(),
             candidates: 0,
         })
     }
@@ -169,11 +173,18 @@ impl RequestTable {
         if surface >= SURFACES_MAX {
             return Err(format!("surface: a file may have at most {SURFACES_MAX} surfaces"));
         }
-        let key = if id.text().is_empty() { now_ms } else { xxh3_64(id.text().as_bytes()) };
-        Ok(*self.positions.entry((listener, surface, key)).or_insert_with(|| {
-            requests.push(Request { number: 0, now_ms, listener, surface, market, candidates: Vec::new() });
-            requests.len() - 1
-        }))
+        let has_id = !id.text().is_empty();
+        let key = (listener, surface, xxh3_64(id.text().as_bytes()));
+        let spread_ms = if has_id { SPREAD_MAX_MS } else { 0 };
+        let near = (key, now_ms.saturating_sub(spread_ms))..=(key, now_ms + spread_ms);
+        if let Some((_, position)) = self.positions.range(near).next() {
+            return Ok(*position);
+        }
+        let position = requests.len();
+        requests.push(Request { number: 0, now_ms, listener, surface, market, candidates: Vec::new() });
+        self.recording.reuses_ids |= has_id && self.positions.range((key, 0)..=(key, u64::MAX)).next().is_some();
+        self.positions.insert((key, now_ms), position);
+        Ok(position)
     }
 
     fn time_ms(&mut self, cell: &Cell) -> Result<u64, String> {

@@ -33,6 +33,9 @@ use comfy_table::CellAlignment;
   andante simulate --slate-length 10 --days 7 --nodes 5 --requests 300000
   andante simulate --replay requests.csv --campaign-file campaigns.csv --report replay.html
   andante simulate --live --flight 10m --campaigns 50 --requests 6000")]
+// A report has a slate length and limits of its own.
+#[command(group = clap::ArgGroup::new("has_length").args(["slate_length", "report"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("has_limit").args(["cost_limit", "report"]).multiple(true))]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]
@@ -86,16 +89,16 @@ pub(crate) struct Args {
     #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "opt_ins", "unprotected", "organic_depth"])]
     withhold_length: bool,
     /// Limit the listener cost of each surface to this share, such as 1%.
-    #[arg(long, value_name = "SHARE", requires = "slate_length", value_parser = typed::share)]
+    #[arg(long, value_name = "SHARE", requires = "has_length", value_parser = typed::share)]
     cost_limit: Option<f64>,
     /// Limit the displaced share of each surface to this share, as the cluster setting of this name does. Default: 25%.
-    #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
+    #[arg(long, value_name = "SHARE", requires = "has_limit", value_parser = typed::share)]
     displaced_share_limit: Option<f64>,
     /// Opt in this share of the artists, such as 25%. An artist has five tracks.
-    #[arg(long, value_name = "SHARE", requires = "cost_limit", value_parser = typed::share)]
+    #[arg(long, value_name = "SHARE", requires = "has_limit", value_parser = typed::share)]
     opt_ins: Option<f64>,
     /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
-    #[arg(long, requires = "slate_length")]
+    #[arg(long, requires = "has_length")]
     unprotected: bool,
     /// Let labels or rankers depart from the ideal in this way.
     #[arg(long, value_enum, requires = "slate_length", conflicts_with_all = ["withhold_length", "live"])]
@@ -105,7 +108,7 @@ pub(crate) struct Args {
     #[arg(long, requires = "slate_length", conflicts_with_all = ["live", "replay", "late", "report_after", "speed", "flight"])]
     shocks: bool,
     /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
-    #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(long, value_name = "N", requires = "has_length", value_parser = clap::value_parser!(u32).range(1..=500))]
     organic_depth: Option<u32>,
     /// The mean number of slates in a listener's visit, from 1 to 5. After each slate, the visit ends with a chance of
     /// one in N, and at the latest after five slates. No track is played twice in a visit.
