@@ -22,6 +22,7 @@ mod balance;
 mod begin;
 mod call;
 mod config;
+mod confirmed;
 mod coordinator;
 mod disk;
 mod error;
@@ -73,6 +74,7 @@ pub use answerer::Answerer;
 pub use auto_balance::Balancing;
 pub use begin::{Begin, Plan};
 pub use config::{DEFAULT_SHARDS, HostConfig, Identity, MachineFactory, ShardStatus};
+pub use confirmed::Confirmed;
 pub use error::{ProposeError, SettingError, StartError};
 pub use gate::MAX_IN_FLIGHT_BYTES;
 pub use group::{Applied, Leadership, MAX_COMMAND_BYTES, MAX_IN_FLIGHT};
@@ -196,16 +198,6 @@ impl Host {
     #[boxed]
     pub async fn submit(&self, shard: ShardId, command: Bytes, deadline: Instant) -> Result<Applied, ProposeError> {
         self.shared.submit(shard.group(), command, deadline).await
-    }
-
-    /// Returns once this node's replica has applied everything that any node acknowledged before the call: reads from
-    /// it are then linearizable. Uses ReadIndex, so that no clock is involved; the leader may be on another node.
-    ///
-    /// # Errors
-    /// As [`Host::propose`], never `Unknown`; `NotLeader` if there is no replica here.
-    #[boxed]
-    pub async fn read_index(&self, shard: ShardId, deadline: Instant) -> Result<(), ProposeError> {
-        self.shared.read_index(shard.group(), deadline).await
     }
 
     /// Returns once [`Host::directory`] shows everything that any node acknowledged before the call.

@@ -99,11 +99,15 @@ impl Backups {
             .ok_or_else(|| unavailable(format!("there is no shard {shard}")))?;
         let place = self.workload.admit(Pool::ShardCopies, Tenant::OPERATOR, Duration::ZERO).await;
         let place = place.map_err(|refused| unavailable(refused.to_string()))?;
-        if !mutant!(StaleBackup) {
-            self.topology.host.read_index(shard, deadline).await.map_err(failed)?;
-        }
+        let confirmed = match mutant!(StaleBackup) {
+            true => None,
+            false => Some(self.topology.host.read_index(shard, deadline).await.map_err(failed)?),
+        };
         let (index, backup) =
             self.topology.host.between_applies(shard, move || local.book().back_up()).await.map_err(failed)?;
+        if confirmed.is_some_and(|replica| !self.topology.host.still_has(&replica)) {
+            return Err(unavailable(format!("shard {shard} was moved during the read")));
+        }
         if !summary_only && backup.restoration.as_ref().is_some_and(|restoration| !restoration.finished) {
             return Err(unavailable(format!(
                 "shard {} is being restored: back it up when the restore is finished",

@@ -36,15 +36,13 @@ impl Management {
             Read::List(list) => &list.shards,
         };
         let mut confirmed = Vec::new();
-        for (shard, result) in
-            shards.iter().zip(join_all(shards.iter().map(|s| self.shards.confirm(*s, deadline))).await)
-        {
+        for result in join_all(shards.iter().map(|shard| self.shards.confirm(*shard, deadline))).await {
             match result {
-                Ok(()) => confirmed.push(*shard),
+                Ok(replica) => confirmed.push(replica),
                 Err(unanswered) => response.silent.push(unanswered),
             }
         }
-        let read_shard = confirmed.first().copied().filter(|_| !matches!(read, Read::List(_)));
+        let read_replica = confirmed.first().filter(|_| !matches!(read, Read::List(_)));
         let views = match read {
             _ if confirmed.is_empty() => Vec::new(),
             Read::Campaign(name) => {
@@ -100,8 +98,8 @@ impl Management {
             }
             Read::Decisions(_) | Read::Counts(_) => Vec::new(),
             Read::List(list) => {
-                let part = self.campaigns.list_here(confirmed.clone(), &list.query).await;
-                let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
+                let part = self.campaigns.list_here(&confirmed, &list.query).await;
+                let gone = confirmed.iter().map(|replica| replica.shard).filter(|shard| !part.shards.contains(shard));
                 response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
                 (response.total, response.totals) = (part.total, part.totals.encode_to_vec());
                 response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
@@ -109,8 +107,8 @@ impl Management {
             }
         };
         // A replica that was removed after its confirmation is empty.
-        let removed = read_shard.filter(|shard| !self.topology.host.has_replica(*shard));
-        response.silent.extend(removed.map(|shard| self.topology.unanswered(shard, String::new())));
+        let removed = read_replica.filter(|replica| !self.topology.host.still_has(replica));
+        response.silent.extend(removed.map(|replica| self.topology.unanswered(replica.shard, String::new())));
         response.campaigns = views.into_iter().map(view_to_wire).collect();
         response
     }

@@ -6,7 +6,7 @@ use andante_actor::shard::Shard;
 use andante_api::v1::{CampaignOrder, CampaignPhase, ListTotals};
 use andante_base::work::checkpoint;
 use andante_campaign::{book::CampaignState, proto};
-use andante_cluster::{NodeId, ShardId};
+use andante_cluster::{NodeId, ShardId, host::Confirmed};
 use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1;
 use futures::future::join_all;
@@ -183,12 +183,13 @@ impl Campaigns {
     /// A part of a list from the local replicas that pass a ReadIndex.
     async fn list_where_confirmed(&self, list: List, until: Instant) -> Part {
         let confirmed = join_all(list.shards.iter().map(|shard| self.shards.confirmed(*shard, until))).await;
-        let answered = list.shards.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok());
-        self.list_here(answered.map(|(shard, _)| *shard).collect(), &list.query).await
+        let confirmed = Vec::from_iter(confirmed.into_iter().flatten());
+        self.list_here(&confirmed, &list.query).await
     }
 
     /// A part of a list from these local replicas.
-    pub(super) async fn list_here(&self, shards: Vec<ShardId>, query: &ListQuery) -> Part {
+    pub(super) async fn list_here(&self, confirmed: &[Confirmed], query: &ListQuery) -> Part {
+        let shards = Vec::from_iter(confirmed.iter().map(|replica| replica.shard));
         let replicas: Vec<_> = shards.iter().filter_map(|shard| self.topology.shards.get(*shard)).collect();
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -248,7 +249,7 @@ impl Campaigns {
             }
         }
         // A replica that was removed during the scan looks empty, so the result would be incomplete.
-        let is_whole = shards.iter().all(|shard| self.topology.host.has_replica(*shard));
+        let is_whole = confirmed.iter().all(|replica| self.topology.host.still_has(replica));
         if is_whole { Part { shards, entries, total, totals } } else { Part::default() }
     }
 }

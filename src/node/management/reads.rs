@@ -9,7 +9,7 @@ use std::{
 use andante_actor::{cell::HolderState, shard::Shard};
 use andante_base::{rpc::Pool, work::checkpoint};
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
-use andante_cluster::ShardId;
+use andante_cluster::{ShardId, host::Confirmed};
 use andante_machine::sort::CollectMap as _;
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
@@ -142,16 +142,16 @@ impl Campaigns {
         let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shards.shard_of(name)).collect();
         let here = shards.into_iter().filter(|shard| self.topology.host.has_replica(*shard));
         // One confirmation serves all of a shard.
-        let confirmed =
-            here.map(|shard| async move { (shard, self.shards.confirmed(shard, part_of(deadline)).await.is_ok()) });
-        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect_map();
+        let confirmed = join_all(here.map(|shard| self.shards.confirmed(shard, part_of(deadline)))).await;
+        let confirmed: BTreeMap<ShardId, Confirmed> =
+            confirmed.into_iter().flatten().map(|replica| (replica.shard, replica)).collect_map();
         let read = |name: &&str| {
-            let is_here = confirmed.get(&self.shards.shard_of(name)) == Some(&true);
+            let replica = confirmed.get(&self.shards.shard_of(name)).cloned();
             let name = (*name).to_owned();
             async move {
                 checkpoint().await;
-                let found = is_here.then(|| self.named_here(&name));
-                match found.filter(|_| self.topology.host.has_replica(self.shards.shard_of(&name))) {
+                let found = replica.is_some().then(|| self.named_here(&name));
+                match found.filter(|_| replica.is_some_and(|replica| self.topology.host.still_has(&replica))) {
                     Some(found) => Ok(found),
                     None => self.find(&name, deadline).await,
                 }

@@ -10,7 +10,11 @@ use andante_campaign::{
     proto::{self, command::Kind},
     token::campaign_key,
 };
-use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
+use andante_cluster::{
+    ShardId,
+    env::Backoff,
+    host::{Confirmed, ProposeError},
+};
 use andante_machine::mutant;
 use andante_router::{
     peer::{CallError, v1},
@@ -76,9 +80,9 @@ impl ShardClient {
     ) -> Result<T, ReadError> {
         let remote = |response| Some(of(response));
         // Without a reply from another node, the local replica has been confirmed.
-        let part = match Box::pin(self.read_one(ShardId(shard), &read, deadline, || None, remote)).await? {
-            Some(remote) => remote,
-            None => here.await,
+        let part = match Box::pin(self.read_with_source(ShardId(shard), &read, deadline, || None, remote)).await? {
+            (Some(remote), _) => remote,
+            (None, confirmed) => here.await.filter(|_| confirmed.is_none_or(|it| self.topology.host.still_has(&it))),
         };
         part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
     }
@@ -92,20 +96,35 @@ impl ShardClient {
         local: impl Fn() -> Option<T>,
         remote: impl Fn(v1::ReadCampaignsResponse) -> Option<T>,
     ) -> Result<Option<T>, ReadError> {
+        Ok(self.read_with_source(shard, read, deadline, local, remote).await?.0)
+    }
+
+    /// Like [`Self::read_one`]. If it has read the local replica, it also returns that replica's confirmation.
+    async fn read_with_source<T>(
+        &self,
+        shard: ShardId,
+        read: &Read,
+        deadline: Instant,
+        local: impl Fn() -> Option<T>,
+        remote: impl Fn(v1::ReadCampaignsResponse) -> Option<T>,
+    ) -> Result<(Option<T>, Option<Confirmed>), ReadError> {
         if mutant!(ReadWithoutReadIndex) && self.topology.host.has_replica(shard) {
-            return Ok(local());
+            return Ok((local(), None));
         }
         let mut backoff = RETRY;
         let mut why = String::from("no leader is known");
         let mut named_leader = None;
         // A replica that is removed after its confirmation is empty, which must not pass for an answer.
-        let local = || Some(local()).filter(|_| self.topology.host.has_replica(shard));
+        let local = |confirmed: Confirmed| {
+            let found = local();
+            self.topology.host.still_has(&confirmed).then_some((found, Some(confirmed)))
+        };
         loop {
             let leader = named_leader.take().or_else(|| self.topology.shards.leader(shard));
             let until = part_of(deadline);
             match leader {
                 Some(leader) if leader == self.topology.me => match self.confirmed(shard, until).await {
-                    Ok(()) => match local() {
+                    Ok(confirmed) => match local(confirmed) {
                         Some(found) => return Ok(found),
                         None => why = "the replica was removed during the read".to_owned(),
                     },
@@ -113,7 +132,7 @@ impl ShardClient {
                 },
                 Some(leader) => match self.topology.links.read(leader, read.to_wire(), until).await {
                     Ok(response) => match response.silent.first() {
-                        None => return Ok(remote(response)),
+                        None => return Ok((remote(response), None)),
                         Some(unanswered) => {
                             named_leader = Some(unanswered.leader).filter(|next| *next != 0 && *next != leader);
                             why = match &*unanswered.reason {
@@ -133,8 +152,8 @@ impl ShardClient {
             let confirmable =
                 named_leader.is_none() && leader != Some(self.topology.me) && self.topology.host.has_replica(shard);
             if confirmable
-                && self.confirmed(shard, part_of(deadline)).await.is_ok()
-                && let Some(found) = local()
+                && let Ok(confirmed) = self.confirmed(shard, part_of(deadline)).await
+                && let Some(found) = local(confirmed)
             {
                 return Ok(found);
             }
@@ -146,12 +165,16 @@ impl ShardClient {
 
     /// Resolves when the local replica has applied everything that was acknowledged before. Boxed, because the futures
     /// of reads nest deep.
-    pub(super) fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
+    pub(super) fn confirmed(
+        &self,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Confirmed, ProposeError>> {
         Box::pin(self.topology.host.read_index(shard, deadline))
     }
 
     /// Checks that this node leads a shard, and that a quorum confirms it.
-    pub(super) async fn confirm(&self, shard: ShardId, deadline: Instant) -> Result<(), v1::SilentShard> {
+    pub(super) async fn confirm(&self, shard: ShardId, deadline: Instant) -> Result<Confirmed, v1::SilentShard> {
         if self.topology.shards.leader(shard) != Some(self.topology.me) {
             return Err(self.topology.unanswered(shard, String::new()));
         }

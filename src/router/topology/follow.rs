@@ -116,7 +116,7 @@ async fn sync_local(topology: &Topology, shard: ShardId) {
     loop {
         if topology.host.has_replica(shard) {
             match topology.host.read_index(shard, Instant::now() + TRY_TIMEOUT).await {
-                Ok(()) => return,
+                Ok(_) => return,
                 Err(error) => tracing::debug!(%shard, %error, "the local replica is not in sync yet"),
             }
             sleep(SYNC_RETRY).await;

@@ -61,6 +61,8 @@ pub(crate) struct Group {
     pub(crate) log: GroupLog,
     pub(crate) replica: Arc<Replica>,
     pub(crate) leadership: watch::Receiver<Leadership>,
+    /// Its address tells this group from an earlier or a later one of the same shard.
+    pub(crate) opening: Arc<()>,
     probes: Probes,
     eligibility: Eligibility,
     /// When the replica first and last wanted to stand in the present election, although its node is unfit.
@@ -93,6 +95,7 @@ impl Group {
             log,
             replica,
             leadership,
+            opening: Arc::new(()),
             probes: Probes::default(),
             eligibility,
             deferred: parking_lot::Mutex::default(),

@@ -146,6 +146,7 @@ async fn a_replica_that_leaves_takes_everything_with_it_and_comes_back_from_noth
     let leaves = *before[&a].iter().find(|node| !before[&b].contains(node)).expect("not on the same nodes");
     let left = &nodes[leaves as usize - 1];
     let same = |some: &[NodeId], others: &[NodeId]| some.iter().all(|node| others.contains(node));
+    let former = left.host.read_index(a, soon()).await.expect("a replica");
     set_targets(&nodes[0].host, &swapped).await;
     settled(&nodes[2].host, |places| swapped.iter().all(|(shard, nodes)| same(&places[shard], nodes))).await;
     until("the machine is in its initial state", || left.counts[&a].load(Ordering::SeqCst) == 0).await;
@@ -156,7 +157,8 @@ async fn a_replica_that_leaves_takes_everything_with_it_and_comes_back_from_noth
     let back = BTreeMap::from([(a, before[&a].clone()), (b, before[&b].clone())]);
     set_targets(&nodes[0].host, &back).await;
     settled(&nodes[2].host, |places| back.iter().all(|(shard, nodes)| same(&places[shard], nodes))).await;
-    left.host.read_index(a, soon()).await.expect("a replica again");
+    let present = left.host.read_index(a, soon()).await.expect("a replica again");
+    assert_eq!([former, present].map(|confirmed| left.host.still_has(&confirmed)), [false, true]);
     assert_eq!(left.counts[&a].load(Ordering::SeqCst), 2, "everything was replicated again");
 }
 
