@@ -185,7 +185,9 @@ def check(runtime: Runtime) -> None:
     feed_token = nodes[0].andante("access token create exporter --role feed")
     kubernetes.secrets["andante-feed-token"] = {"feed-token": feed_token}
     exporter = kubernetes.run_file("feed.yaml", "Deployment")
-    runtime.until("the exporter's reader", lambda: ask(nodes[0], "feed status").get("readers"))
+    # The reader exists before the exporter has started, and until then SIGTERM ends it without a last export.
+    runtime.until("the exporter to start", lambda: "Exporting to" in exporter.log.read_text())
+    assert ask(nodes[0], "feed status").get("readers"), "the exporter has no reader"
     bill_a_play(runtime, nodes[1])
     assert_exports_work(nodes[0])
     exporter.stop()
