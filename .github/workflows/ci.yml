@@ -143,6 +143,8 @@ jobs:
         run: |
           apt-get update -q
           apt-get install -q -y --no-install-recommends iproute2 python3-venv
+          # This script also installs promtool, which the next one needs.
+          deploy/check
           deploy/check-containers | tee containers.log
           if grep -q SKIPPED containers.log; then exit 1; fi
 
