@@ -115,7 +115,9 @@ class Label(unittest.TestCase):
             self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], "ENDED")
 
     def test_the_results_and_the_statement_are_found_from_the_first_page(self) -> None:
-        andante("campaign", "create", "hit", "--owner=fjord", "--track=fj-4", "--budget=500", "--price=1", "--end=+1h")
+        # This budget needs every opportunity. With a smaller one, pacing may refuse the requests below for minutes.
+        budget = "--budget=500000"
+        andante("campaign", "create", "hit", "--owner=fjord", "--track=fj-4", budget, "--price=1", "--end=+1h")
         self.addCleanup(andante, "campaign", "end", "hit")
         deadline = time.monotonic() + PATIENCE_S
         score = ["score", "--listener=l", "--market=SE", "--candidate=fj-4:1", "--slots=1"]
