@@ -16,7 +16,7 @@ have_packages() {
     command -v git >/dev/null || missing+=(git)
     command -v xz >/dev/null || missing+=(xz-utils)
     command -v dpkg-shlibdeps >/dev/null || missing+=(dpkg-dev)
-    command -v chromium >/dev/null || missing+=(chromium fonts-dejavu-core)
+    command -v chromium-headless-shell >/dev/null || missing+=(chromium-headless-shell fonts-dejavu-core)
     command -v nginx >/dev/null || missing+=(nginx)
     command -v haproxy >/dev/null || missing+=(haproxy)
     command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)

@@ -13,7 +13,7 @@ MARKUP = "<u id=injected>\"'&amp;"
 used_routes: set[str] = set()
 
 AXE = """async (only) => {
-  const found = await axe.run({ ...(only && { runOnly: [only] }), resultTypes: ["violations"], preload: false });
+  const found = await axe.run({ ...(only && { runOnly: only }), resultTypes: ["violations"], preload: false });
   return found.violations.map((rule) => `${rule.id}: ${rule.nodes[0].html} ${rule.nodes[0].failureSummary}`);
 }"""
 
@@ -83,9 +83,8 @@ class Tab:
             self.fault(f"the keyboard cannot use {control}")
         page.set_viewport_size(NARROW)
         page.emulate_media(color_scheme="dark")
-        for rule in ("color-contrast", "scrollable-region-focusable"):
-            for violation in page.evaluate(AXE, rule):
-                self.fault(f"axe, narrow and dark: {violation}")
+        for violation in page.evaluate(AXE, ["color-contrast", "scrollable-region-focusable"]):
+            self.fault(f"axe, narrow and dark: {violation}")
         if (width := page.evaluate("document.documentElement.scrollWidth")) > NARROW["width"]:
             self.fault(f"the page is {width} pixels wide on a phone")
         page.set_viewport_size(WIDE)

@@ -32,9 +32,10 @@ FLAGS = [
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    program = shutil.which("chromium")
+    # The shell draws pages with the same engine as the browser, but spends no time on windows and toolbars.
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     if program is None:
-        raise FileNotFoundError("chromium is not on the PATH")
+        raise FileNotFoundError("neither chromium-headless-shell nor chromium is on the PATH")
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program, args=FLAGS, timeout=PATIENCE_S * 1000)
 

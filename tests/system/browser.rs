@@ -18,7 +18,8 @@ use crate::{
 
 /// The interpreter of an environment with Playwright and axe, on a machine with Chromium.
 fn install() -> Result<PathBuf, String> {
-    succeed(Command::new("chromium").arg("--version"))?;
+    let version = |program: &str| succeed(Command::new(program).arg("--version"));
+    version("chromium-headless-shell").or_else(|_| version("chromium"))?;
     let versions = repository("tests/console/requirements.txt");
     python_environment("console", &["--requirement".as_ref(), versions.as_ref()], std::slice::from_ref(&versions))
 }

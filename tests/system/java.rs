@@ -39,6 +39,8 @@ const LIBRARIES: [&str; 25] = [
 ];
 /// All warnings, except those about the class files of libraries.
 const STRICT: [&str; 2] = ["-Xlint:all,-classfile,-path", "-Werror"];
+/// These programs end so soon that the optimising compiler and parallel garbage collection cost more than they save.
+const SHORT_LIVED: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// A folder of compiled classes, and the class path that runs them.
 pub(crate) struct Classes {
@@ -83,13 +85,14 @@ impl Classes {
 
     fn compile(&self, lints: &[&str], sources: &[PathBuf]) -> Result<String, String> {
         let mut javac = Command::new("javac");
+        javac.args(SHORT_LIVED.map(|flag| format!("-J{flag}")));
         javac.args(["--release", "17", "-encoding", "UTF-8", "-proc:none", "-classpath", &self.path]).args(lints);
         succeed(javac.arg("-d").arg(self.folder.path()).args(sources))
     }
 
     pub(crate) fn program(&self, class: &str) -> Command {
         let mut java = Command::new("java");
-        java.arg(format!("-Djava.library.path={}", self.folder.path().display()));
+        java.args(SHORT_LIVED).arg(format!("-Djava.library.path={}", self.folder.path().display()));
         java.args(["-classpath", &self.path, class]);
         java
     }
