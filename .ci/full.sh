@@ -31,7 +31,7 @@ step_all_real_faults() {
 
 # These are the timed tests, the build without syncs, and the repetitions of other tests.
 step_ignored_tests() {
-    ANDANTE_PROGRAM=$target/release/andante cargo test --locked --profile checked --test system -- --ignored --test-threads 1
+    ANDANTE_PROGRAM=$target/release/andante second_step -- --ignored --test-threads 1
 }
 
 step_static_build() { deploy/check-containers; }
