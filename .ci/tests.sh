@@ -20,7 +20,8 @@ second_step() {
         --config "build.build-dir='$target'" --target-dir "$target/ci-checked" "$@"
 }
 
-step_build_checked() { second_step --no-run; }
+# With one job for each core, the simulator would start last and then compile alone for minutes.
+step_build_checked() { second_step --no-run --jobs "$(($(nproc) + 2))"; }
 step_system_tests() { second_step --no-fail-fast -- --test-threads 4; }
 step_simulation() { chaos/ci simulate; }
 step_real_faults() { chaos/ci real; }
