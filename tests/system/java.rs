@@ -39,7 +39,7 @@ const LIBRARIES: [&str; 25] = [
 ];
 /// All warnings, except those about the class files of libraries.
 const STRICT: [&str; 2] = ["-Xlint:all,-classfile,-path", "-Werror"];
-/// These programs end so soon that the optimising compiler and parallel garbage collection cost more than they save.
+/// Flags that save processor time in a Java program that runs for only a few seconds.
 const SHORT_LIVED: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// A folder of compiled classes, and the class path that runs them.
