@@ -1,3 +1,4 @@
+import andante.client.Client;
 import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Ranking;
@@ -27,6 +28,7 @@ final class BuiltSlates {
     public static void main(String[] args) throws Exception {
         check((node, request, deadline) -> node.client.buildSlate(request, 2, HOLD_OUT, deadline));
         check((node, request, deadline) -> node.client.buildSlateAsync(request, 2, HOLD_OUT, deadline).join());
+        Callers.check();
         System.out.println("passed");
     }
 
@@ -57,7 +59,7 @@ final class BuiltSlates {
         // During an outage, only the first listener's request is sent.
         try (Prepared node = new Prepared()) {
             node.isDown = true;
-            Retries.check(shown(call.build(node, request("anna"), Duration.ofMillis(50))), "[a, b] true");
+            Retries.check(shown(call.build(node, request("anna"), Client.SCORE_DEADLINE)), "[a, b] true");
             Retries.check(shown(call.build(node, request("ben"), DEADLINE)), "[a, b] true");
             Retries.check(node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("ben")), false);
         }

@@ -16,6 +16,8 @@ import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Int32Value;
 import com.google.protobuf.UnknownFieldSet;
+import io.grpc.Context;
+import io.grpc.Contexts;
 import io.grpc.ForwardingServerCall.SimpleForwardingServerCall;
 import io.grpc.Grpc;
 import io.grpc.InsecureServerCredentials;
@@ -37,6 +39,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.BiFunction;
 import java.util.function.Function;
 
 /**
@@ -44,6 +47,12 @@ import java.util.function.Function;
  * the request that returns one of these.
  */
 final class Prepared implements AutoCloseable {
+    /** The answer of a call that stays open until its caller gives up. */
+    static final Object SILENCE = new Object();
+    private static final Metadata.Key<String> TRACE_PARENT =
+        Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER);
+    private static final Context.Key<String> CURRENT_PARENT = Context.key("traceparent");
+
     final List<BuildSlateRequest> slates = new CopyOnWriteArrayList<>();
     final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
     final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
@@ -56,6 +65,8 @@ final class Prepared implements AutoCloseable {
     final String address;
     /** While this is set, every call fails and uses up no answer. */
     volatile boolean isDown;
+    /** If this is set, it answers every call in place of the list. It gets the request and its traceparent, or null. */
+    volatile BiFunction<Object, String, Object> rule;
     private final List<Object> answers;
     private final Server server;
 
@@ -154,7 +165,12 @@ final class Prepared implements AutoCloseable {
 
     @SuppressWarnings("unchecked")
     private <T> void answer(Object request, Class<T> kind, StreamObserver<T> caller) {
-        Object answer = isDown ? Status.UNAVAILABLE : answers.remove(0);
+        Object answer;
+        if (rule != null) {
+            answer = rule.apply(request, CURRENT_PARENT.get());
+        } else {
+            answer = isDown ? Status.UNAVAILABLE : answers.remove(0);
+        }
         if (answer instanceof Function) {
             answer = ((Function<Object, Object>) answer).apply(request);
         }
@@ -162,7 +178,7 @@ final class Prepared implements AutoCloseable {
             caller.onError(((Status) answer).asRuntimeException());
         } else if (answer instanceof StatusRuntimeException error) {
             caller.onError(error);
-        } else {
+        } else if (answer != SILENCE) {
             caller.onNext(kind.cast(answer));
             caller.onCompleted();
         }
@@ -189,7 +205,7 @@ final class Prepared implements AutoCloseable {
         public <Q, A> ServerCall.Listener<Q> interceptCall(
                 ServerCall<Q, A> call, Metadata headers, ServerCallHandler<Q, A> next) {
             connections.add(call.getAttributes().get(Grpc.TRANSPORT_ATTR_REMOTE_ADDR));
-            Iterable<String> parents = headers.getAll(Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER));
+            Iterable<String> parents = headers.getAll(TRACE_PARENT);
             if (parents != null) {
                 parents.forEach(traceParents::add);
             }
@@ -200,13 +216,14 @@ final class Prepared implements AutoCloseable {
                 call.close(Status.UNAVAILABLE.withDescription("this node belongs to another cluster"), head);
                 return new ServerCall.Listener<>() {};
             }
-            return next.startCall(new SimpleForwardingServerCall<>(call) {
+            Context context = Context.current().withValue(CURRENT_PARENT, headers.get(TRACE_PARENT));
+            return Contexts.interceptCall(context, new SimpleForwardingServerCall<>(call) {
                 @Override
                 public void sendHeaders(Metadata head) {
                     head.put(CLUSTER, cluster);
                     super.sendHeaders(head);
                 }
-            }, headers);
+            }, headers, next);
         }
     }
 }

@@ -196,7 +196,7 @@ final class Slates {
     private static void duringAnOutageNoCallWaitsAndAProbeEndsIt() throws Exception {
         try (Prepared node = new Prepared(NO_OFFERS, NO_OFFERS, NO_OFFERS, NO_OFFERS, NO_OFFERS, NO_OFFERS)) {
             node.isDown = true;
-            Duration brief = Duration.ofMillis(50);
+            Duration brief = Duration.ofMillis(250);
             Retries.check(node.client.slate(request(), 2, HoldOut.NONE, brief, brief).error().isPresent(), true);
             Slate slate = slate(node, request().requestId("second"), 2);
             Retries.check(List.of(ids(slate.tracks()), slate.error().isPresent()), List.of(words("a b"), true));

@@ -143,7 +143,7 @@ public final class Client implements AutoCloseable {
             .keepAliveTimeout(KEEPALIVE_TIMEOUT_S, TimeUnit.SECONDS)
             .build();
         channel = connections;
-        outage = new Outage();
+        outage = new Outage(this);
         batchers = ConcurrentHashMap.newKeySet();
         reconnects = Executors.newSingleThreadScheduledExecutor(task -> {
             Thread thread = new Thread(task, "andante-reconnects");
@@ -246,8 +246,8 @@ public final class Client implements AutoCloseable {
 
     /**
      * Returns the slate of this size, which a node builds in one call. If the call fails or is refused, the slate has
-     * no promotion, and {@link Slate#error()} says why. After a call has got no answer, further ones return at once
-     * until the cluster is back. Pass {@link HoldOut#NONE} to hold out nobody.
+     * no promotion, and {@link Slate#error()} says why. While the cluster is down, calls return at once.
+     * Pass {@link HoldOut#NONE} to hold out nobody.
      *
      * <p>The client uses {@link #slate(RankRequest, int, HoldOut)} instead if the node is too old, the request has a
      * cutoff or a faulty candidate, or the slate is longer than 500 tracks.
@@ -273,8 +273,8 @@ public final class Client implements AutoCloseable {
 
     /**
      * Requests offers, claims those that move a track into a slate of this size, and returns that slate. If a call
-     * fails or is refused, the slate has no promotion, and {@link Slate#error()} says why. After a request for offers
-     * has got no answer, further calls return at once until the cluster is back.
+     * fails or is refused, the slate has no promotion, and {@link Slate#error()} says why. While the cluster is down,
+     * calls return at once.
      *
      * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the slate has no lifts. Pass
      * {@link HoldOut#NONE} to hold out nobody.
@@ -329,27 +329,14 @@ public final class Client implements AutoCloseable {
     }
 
     private ScoreResponse scoreUnlessDown(ScoreRequest request, Duration deadline) {
-        outage.check();
+        outage.check(this);
         try {
-            return score(request, deadline);
+            ScoreResponse reply = score(request, deadline);
+            outage.recordAnswer();
+            return reply;
         } catch (StatusRuntimeException e) {
-            // A call that its own caller has cancelled says nothing about the cluster.
-            if (REPEATED.contains(e.getStatus().getCode()) && e.getStatus().getCode() != Status.Code.CANCELLED) {
-                // A dry run takes the same path through a node, but does not count as traffic.
-                ScoreRequest probe = request.toBuilder().setOffers(false).setDryRun(true).build();
-                Duration patience = Collections.max(List.of(deadline, SCORE_DEADLINE));
-                outage.begin(e, () -> isClosed() || isAnswered(probe, patience));
-            }
+            outage.recordFailure(this, e, request, deadline, SCORE_DEADLINE);
             throw e;
-        }
-    }
-
-    private boolean isAnswered(ScoreRequest request, Duration deadline) {
-        try {
-            score(request, deadline);
-            return true;
-        } catch (StatusRuntimeException e) {
-            return !REPEATED.contains(e.getStatus().getCode());
         }
     }
 

@@ -1,44 +1,133 @@
 package andante.client;
 
+import andante.v1.ScoreRequest;
+import com.google.protobuf.Message;
+import io.grpc.Context;
+import io.grpc.Deadline;
+import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.function.BooleanSupplier;
 
 /**
  * Lets slates fail at once while the cluster is down. This is a circuit breaker whose probes run in the
  * background, so that no listener waits for one.
+ *
+ * <p>An ordinary call that gets no answer begins an outage. A call with added headers, a short deadline or a huge request
+ * may have caused its own failure, so the outage then begins only if a probe fails too. Any answer ends the outage.
  */
 final class Outage {
-    /** The pause between two probes. It bounds the load on a cluster that is recovering. */
+    /** The pause between two rounds of probes. It bounds the load on a cluster that is recovering. */
     private static final long PROBE_PAUSE_MS = 250;
+    /** A dry run takes the same path through a node as a real request, but does not count as traffic. */
+    private static final ScoreRequest PROBE = ScoreRequest.newBuilder()
+        .setListenerId("probe")
+        .setSurface("probe")
+        .setMarket("ZZ")
+        .addTrackIds("a")
+        .addRelevances(1)
+        .setDryRun(true)
+        .build();
+    /** No valid request is larger. */
+    private static final int ORDINARY_BYTES_MAX = 128 << 10;
 
-    private final AtomicReference<StatusRuntimeException> cause = new AtomicReference<>();
+    /** The client without added headers. */
+    private final Client plain;
+    /** The latest client with headers that the outage has turned away. A proxy may need them to route a probe. */
+    private final AtomicReference<Client> route = new AtomicReference<>();
+    /** The error of the first call that has failed since the latest answer, or null. */
+    private volatile StatusRuntimeException cause;
+    private volatile boolean isDown;
+    private boolean isProbing;
+
+    Outage(Client plain) {
+        this.plain = plain;
+    }
 
     /** During an outage, throws an error with the status of the call that began it. */
-    void check() {
-        StatusRuntimeException error = cause.get();
-        if (error != null) {
+    void check(Client caller) {
+        StatusRuntimeException error = cause;
+        if (error != null && isDown) {
+            if (caller != plain) {
+                route.set(caller);
+            }
             throw error.getStatus().asRuntimeException(error.getTrailers());
         }
     }
 
-    /** Begins an outage unless there is one. It ends when the probe returns true. */
-    void begin(StatusRuntimeException error, BooleanSupplier probe) {
-        if (!cause.compareAndSet(null, error)) {
+    /** Ends the outage, or the suspicion of one. */
+    void recordAnswer() {
+        if (cause != null) {
+            synchronized (this) {
+                cause = null;
+                isDown = false;
+            }
+        }
+    }
+
+    /** Notes a call without an answer, and starts the probes. They get at least the call's default deadline. */
+    synchronized void recordFailure(
+            Client caller, StatusRuntimeException error, Message request, Duration deadline, Duration byDefault) {
+        if (!Client.REPEATED.contains(error.getStatus().getCode())) {
             return;
         }
-        Thread thread = new Thread(() -> {
-            try {
-                while (!probe.getAsBoolean()) {
-                    Thread.sleep(PROBE_PAUSE_MS);
+        if (cause == null) {
+            cause = error;
+        }
+        if (!isProbing) {
+            Duration probeDeadline = Collections.max(List.of(deadline, byDefault));
+            Thread thread = new Thread(() -> probeUntilAnswered(probeDeadline), "andante-probe");
+            thread.setDaemon(true);
+            thread.start();
+            isProbing = true;
+        }
+        boolean hadTime = deadline.compareTo(Client.SCORE_DEADLINE) >= 0 && !isCutShort();
+        if (caller == plain && hadTime && request.getSerializedSize() <= ORDINARY_BYTES_MAX) {
+            isDown = true;
+        }
+    }
+
+    /** Returns whether the caller's thread or its gRPC context has ended the call. */
+    private static boolean isCutShort() {
+        Deadline inherited = Context.current().getDeadline();
+        return Context.current().isCancelled()
+            || (inherited != null && inherited.isExpired())
+            || Thread.currentThread().isInterrupted();
+    }
+
+    private void probeUntilAnswered(Duration deadline) {
+        try {
+            while (cause != null && !plain.isClosed() && !isAnswered(plain, deadline)) {
+                synchronized (this) {
+                    isDown = cause != null;
                 }
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
-            } finally {
-                cause.set(null);
+                Client routed = route.getAndSet(null);
+                if (routed != null && isAnswered(routed, deadline)) {
+                    return;
+                }
+                Thread.sleep(PROBE_PAUSE_MS);
             }
-        }, "andante-probe");
-        thread.setDaemon(true);
-        thread.start();
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        } finally {
+            synchronized (this) {
+                recordAnswer();
+                route.set(null);
+                isProbing = false;
+            }
+        }
+    }
+
+    private static boolean isAnswered(Client client, Duration deadline) {
+        try {
+            client.score(PROBE, deadline);
+            return true;
+        } catch (StatusRuntimeException e) {
+            // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
+            Status.Code code = e.getStatus().getCode();
+            return !Client.REPEATED.contains(code) && code != Status.Code.UNIMPLEMENTED;
+        }
     }
 }

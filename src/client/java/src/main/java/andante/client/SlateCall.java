@@ -34,6 +34,7 @@ final class SlateCall {
     private final ScoreRequest given;
     private final int size;
     private final HoldOut holdOut;
+    private final Duration deadline;
     private final Time left;
     private final Optional<BuildSlateRequest> request;
     private final CompletableFuture<Slate> result = new CompletableFuture<>();
@@ -43,6 +44,7 @@ final class SlateCall {
         this.given = given.toScoreRequest();
         this.size = size;
         this.holdOut = holdOut;
+        this.deadline = deadline;
         left = new Time(deadline);
         request = SlateMessages.request(this.given, size, holdOut);
     }
@@ -53,26 +55,26 @@ final class SlateCall {
             return withOffers();
         }
         try {
-            client.outage.check();
+            client.outage.check(client);
         } catch (StatusRuntimeException e) {
             return withoutPromotion(e);
         }
         try {
-            return SlateMessages.slate(given, repeat(request.get(), left));
+            return answered(repeat(request.get()));
         } catch (StatusRuntimeException e) {
             return e.getStatus().getCode() == Status.Code.UNIMPLEMENTED ? withOffers() : failed(e);
         }
     }
 
-    private BuildSlateResponse repeat(BuildSlateRequest sent, Time time) {
+    private BuildSlateResponse repeat(BuildSlateRequest sent) {
         while (true) {
             try {
                 return SlateServiceGrpc.newBlockingStub(client.channel())
                     .withWaitForReady()
-                    .withDeadlineAfter(time.shareMs(), TimeUnit.MILLISECONDS)
+                    .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS)
                     .buildSlate(sent);
             } catch (StatusRuntimeException e) {
-                if (!mayRepeat(e) || !time.pause()) {
+                if (!mayRepeat(e) || !left.pause()) {
                     throw e;
                 }
             }
@@ -82,7 +84,7 @@ final class SlateCall {
     /** Makes the call without blocking this thread. */
     CompletableFuture<Slate> start() {
         try {
-            client.outage.check();
+            client.outage.check(client);
             request.ifPresentOrElse(this::attempt, this::startWithOffers);
         } catch (StatusRuntimeException e) {
             result.complete(withoutPromotion(e));
@@ -97,7 +99,7 @@ final class SlateCall {
             .buildSlate(sent, new StreamObserver<>() {
                 @Override
                 public void onNext(BuildSlateResponse reply) {
-                    result.complete(SlateMessages.slate(given, reply));
+                    result.complete(answered(reply));
                 }
 
                 @Override
@@ -144,30 +146,22 @@ final class SlateCall {
         return client.slate(new RankRequest(given), size, holdOut, half, half);
     }
 
-    /** A call that its own caller has cancelled says nothing about the cluster. */
+    /** A call that its own caller has cancelled is not repeated. */
     private static boolean mayRepeat(StatusRuntimeException error) {
         return Client.REPEATED.contains(error.getStatus().getCode())
             && !Context.current().isCancelled()
             && !Thread.currentThread().isInterrupted();
     }
 
-    private Slate failed(StatusRuntimeException last) {
-        StatusRuntimeException error = client.explained(last);
-        if (mayRepeat(error)) {
-            client.outage.begin(error, this::endsOutage);
-        }
-        return withoutPromotion(error);
+    private Slate answered(BuildSlateResponse reply) {
+        client.outage.recordAnswer();
+        return SlateMessages.slate(given, reply);
     }
 
-    private boolean endsOutage() {
-        // At this depth no candidate is promoted, so the probe reserves nothing.
-        BuildSlateRequest probe = request.orElseThrow().toBuilder().setOrganicDepth(Candidates.MAX).build();
-        try {
-            repeat(probe, new Time(Client.CLAIM_DEADLINE));
-            return true;
-        } catch (StatusRuntimeException e) {
-            return client.isClosed() || !mayRepeat(e);
-        }
+    private Slate failed(StatusRuntimeException last) {
+        StatusRuntimeException error = client.explained(last);
+        client.outage.recordFailure(client, error, request.orElseThrow(), deadline, Client.CLAIM_DEADLINE);
+        return withoutPromotion(error);
     }
 
     private Slate withoutPromotion(StatusRuntimeException error) {
