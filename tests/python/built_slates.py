@@ -49,15 +49,18 @@ class BuiltSlates(Blocking):
         probed = threading.Event()
 
         def answer(request, context):
-            if request.organic_depth == 500:
+            if isinstance(request, ScoreRequest) and request.dry_run:
                 probed.set()
             return give(LOST, request, context)
 
         client, requests = self.serve(answer)
-        for changed in [{"deadline_s": 0.05}, {"listener_id": "ben"}]:
+        for changed in [{"deadline_s": 0.25}, {"listener_id": "ben"}]:
             self.assertIsInstance(client.build_slate(RELEVANCES, 2, **WHO | changed).error, TransientError)
         self.assertTrue(probed.wait(DEADLINE_S))
-        self.assertEqual({request.listener_id for request in requests}, {"anna"})
+        self.assertEqual(
+            {(type(request), request.listener_id) for request in requests},
+            {(BuildSlateRequest, "anna"), (ScoreRequest, "probe")},
+        )
 
 
 class AsyncBuiltSlates(Asyncio, BuiltSlates):

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from unittest import mock
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
+from andante.nodes import READ_STATES_EVERY_S
 from andante.v1 import (
     campaign_pb2_grpc,
     feed_pb2_grpc,
@@ -123,8 +125,14 @@ def results(*names):
 
 
 async def all_ready(nodes):
-    with nodes._monitor.lock:
-        return await nodes._monitor.wait_for(lambda: nodes._ready.issuperset(nodes.channels), DEADLINE_S)
+    until = time.monotonic() + DEADLINE_S
+    while time.monotonic() < until:
+        with nodes._monitor.lock:
+            nodes._read_states()
+            if all(map(nodes._is_ready, nodes.channels)):
+                return True
+        await nodes.sleep(READ_STATES_EVERY_S)
+    return False
 
 
 class Blocking(unittest.TestCase):

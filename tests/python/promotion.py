@@ -137,7 +137,7 @@ class Promotion(Blocking):
     def test_during_an_outage_no_call_waits_and_a_probe_ends_it(self):
         is_back = threading.Event()
         client, requests = self.serve(lambda *call: ScoreResponse() if is_back.is_set() else give(LOST, *call))
-        self.assertIsNotNone(client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.05}).error)
+        self.assertIsNotNone(client.promote(RELEVANCES, 2, **OPTIONS | {"score_deadline_s": 0.25}).error)
         slate = client.promote(RELEVANCES, 2, request_id="second", **OPTIONS)
         self.assertEqual((slate.tracks, type(slate.error)), (["a", "b"], andante.UnavailableError))
         self.assertNotIn("second", [sent.request_id for sent in requests])

@@ -177,6 +177,34 @@ class Retries(Blocking):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
 
+    def test_a_node_that_never_answers_gets_no_attempt_even_through_an_interceptor(self) -> None:
+        silent = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(silent.close)
+        address, _ = self.node(Prepared([LIFTED]))
+        open_channel = grpc.insecure_channel
+        interceptor = mock.Mock(grpc.StreamStreamClientInterceptor)
+        with mock.patch(
+            "grpc.insecure_channel", lambda *args: grpc.intercept_channel(open_channel(*args), interceptor)
+        ):
+            client = self.client([f"127.0.0.1:{silent.getsockname()[1]}", address])
+        with mock.patch.object(client._nodes, "_send", wraps=client._nodes._send) as send:
+            for _ in range(4):
+                client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
+        self.assertEqual(send.call_count, 4)
+
+    def test_a_node_that_has_found_its_data_unnoticed_gets_calls_again(self) -> None:
+        self.set_constant("andante.nodes.FORGET_CLUSTERS_EVERY_S", 0)
+        nodes = [self.node(Prepared([PLACED], cluster * 32)) for cluster in "baa"]
+        client = self.client([address for address, _ in nodes])
+        self.until_connected(client)
+        client.claim([b"quote"], deadline_s=DEADLINE_S)
+        _, returned = nodes[0]
+        returned.cluster = "a" * 32
+        until = time.monotonic() + DEADLINE_S
+        while not returned.requests:
+            self.assertLess(time.monotonic(), until, "the node gets no calls")
+            client.claim([b"quote"], deadline_s=DEADLINE_S)
+
     def test_a_new_client_writes_only_to_the_cluster_of_most_addresses(self):
         # A node that answers later than this has no say in the choice.
         self.set_constant("andante.nodes.CHOOSE_WITHIN_S", DEADLINE_S)

@@ -57,6 +57,20 @@ if os.fork() == 0:
     os._exit(0)
 assert os.wait()[1] == 0
 """
+KEEPS_NO_THREAD = """
+import os, socket, threading
+from andante import Client
+silent = socket.create_server(("127.0.0.1", 0))
+node = os.environ["NODES"]
+addresses = [f"127.0.0.1:{silent.getsockname()[1]}", node, node.replace("127.0.0.1", "[::ffff:127.0.0.1]")]
+with Client(addresses) as client:
+    for _ in range(5):
+        client.get_campaign("track-0", deadline_s=60)
+        assert threading.enumerate() == [threading.main_thread()], threading.enumerate()
+        if os.fork() == 0:
+            os._exit(0)
+        assert os.wait()[1] == 0
+"""
 TRACED = """
 import os
 from opentelemetry.instrumentation.grpc import GrpcInstrumentorClient
@@ -142,6 +156,9 @@ class Servers(unittest.TestCase):
 
     def test_a_new_batcher_refuses_a_client_from_before_the_fork(self):
         self.run_program(INHERITS_ITS_CLIENT)
+
+    def test_an_open_client_keeps_no_thread_that_could_crash_a_child_or_occupy_the_pool_of_gevent(self) -> None:
+        self.run_program(KEEPS_NO_THREAD)
 
     def test_streams_work_with_the_instrumentation_of_opentelemetry(self):
         self.run_program(TRACED)

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from andante.client import AsyncClient, Client
+from andante.headers import IS_SHARED_TASK
 from andante.itemized import end_waits
 from andante.nodes import Nodes
 from andante.outcomes import EVENTS_MAX, INVALID_STATUSES, OPEN_STATUSES, can_be_patient, status_name
@@ -165,6 +166,7 @@ class _Batches:
 
     async def work_in_loop(self) -> None:
         """Does the `work`. When `asyncio.run` cancels it at the loop's end, it first reports the pending events."""
+        IS_SHARED_TASK.set(True)
         try:
             await self.work()
         except asyncio.CancelledError:

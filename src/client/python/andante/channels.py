@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Sequence
+from contextvars import Context
 from functools import partial
 from typing import Any
 
@@ -20,10 +21,10 @@ from andante.names import LOOK_UP_EVERY_S, is_loopback, look_up
 from andante.nodes import Headers, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
-# How long `close` waits for gRPC to stop watching the channels.
-LAST_LOOK_S = 0.02
 # How long the calls to an address that has left its name may still run, with asyncio.
 DROP_GRACE_S = 600.0
+# The states of a channel, by their numbers in gRPC's core.
+STATES = {state.value[0]: state for state in grpc.ChannelConnectivity}
 
 OPTIONS: list[tuple[str, str | int]] = [
     (
@@ -54,12 +55,9 @@ class BlockingNodes(Nodes):
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         _cooperate_with_gevent()
         super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
-        self._watches: dict[Any, Callable[[grpc.ChannelConnectivity], None]] = {}
         # It keeps the lookups from adding a channel while the client closes.
         self._changing = threading.Lock()
         self._has_closed = threading.Event()
-        for channel in self.channels:
-            self._adopt(channel)
         for name in self._names:
             threading.Thread(target=self._follow, args=(name,), name="andante-names", daemon=True).start()
 
@@ -67,22 +65,21 @@ class BlockingNodes(Nodes):
         with self._changing:
             self._stop_calls()
             self._has_closed.set()
-            self._close(list(self._watches))
+            for channel in self._all_channels():
+                channel.close()
 
-    def _close(self, channels: list[Any]) -> None:
-        for channel in channels:
-            channel.unsubscribe(self._watches.pop(channel))
-        # gRPC's watcher thread prints a traceback if its channel is closed just before it polls the state again.
-        time.sleep(LAST_LOOK_S)
-        for channel in channels:
-            channel.close()
-
-    def _adopt(self, channel: Any) -> None:
-        self._watches[channel] = partial(self._set_state, channel)
-        channel.subscribe(self._watches[channel], try_to_connect=True)
+    def _state(self, channel: Any) -> grpc.ChannelConnectivity:
+        # The blocking API has no public `get_state`. Its `subscribe`, and health checks too, make a thread wait inside
+        # gRPC, which crashes forked children and occupies gevent's pool. Interceptors wrap a channel in further layers.
+        while channel is not None:
+            if hasattr(channel, "check_connectivity_state"):
+                return STATES[channel.check_connectivity_state(True)]
+            channel = getattr(channel, "_channel", None)
+        # If gRPC ever hides the state, an attempt on a failed node is simply retried on the next one.
+        return grpc.ChannelConnectivity.READY
 
     def _drop(self, channel: Any) -> None:
-        self._close([channel])
+        channel.close()
 
     def _follow(self, name: str) -> None:
         while True:
@@ -97,7 +94,7 @@ class BlockingNodes(Nodes):
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
         try:
-            threading.Thread(target=lambda: finish(work()), name="andante-probe", daemon=True).start()
+            threading.Thread(target=lambda: Context().run(finish, work()), name="andante-probe", daemon=True).start()
         except RuntimeError:
             return False
         return True
@@ -140,25 +137,21 @@ class AsyncNodes(Nodes):
 
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
-        self._watches: dict[Any, asyncio.Task[None]] = {}
         self._tasks = [asyncio.create_task(self._follow(name)) for name in self._names]
-        for channel in self.channels:
-            self._adopt(channel)
 
     async def close(self) -> None:
         self._stop_calls()
-        tasks = [*self._tasks, *self._watches.values()]
-        for task in tasks:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.wait(tasks)
+        if self._tasks:
+            await asyncio.wait(self._tasks)
         for channel in self._all_channels():
             await channel.close()
 
-    def _adopt(self, channel: Any) -> None:
-        self._watches[channel] = asyncio.create_task(self._watch(channel))
+    def _state(self, channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
+        return channel.get_state(try_to_connect=True)
 
     def _drop(self, channel: Any) -> None:
-        self._watches.pop(channel).cancel()
         # Closing at once would cancel the tasks of its running calls.
         self.spawn(partial(channel.close, DROP_GRACE_S))
 
@@ -172,7 +165,8 @@ class AsyncNodes(Nodes):
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
         if not self._closed:
-            self._tasks = [*(task for task in self._tasks if not task.done()), asyncio.create_task(work())]
+            self._tasks = [task for task in self._tasks if not task.done()]
+            self._tasks.append(Context().run(asyncio.create_task, work()))
         return not self._closed
 
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
@@ -204,12 +198,6 @@ class AsyncNodes(Nodes):
             if self._closed:
                 raise UnknownFateError(grpc.StatusCode.CANCELLED, "the client was closed") from None
             raise
-
-    async def _watch(self, channel: grpc.aio.Channel) -> None:
-        while True:
-            state = channel.get_state(try_to_connect=True)
-            self._set_state(channel, state)
-            await channel.wait_for_state_change(state)
 
 
 def _open(api: Any, address: str, ca_pem: bytes | None, tls_name: str | None, is_direct: bool) -> Any:

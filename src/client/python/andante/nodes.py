@@ -15,8 +15,8 @@ from weakref import WeakKeyDictionary
 
 import grpc
 
-from andante.errors import AccessDeniedError, AndanteError, RefusedError, classify
-from andante.headers import ADDED, Metadata
+from andante.errors import AccessDeniedError, RefusedError, classify
+from andante.headers import Metadata, added_headers
 from andante.home import CLUSTER, Home
 from andante.names import host_of, is_loopback, is_name, is_proxied
 from andante.waiting import Monitor
@@ -30,6 +30,10 @@ Headers = Iterable[tuple[str, str | bytes]] | None
 # No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
 # that the error says why the connection fails.
 LAST_SHARE = 0.1
+# How often the client reads the states of its channels while calls are running. An idle client does not read them.
+READ_STATES_EVERY_S = 0.01
+# How often a node of another cluster gets a new chance. It may have restarted with its data while the client was idle.
+FORGET_CLUSTERS_EVERY_S = 10.0
 # How long a new client waits for its nodes to name their cluster.
 CHOOSE_WITHIN_S = 2.0
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
@@ -44,6 +48,9 @@ class Nodes(ABC):
 
     Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel. Once a name
     has several IP addresses, each of them gets a channel instead, unless a proxy resolves the name.
+
+    gRPC keeps the channels connected and checks the nodes' health. Nothing here waits for their states in the
+    background, because a process cannot fork safely while one of its threads is inside gRPC.
     """
 
     def __init__(
@@ -62,14 +69,13 @@ class Nodes(ABC):
         # The channels that get calls. The list is replaced, and never changed.
         self.channels = [channels[address] for address, channels in self._by_address.items()]
         self._unresolved = set(self._names)
-        # The nodes that were asked for their cluster, and those of them whose call has ended.
-        self._asked: set[Any] = set()
-        self._heard: set[Any] = set()
         self._is_chosen = len(self.channels) == 1 and not self._names
         self._monitor = monitor
-        self._ready: set[Any] = set()
-        # The node of each running attempt that the node may hold on purpose.
-        self._holders: list[Any] = []
+        self._states = {channel: self._state(channel) for channel in self.channels}
+        self._read_states_at_s = 0.0
+        self._forget_clusters_at_s = time.monotonic() + FORGET_CLUSTERS_EVERY_S
+        # The node and the added headers of each running attempt that the node may hold on purpose.
+        self._holders: list[tuple[Any, Metadata]] = []
         # The node of each running attempt, and of each stream that the caller still has.
         self._busy: list[Any] = []
         self._streams: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
@@ -104,6 +110,7 @@ class Nodes(ABC):
             AndanteError: The attempt failed.
         """
         until = time.monotonic() + timeout_s
+        added = added_headers()
         if self._warned_in != os.getpid():
             self._warned_in = os.getpid()
             logging.getLogger("andante").error(FORKED)
@@ -115,9 +122,10 @@ class Nodes(ABC):
             sent = self.metadata
             if may_be_held:
                 with self._monitor.lock:
-                    self._holders.append(node)
+                    self._holders.append((node, added))
             try:
-                answer, headers = await self._send(method(node), request, until - time.monotonic(), _to(meant, sent))
+                metadata = _to(meant, sent + added)
+                answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
             except ValueError:
                 # The node's address has just left its name, and its channel is closed.
                 if self._closed or node in self._all_channels():
@@ -142,20 +150,23 @@ class Nodes(ABC):
                 with self._monitor.lock:
                     self._busy.remove(node)
                     if may_be_held:
-                        self._holders.remove(node)
+                        self._holders.remove((node, added))
 
     def tell_holders(self, method: Method, request: Any, timeout_s: float) -> None:
-        """Sends a request to each node that may hold an attempt. It does not wait or retry, and ignores all errors."""
+        """Sends a request to each node that may hold an attempt. It does not wait or retry, and ignores all errors.
 
-        async def tell(node: Any) -> None:
+        The request has the headers of that attempt, so that a proxy routes both in the same way.
+        """
+
+        async def tell(node: Any, added: Metadata) -> None:
             # ValueError means that the client was closed.
             with suppress(grpc.RpcError, ValueError):
-                await self._send(method(node), request, timeout_s, _to(self.home.cluster, self.metadata))
+                await self._send(method(node), request, timeout_s, _to(self.home.cluster, self.metadata + added))
 
         with self._monitor.lock:
             holders = set(self._holders)
-        for node in holders:
-            self.spawn(partial(tell, node))
+        for node, added in holders:
+            self.spawn(partial(tell, node, added))
 
     @abstractmethod
     async def sleep(self, pause_s: float) -> None:
@@ -163,7 +174,7 @@ class Nodes(ABC):
 
     @abstractmethod
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
-        """Starts work in the background. Returns False if that is not possible."""
+        """Starts work in the background, without the caller's headers. Returns False if that is not possible."""
 
     @abstractmethod
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
@@ -174,8 +185,8 @@ class Nodes(ABC):
         """Sends a request and returns the answer with its headers."""
 
     @abstractmethod
-    def _adopt(self, channel: Any) -> None:
-        """Begins to follow the state of a channel."""
+    def _state(self, channel: Any) -> grpc.ChannelConnectivity:
+        """Returns the state of a channel without waiting. A new channel begins to connect."""
 
     @abstractmethod
     def _drop(self, channel: Any) -> None:
@@ -185,7 +196,6 @@ class Nodes(ABC):
         """Gives each of these IP addresses of a name a channel, and closes the channels that these replace."""
         if is_proxied(name):
             found = [address for address in found if not is_proxied(address)]
-        new: list[Any] = []
         gone: list[Any] = []
         with self._monitor.lock:
             channels = self._by_address[name]
@@ -195,19 +205,15 @@ class Nodes(ABC):
                     if address not in channels:
                         tls_name = self._tls_name or host_of(name)
                         channels[address] = self._open(address, self._ca_pem, tls_name, is_direct=True)
-                        new.append(channels[address])
+                        self._states[channels[address]] = self._state(channels[address])
                 # The name's own channel stays open until a lookup finds it without running calls.
                 is_in_use = channels.get(name) in [*self._busy, *self._streams.values()]
                 kept = [*found, name] if is_in_use else found
                 gone = [channels.pop(address) for address in list(channels) if address not in kept]
                 self.channels = self._channels_for_calls()
             self._unresolved.discard(name)
-            self._monitor.notify()
-        for channel in new:
-            self._adopt(channel)
         for channel in gone:
             self._drop(channel)
-            self._set_state(channel, grpc.ChannelConnectivity.SHUTDOWN)
             self.home.remove(channel)
 
     def _channels_for_calls(self) -> list[Any]:
@@ -221,40 +227,41 @@ class Nodes(ABC):
         return [channel for channels in self._by_address.values() for channel in channels.values()]
 
     async def _choose_cluster(self, timeout_s: float) -> None:
-        """Asks all nodes for their cluster, and waits until most agree or all have answered."""
-
-        async def ask(node: Any) -> None:
-            try:
-                self.home.learn(node, (await self._send(node.unary_unary(HEALTH_CHECK), b"", CHOOSE_WITHIN_S, ()))[1])
-            except grpc.RpcError as failure:
-                self.home.learn(node, classify(failure).trailing_metadata())
-            except (ValueError, AndanteError):
-                # The client was closed.
-                pass
-            with self._monitor.lock:
-                self._heard.add(node)
-                self._monitor.notify()
-
-        def is_known() -> bool:
-            return self._closed or self.home.has_majority(len(self.channels)) or self._heard.issuperset(self.channels)
-
+        """Asks the nodes for their cluster as they become ready, until most agree or all have answered or failed."""
         until = time.monotonic() + timeout_s
+        asked: set[Any] = set()
+        while not self._is_chosen and time.monotonic() < until:
+            with self._monitor.lock:
+                self._read_states()
+                awaited = [node for node in self.channels if node not in asked and not self._has_failed(node)]
+                is_known = len(self.channels) == 1 or not awaited or self.home.has_majority(len(self.channels))
+                is_resolved = not self._unresolved
+                ready = [node for node in awaited if self._is_ready(node)]
+            if is_resolved and is_known:
+                break
+            if is_resolved and ready:
+                asked.add(ready[0])
+                # A node that has just frozen must leave time for the others.
+                await self._ask_for_cluster(ready[0], (until - time.monotonic()) / 2)
+            else:
+                await self.sleep(READ_STATES_EVERY_S)
         with self._monitor.lock:
-            await self._monitor.wait_for(lambda: self._closed or not self._unresolved, timeout_s)
-            if len(self.channels) > 1:
-                for node in set(self.channels) - self._asked:
-                    self._asked.add(node)
-                    self.spawn(partial(ask, node))
-                await self._monitor.wait_for(is_known, max(0.0, until - time.monotonic()))
             self._is_chosen = self._is_chosen or self.home.choose()
-            if not self._is_chosen:
-                self._asked.clear()
-                self._heard.clear()
         if not self._is_chosen:
             why = "the addresses belong to different clusters, and neither has most of them"
             raise RefusedError(
                 grpc.StatusCode.FAILED_PRECONDITION, f"{why}. `andante cluster status` shows which is which"
             )
+
+    async def _ask_for_cluster(self, node: Any, timeout_s: float) -> None:
+        try:
+            _, headers = await self._send(node.unary_unary(HEALTH_CHECK), b"", timeout_s, ())
+            self.home.learn(node, headers)
+        except grpc.RpcError as failure:
+            self.home.learn(node, classify(failure).trailing_metadata())
+        except ValueError:
+            # The channel was closed.
+            pass
 
     def _reread_token(self) -> Metadata:
         """Returns the header for the current access token. The client keeps its token while it cannot read another."""
@@ -263,47 +270,67 @@ class Nodes(ABC):
                 self.metadata = _authorization(self._read_token(), self._is_private) or self.metadata
         return self.metadata
 
-    def _set_state(self, channel: Any, state: grpc.ChannelConnectivity) -> None:
-        with self._monitor.lock:
-            if state is grpc.ChannelConnectivity.READY:
-                if self._is_chosen:
-                    self.home.forget(channel)
-                self._ready.add(channel)
-            else:
-                self._ready.discard(channel)
-            self._monitor.notify()
+    def _read_states(self) -> None:
+        """Refreshes the states of the channels. The caller holds the lock.
+
+        Raises:
+            ValueError: The client is closed.
+        """
+        if self._closed:
+            raise ValueError("the client is closed")
+        now_s = time.monotonic()
+        if now_s < self._read_states_at_s:
+            return
+        self._read_states_at_s = now_s + READ_STATES_EVERY_S
+        is_forgetting = now_s >= self._forget_clusters_at_s
+        if is_forgetting:
+            self._forget_clusters_at_s = now_s + FORGET_CLUSTERS_EVERY_S
+        states = {channel: self._state(channel) for channel in self.channels}
+        for channel, state in states.items():
+            has_reconnected = state is grpc.ChannelConnectivity.READY and not self._is_ready(channel)
+            if self._is_chosen and (has_reconnected or is_forgetting):
+                self.home.forget(channel)
+        self._states = states
+
+    def _is_ready(self, channel: Any) -> bool:
+        return self._states.get(channel) is grpc.ChannelConnectivity.READY
+
+    def _has_failed(self, channel: Any) -> bool:
+        return self._states.get(channel) is grpc.ChannelConnectivity.TRANSIENT_FAILURE
 
     def _stop_calls(self) -> None:
         with self._monitor.lock:
             self._closed = True
-            self._monitor.notify()
 
     async def _next(self, timeout_s: float) -> Any:
         """Returns the node for an attempt. The caller removes it from `_busy` afterwards."""
-        with self._monitor.lock:
-            usable = self._usable()
-            if not usable:
-                await self._monitor.wait_for(lambda: self._closed or self._usable(), timeout_s)
-                usable = self._usable() or self._ready
-            if self._closed:
-                raise ValueError("the client is closed")
-            for _ in self.channels:
-                channel = self.channels[self._turn % len(self.channels)]
-                self._turn += 1
-                if channel in usable:
-                    break
-            else:
-                channel = self.channels[0]
-            self._busy.append(channel)
-            return channel
+        until = time.monotonic() + timeout_s
+        while True:
+            with self._monitor.lock:
+                self._read_states()
+                usable = self._usable()
+                left_s = until - time.monotonic()
+                if usable or left_s <= 0:
+                    return self._take_turn(usable or set(filter(self._is_ready, self.channels)))
+            await self.sleep(min(left_s, READ_STATES_EVERY_S))
+
+    def _take_turn(self, usable: set[Any]) -> Any:
+        for _ in self.channels:
+            channel = self.channels[self._turn % len(self.channels)]
+            self._turn += 1
+            if channel in usable:
+                break
+        else:
+            channel = self.channels[0]
+        self._busy.append(channel)
+        return channel
 
     def _usable(self) -> set[Any]:
-        return {channel for channel in self.channels if channel in self._ready and not self.home.lacks(channel)}
+        return {channel for channel in self.channels if self._is_ready(channel) and not self.home.lacks(channel)}
 
 
 def _to(cluster: str | None, metadata: Metadata) -> Metadata:
-    """Adds the caller's own headers, and the cluster that a call is meant for if that is known."""
-    metadata += ADDED.get()
+    """Adds the cluster that a call is meant for, if that is known."""
     return (*metadata, (CLUSTER, cluster)) if cluster else metadata
 
 

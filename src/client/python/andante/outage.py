@@ -4,44 +4,98 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+
+import grpc
 
 from andante.errors import RefusedError, TransientError, UnavailableError
+from andante.headers import Metadata, added_headers, header
 from andante.nodes import Nodes
+from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
 
-# The pause between two probes. It bounds the load on a cluster that is recovering.
+# The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 PROBE_PAUSE_S = 0.25
+# A dry run takes the same path through a node as a real request, but does not count as traffic.
+PROBE = ScoreRequest(listener_id="probe", surface="probe", market="ZZ", track_ids=["a"], relevances=[1], dry_run=True)
+# A call with a shorter deadline or a larger request may fail on a healthy cluster. No valid request is larger.
+ORDINARY_DEADLINE_S = 0.25
+ORDINARY_BYTES_MAX = 128 << 10
 
 
 class Outage:
-    """A circuit breaker. Its probes run in the background, so that no listener waits for one."""
+    """A circuit breaker. Its probes run in the background, so that no listener waits for one.
 
-    def __init__(self, nodes: Nodes) -> None:
+    An ordinary call that gets no answer begins an outage. A call with added headers, a short deadline or a huge request
+    may have caused its own failure, so the outage then begins only if a probe fails too. Any answer ends the outage.
+    """
+
+    def __init__(self, nodes: Nodes, score: Callable[[ScoreRequest, float], Awaitable[object]]) -> None:
         self._nodes = nodes
+        self._score = score
         self._lock = threading.Lock()
+        # The error of the first call that has failed since the latest answer.
         self._cause: TransientError | None = None
+        self._is_down = False
+        self._is_probing = False
+        # The headers of the latest call that the outage has turned away. A proxy may need them to route a probe.
+        self._route: Metadata = ()
 
     def check(self) -> None:
         """Raises `UnavailableError` during an outage, with the message of the call that began it."""
-        if cause := self._cause:
+        cause = self._cause
+        if cause and self._is_down:
+            self._route = added_headers() or self._route
             raise UnavailableError(*cause.args)
 
-    def begin(self, cause: TransientError, probe: Callable[[], Awaitable[object]]) -> None:
-        """Begins an outage unless there is one. It ends when a node answers the probe."""
-        with self._lock:
-            if self._cause is None and self._nodes.spawn(lambda: self._probe_until_answered(probe)):
-                self._cause = cause
+    def record_answer(self) -> None:
+        """Ends the outage, or the suspicion of one."""
+        if self._cause:
+            with self._lock:
+                self._cause = None
+                self._is_down = False
 
-    async def _probe_until_answered(self, probe: Callable[[], Awaitable[object]]) -> None:
+    def record_failure(
+        self, cause: TransientError, request: ScoreRequest | BuildSlateRequest, deadline_s: float, default_s: float
+    ) -> None:
+        """Notes a call without an answer, and starts the probes. They get at least the call's default deadline."""
+        is_ordinary = (
+            not added_headers() and deadline_s >= ORDINARY_DEADLINE_S and request.ByteSize() <= ORDINARY_BYTES_MAX
+        )
+        with self._lock:
+            self._cause = self._cause or cause
+            if not self._is_probing:
+                self._is_probing = self._nodes.spawn(lambda: self._probe_until_answered(max(deadline_s, default_s)))
+            if is_ordinary and self._is_probing:
+                self._is_down = True
+
+    async def _probe_until_answered(self, deadline_s: float) -> None:
         try:
-            # A refusal is an answer too. ValueError means that the client was closed.
-            with suppress(RefusedError, ValueError):
-                while True:
-                    try:
-                        await probe()
+            # ValueError means that the client was closed.
+            with suppress(ValueError):
+                while self._cause and not await self._is_answered((), deadline_s):
+                    with self._lock:
+                        self._is_down = self._cause is not None
+                    route = self._route
+                    self._route = ()
+                    if route and await self._is_answered(route, deadline_s):
                         return
-                    except TransientError:
-                        await self._nodes.sleep(PROBE_PAUSE_S)
+                    await self._nodes.sleep(PROBE_PAUSE_S)
         finally:
             with self._lock:
                 self._cause = None
+                self._is_down = False
+                self._is_probing = False
+                self._route = ()
+
+    async def _is_answered(self, headers: Metadata, deadline_s: float) -> bool:
+        try:
+            with ExitStack() as blocks:
+                for name, value in headers:
+                    blocks.enter_context(header(name, value))
+                await self._score(PROBE, deadline_s)
+        except TransientError:
+            return False
+        except RefusedError as refusal:
+            # A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
+            return refusal.code() is not grpc.StatusCode.UNIMPLEMENTED
+        return True

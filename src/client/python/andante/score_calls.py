@@ -42,7 +42,7 @@ class ScoreCalls:
         self._nodes = nodes
         # Creating a stub for each call would take a twentieth of the time of `promote`.
         self._stub = lru_cache(maxsize=2 * ADDRESSES_MAX)(ScoreServiceStub)
-        self._outage = Outage(nodes)
+        self._outage = Outage(nodes, self.score)
         self._usages = Usages()
         self._logged_refusals: set[grpc.StatusCode] = set()
 
@@ -72,7 +72,7 @@ class ScoreCalls:
         """Requests offers, builds the slate and claims the offers that it uses.
 
         A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
-        why. After a request for offers has got no answer, further calls return at once until the cluster is back.
+        why. While the cluster is down, calls return at once.
 
         Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
         relevance is ranked but never promoted. At most the cluster's promoted share of the slate is promoted.
@@ -159,13 +159,12 @@ class ScoreCalls:
 
     async def _score_or_begin_outage(self, request: ScoreRequest, deadline_s: float) -> ScoreResponse:
         try:
-            return await self.score(request, deadline_s)
+            reply = await self.score(request, deadline_s)
         except TransientError as error:
-            # A dry run takes the same path through a node, but does not count as traffic.
-            probe = _without_slots(request)
-            probe.offers, probe.dry_run = False, True
-            self._outage.begin(error, lambda: self.score(probe, max(deadline_s, SCORE_DEADLINE_S)))
+            self._outage.record_failure(error, request, deadline_s, SCORE_DEADLINE_S)
             raise
+        self._outage.record_answer()
+        return reply
 
     def _log_first_refusal(self, error: AndanteError) -> None:
         """Keeps a wrong setting from going unnoticed in a ranker that ignores `Slate.error`."""

@@ -51,7 +51,7 @@ class SlateCalls(ScoreCalls):
         """Returns the slate of this length, which a node builds in one call.
 
         A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
-        why. After a call has got no answer, further ones return at once until the cluster is back.
+        why. While the cluster is down, calls return at once.
 
         The arguments mean the same as in `promote`. The client uses that method instead if the node is too old, a
         candidate is faulty, or the slate is longer than 500 tracks. Otherwise the result's `offers` are empty.
@@ -107,18 +107,14 @@ class SlateCalls(ScoreCalls):
 
     async def _build_or_begin_outage(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
         try:
-            return await self._request_slate(request, deadline_s)
+            # Only the reply that is played can bill, so a lost one may be requested again.
+            reply: BuildSlateResponse = await repeat(
+                self._nodes, self._build, request, Effect.IDEMPOTENT, deadline_s, is_urgent=True
+            )
         except TransientError as error:
-            # At this depth no candidate is promoted, so the probe reserves nothing.
-            request.organic_depth = CANDIDATES_MAX
-            self._outage.begin(error, lambda: self._request_slate(request, max(deadline_s, CLAIM_DEADLINE_S)))
+            self._outage.record_failure(error, request, deadline_s, CLAIM_DEADLINE_S)
             raise
-
-    async def _request_slate(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
-        # Only the reply that is played can bill, so a lost one may be requested again.
-        reply: BuildSlateResponse = await repeat(
-            self._nodes, self._build, request, Effect.IDEMPOTENT, deadline_s, is_urgent=True
-        )
+        self._outage.record_answer()
         return reply
 
 
