@@ -20,7 +20,7 @@ use super::recorder::Recorder;
 use crate::stage::{self, MARKETS, SURFACES, TRACKS};
 
 /// The latest level of a new log.
-const LEVEL: u32 = 6;
+const LEVEL: u32 = 7;
 /// The book has no calendar, so the months of a log can all have this length.
 const MONTH_DAYS: u32 = 31;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -53,7 +53,7 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
         final_ledgers: backup.removed().collect(),
         tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
         splits_owners: true,
-        feeds_accounts: false,
+        feeds_accounts: true,
         now_ms: draw.recorder.now_ms + DAY_MS,
     };
     let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
@@ -105,6 +105,7 @@ impl Draw {
     fn steps(&mut self, level: u32, count: usize) {
         self.level = level;
         self.recorder.splits_owners = level >= 5;
+        self.recorder.feeds_accounts = level >= 7;
         for _ in 0..count {
             self.recorder.now_ms += self.pick(&[0, 700, 4_000, 20_000]);
             match self.rng.random_range(0..100) {

@@ -17,11 +17,14 @@ pub(super) struct Recorder {
     pub(super) now_ms: u64,
     /// Whether feed commands have the form of level 5.
     pub(super) splits_owners: bool,
+    /// Whether they have the form of level 7.
+    pub(super) feeds_accounts: bool,
 }
 
 impl Recorder {
     pub(super) fn new() -> Self {
-        Self { book: Book::new(), log: Log::default(), now_ms: u64::from(FIRST_DAY) * DAY_MS, splits_owners: false }
+        let now_ms = u64::from(FIRST_DAY) * DAY_MS;
+        Self { book: Book::new(), log: Log::default(), now_ms, splits_owners: false, feeds_accounts: false }
     }
 
     pub(super) fn apply(&mut self, kind: Kind) -> Reply {
@@ -71,7 +74,7 @@ impl Recorder {
             now_ms: self.now_ms,
             action,
             splits_owners: self.splits_owners,
-            feeds_accounts: false,
+            feeds_accounts: self.feeds_accounts,
         }))
     }
 }

@@ -10,11 +10,12 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use super::*;
 use crate::{
     Record,
+    directory::{OtherNode, SEVERAL_NODES},
     proto::{PutSetting, RaiseFeatureLevel, RaiseIncarnation, RemoveServeOnlyNode, UpdateNode},
 };
 
 /// The level up to which a new log upgrades its clusters.
-const LEVEL: u32 = 6;
+const LEVEL: u32 = 7;
 const SHARDS: u32 = 3;
 
 /// A file of `tests/logs` is this message. The index 1 begins another cluster.
@@ -79,14 +80,18 @@ fn assert_complete(log: &Log) {
     let replies: HashSet<_> = log.steps.iter().flat_map(|step| &step.reply.reply).map(discriminant).collect();
     let mut commands = HashSet::new();
     let mut operations = BTreeSet::new();
+    let mut has_several_nodes = false;
     for step in log.steps.iter().filter(|step| matches!(step.reply.reply, Some(Reply::Done(_)))) {
         commands.insert(discriminant(&step.command()));
         if let Command::BeginOperation(begin) = step.command() {
-            operations.insert(begin.operation.unwrap().kind);
+            let operation = begin.operation.unwrap();
+            operations.insert(operation.kind);
+            has_several_nodes |= !operation.others.is_empty();
         }
     }
     assert_eq!((replies.len(), commands.len()), (3, 16), "{commands:?}");
     assert_eq!(operations, (1..=OperationKind::Replicate as i32).collect());
+    assert!(has_several_nodes, "no operation has emptied several nodes");
 }
 
 #[test]
@@ -183,13 +188,19 @@ fn begin(world: &World, node_id: NodeId, rng: &mut StdRng) -> Command {
         Drain | Decommission | Replace | Heal => Some(Goal::Empty(node_id)),
         _ => None,
     };
-    let observed = world.seen(Duration::ZERO).observed(&world.now());
+    let cluster = world.now().cluster.clone().unwrap();
+    let mut others = Vec::new();
+    if cluster.feature_level >= SEVERAL_NODES && rng.random_bool(0.5) {
+        others.push(rng.random_range(1..=cluster.last_node_id + 1));
+    }
+    let observed = world.seen(Duration::ZERO).observed(&world.now()).with_leaving(&others);
     let mut steps = goal.and_then(|goal| plan(&observed, goal).ok()).unwrap_or_default();
     // The executor extends an operation whose plan falls short.
     steps.truncate(rng.random_range(1..6));
     let operation = Operation {
         kind: kind.into(),
         node_id: if matches!(kind, Rebalance | Move | Transfer | Replicate) { 0 } else { node_id },
+        others: others.into_iter().map(|node_id| OtherNode { node_id, former_cordon: None }).collect(),
         owner: "ops".into(),
         request_id: rng.random_range(0..200).to_string(),
         begun_ms: world.index,
