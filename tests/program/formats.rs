@@ -11,7 +11,7 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-pub(crate) const RELEASED_LEVEL: u32 = 6;
+pub(crate) const RELEASED_LEVEL: u32 = 7;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
 /// From level 5 on, a sample has an adjustment that charges this amount.
 const ADJUSTED_MICROS: u64 = 7_000_000;
@@ -161,7 +161,7 @@ fn data_from_level_6_on_keeps_its_accounts_closed_months_stops_and_late_saves() 
         let sample = sample_json(level, "json");
         let text = |key: &str| sample[key].as_str().expect("text");
         let cluster = Cluster::start(setup(level));
-        check_account(&cluster, text("closed_month"));
+        check_account(&cluster, text("closed_month"), level);
         check_closed_month(&cluster, text("closed_month"));
         check_paused_opt_in(&cluster, text("carrier"), text("closed_month"));
         check(&cluster, "cluster settings", &json!({"displaced_share_limit": 0.4, "declined_setup": ["zones"]}));
@@ -176,20 +176,22 @@ fn check(cluster: &Cluster, line: &str, expected: &Value) {
     contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), expected, line);
 }
 
-fn check_account(cluster: &Cluster, closed_month: &str) {
-    let entries = json!([
-        {"event": "adjustment", "id": "note-0", "amount_micros": 3_000_000},
-        {"event": "month_closed", "id": closed_month, "balance_micros": CLOSED_MICROS},
-        {"event": "terms"},
-        {"event": "suspended", "reason": "invoice overdue"},
-        {"event": "reinstated"},
-        {"event": "payment", "id": "kept", "amount_micros": -10_000_000},
-        {"event": "payment", "id": "corrected", "amount_micros": -50_000_000},
-        {"event": "correction", "id": "corrected", "amount_micros": 45_000_000},
-        {"event": "payment", "id": "cancelled", "amount_micros": -8_000_000},
-        {"event": "correction", "id": "cancelled", "amount_micros": 8_000_000, "balance_micros": -11_998_000},
-        {"event": "rounding", "id": closed_month, "amount_micros": -2_000},
-    ]);
+fn check_account(cluster: &Cluster, closed_month: &str, level: u32) {
+    // Level 7 rounded the month when it closed it. A month of level 6 is rounded after the upgrade.
+    let (rounded_at, balance_micros) = if level == 6 { (10, -11_998_000) } else { (2, -12_000_000) };
+    let mut entries = vec![
+        json!({"event": "adjustment", "id": "note-0", "amount_micros": 3_000_000}),
+        json!({"event": "month_closed", "id": closed_month, "balance_micros": CLOSED_MICROS}),
+        json!({"event": "terms"}),
+        json!({"event": "suspended", "reason": "invoice overdue"}),
+        json!({"event": "reinstated"}),
+        json!({"event": "payment", "id": "kept", "amount_micros": -10_000_000}),
+        json!({"event": "payment", "id": "corrected", "amount_micros": -50_000_000}),
+        json!({"event": "correction", "id": "corrected", "amount_micros": 45_000_000}),
+        json!({"event": "payment", "id": "cancelled", "amount_micros": -8_000_000}),
+        json!({"event": "correction", "id": "cancelled", "amount_micros": 8_000_000, "balance_micros": balance_micros}),
+    ];
+    entries.insert(rounded_at, json!({"event": "rounding", "id": closed_month, "amount_micros": -2_000}));
     until_rounded(cluster);
     check(cluster, "owner journal west", &json!({"entries": entries}));
     let unchanged = json!({"repeated": true, "owner": {"paid_micros": 15_000_000, "credit_limit_micros": 55_000_000}});
@@ -230,7 +232,7 @@ fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
 fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     for (line, answer) in sample["answers"].as_object().expect("answers by command") {
         let mut answer = answer.clone();
-        if line == "owner journal west" {
+        if line == "owner journal west" && level == 6 {
             // The month of 3.002 keeps its amount, and gets a rounding.
             let rounding = json!({"event": "rounding", "amount_micros": -2_000, "balance_micros": -12_000_000});
             answer["entries"].as_array_mut().expect("a list").push(rounding);
@@ -262,14 +264,15 @@ fn check_feed(cluster: &Cluster, level: u32) {
     if level < 6 {
         // After the upgrade, the node adds rows by itself when it creates accounts and closes months. They bill nothing.
         assert!(rows.extract_if(.., |row| row["kind"] == "account").all(|row| row["amount_micros"] == 0));
-    } else {
+    } else if level == 6 {
         assert_eq!(rows.extract_if(.., |row| row["event"] == "rounding").count(), 1);
     }
     let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
     let counts = match level {
         4 => [68, 1, 12, 0, 0, 0],
         5 => [68, 1, 17, 1, 0, 0],
-        _ => [70, 1, 23, 2, 14, 5],
+        6 => [70, 1, 23, 2, 14, 5],
+        _ => [70, 1, 23, 2, 15, 5],
     };
     assert_eq!(["billing", "reversal", "change", "adjustment", "account", "rights"].map(count), counts);
     let expected = feed_rows(&std::fs::read(sample_file(level, "feed.jsonl")).expect("the sample has a feed"));

@@ -60,6 +60,7 @@ slot() { first_of try_slot "$1"; }
 claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
 barred_tracks() { andante campaign get "$1" | pick 'it["campaign"].get("barred_tracks", "")'; }
 last_closed_day() { andante owner get "$1" | pick 'it["owner"]["last_closed_day"]'; }
+roundings() { andante owner journal "$1" | pick '*[entry["id"] for entry in it["entries"] if entry["event"] == "rounding"]'; }
 all_closed() { andante campaign get "$1" | pick '"" if it["campaign"]["ledger"]["open_allowances"] else "closed"'; }
 
 # Runs a command about one token, and checks the status in its answer. The status of a late play ends with _LATE.
@@ -103,6 +104,7 @@ sleep 10
 stream BILLED_LATE "$reversed"
 expect RECORDED outcome "$punctual" --kind save
 first_of last_closed_day west >/dev/null
+first_of roundings west >/dev/null
 # A new leader closes nothing during its grace. With the longest one, a test finds the tokens as they are left here, even
 # years later.
 quietly cluster settings --set close_grace_ms=600000 --set retry_window_ms=600000
