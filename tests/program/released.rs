@@ -7,6 +7,8 @@
 mod version_0_5;
 #[path = "../released_clients/version_0_6.rs"]
 mod version_0_6;
+#[path = "../released_clients/version_0_7.rs"]
+mod version_0_7;
 
 use std::{
     collections::BTreeSet,
@@ -219,7 +221,7 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
         "campaign": json_of(&cluster, create)["campaign"]["spec"],
     });
     let mut released: Value = serde_json::from_str(&read_record("defaults.json")).expect("JSON");
-    // This limit is higher than the released one, which turns no client away.
+    // Version 0.7.0 raised this limit, which turns no client away.
     released["configuration"]["max_connections"] = json!(16_384);
     contains(&defaults, &released, "the defaults");
     let keys = released["configuration"].as_object().expect("keys").keys();
@@ -284,6 +286,12 @@ fn a_program_for_the_released_rust_client_still_works() {
 fn a_program_for_the_additions_of_the_rust_client_0_6_still_works() {
     let desk = Desk::for_released_clients();
     tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_6::run(&desk.0.addresses()[0]));
+}
+
+#[test]
+fn a_program_for_the_additions_of_the_rust_client_0_7_still_works() {
+    let desk = Desk::for_released_clients();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_7::run(&desk.0.addresses()[0]));
 }
 
 #[test]
