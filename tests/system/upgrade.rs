@@ -48,6 +48,7 @@ const LEVEL_3: Release = (3, "ab470e4");
 const LEVEL_4: Release = (4, "7b7ca60");
 const LEVEL_5: Release = (5, "9ed5d62");
 const LEVEL_6: Release = (6, "d5e4b9a");
+const LEVEL_7: Release = (7, "530ba2b");
 const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
@@ -459,6 +460,16 @@ fn the_program_of_level_6_is_replaced_without_a_failed_request() {
 #[test]
 fn a_held_upgrade_from_level_6_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_6, true);
+}
+
+#[test]
+fn the_program_of_level_7_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_7, false);
+}
+
+#[test]
+fn a_held_upgrade_from_level_7_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_7, true);
 }
 
 #[test]

@@ -87,9 +87,15 @@
 //!
 //!   Outside the log, patient reports wait ([`PATIENCE`]), cells sample the candidates that they cannot win
 //!   ([`OUT_OF_REACH`]), and serve-only nodes let the others count for forecasts ([`FORWARDED_COUNTS`]).
-//! - **7** This level is not released yet. In the book:
+//! - **7** In the book:
 //!   - Grants keep no reserve for late plays, because pacing keeps that money ([`NO_LATE_RESERVE`]).
 //!   - A track's plays are counted by surface, and fade only with time ([`PLAYS_BY_SURFACE`]).
+//!   - Closed months are rounded, and a new reader of the feed gets the accounts ([`ONE_SUM`]).
+//!
+//!   One operation can empty several nodes. Outside the log, requests for tokens share a call ([`SHARED_TAKES`]), and a
+//!   node that leaves hands over its counts for forecasts ([`HANDED_COUNTS`]).
+//! - **8** This level is not released yet. A node reports that it is stopping. That needs no check, because older programs
+//!   ignore it.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -113,7 +119,7 @@ use andante_cluster::directory::Directory;
 use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;

@@ -18,7 +18,9 @@ use andante_testkit::{
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::{LEVEL_5, LEVEL_6, REFUSED, Release, assert_equal_replicas, level, new_command, unpack, until_raised};
+use super::{
+    LEVEL_5, LEVEL_6, LEVEL_7, REFUSED, Release, assert_equal_replicas, level, new_command, unpack, until_raised,
+};
 use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
 
 const TRACKS: [&str; 2] = ["paid", "opted-in"];
@@ -119,6 +121,11 @@ fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
 #[test]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_6() {
     upgrade_with_a_label(LEVEL_6);
+}
+
+#[test]
+fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_7() {
+    upgrade_with_a_label(LEVEL_7);
 }
 
 fn upgrade_with_a_label((released_level, commit): Release) {
